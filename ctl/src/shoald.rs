@@ -12,10 +12,13 @@ pub(crate) fn program() -> Result<PathBuf, Error> {
             "run it on a Linux host",
         ));
     }
-    let sibling = std::env::current_exe().ok().map(|own| own.with_file_name(SHOALD));
-    Ok(sibling
-        .filter(|path| path.exists())
-        .unwrap_or_else(|| PathBuf::from(SHOALD)))
+    if let Ok(this_program) = std::env::current_exe() {
+        let sibling = this_program.with_file_name(SHOALD);
+        if sibling.exists() {
+            return Ok(sibling);
+        }
+    }
+    Ok(PathBuf::from(SHOALD))
 }
 
 const SHOALD: &str = "shoald";

@@ -104,6 +104,7 @@ impl SimulateArgs {
             .into());
         }
         let stack = FileFlags::of_file(&self.file).load(STACK, Dialect::Stack, false)?;
+        // The simulated swarm starts empty, so it gets an overlay network for each external one that is not predefined.
         let external = stack
             .external_networks
             .into_iter()
@@ -127,6 +128,7 @@ impl SimulateArgs {
         })
     }
 
+    /// Returns the nodes of the simulated swarm, with their host names and labels.
     fn swarm(&self) -> Result<Vec<SimulatedNode>, FlagError> {
         let node = |number| SimulatedNode {
             hostname: format!("node{number}"),
@@ -163,21 +165,32 @@ fn as_simulated(service: StackService) -> ServiceSpec {
     spec
 }
 
+/// Returns whether the stack gets through all phases: the deployment, the update and the loss of nodes.
 fn is_successful(simulation: &Simulation) -> bool {
-    let runs =
-        |phase: &SimulatedPhase| phase.whole && phase.services.iter().all(|service| service.running >= service.wanted);
-    let updates_finish = simulation
-        .update
-        .services
-        .iter()
-        .all(|service| service.update.is_empty() || service.update_lasts > 0);
-    let loss = simulation.loss.as_ref();
-    let survives = loss.is_none_or(|loss| !loss.loses_quorum && loss.volumes.is_empty() && runs(&loss.act));
-    runs(&simulation.deployment) && runs(&simulation.update) && updates_finish && survives
+    let updates_finish = simulation.update.services.iter().all(|service| {
+        let was_updated = !service.update.is_empty();
+        // An update that does not finish has no duration.
+        let has_finished = service.update_lasts > 0;
+        !was_updated || has_finished
+    });
+    let survives_loss = match &simulation.loss {
+        Some(loss) => !loss.loses_quorum && loss.volumes.is_empty() && ends_with_all_tasks(&loss.act),
+        None => true,
+    };
+    ends_with_all_tasks(&simulation.deployment)
+        && ends_with_all_tasks(&simulation.update)
+        && updates_finish
+        && survives_loss
+}
+
+/// Returns whether the phase ran to its end, and every service then had all the tasks that it wants.
+fn ends_with_all_tasks(phase: &SimulatedPhase) -> bool {
+    phase.whole && phase.services.iter().all(|service| service.running >= service.wanted)
 }
 
 /// The stack name used in simulations, which prefixes its network names.
 const STACK: &str = "stack";
+/// What that stack name adds to the names in the file.
 const PREFIX: &str = "stack_";
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ pub(crate) async fn status(args: StatusArgs, client: &Client) -> Result<u8, Erro
         Inspection::Pretty => print(&text(&list, &args, now)),
         _ => print_formatted(&inspection.render(&[json])?),
     };
-    // A closed pipe must not pass for a healthy swarm.
+    // A closed pipe is not returned as an error, because that would exit with 0 and pass for a healthy swarm.
     if !matches!(printed, Err(Error::OutputClosed)) {
         printed?;
     }

@@ -34,6 +34,7 @@ pub(crate) async fn ui(args: UiArgs, client: &Client) -> Result<u8, Error> {
     print_link(&links)?;
     note("The link works once. Press Enter for another link, or Ctrl-C to stop the dashboard.");
     std::thread::spawn(move || print_links_on_enter(&links));
+    // `serve` never returns, so its result has no value to match.
     match dashboard.serve().await {}
 }
 
@@ -45,9 +46,12 @@ fn print_link(links: &Links) -> Result<(), Error> {
 fn print_links_on_enter(links: &Links) {
     let stdin = std::io::stdin();
     let mut buffer = [0; 256];
-    // A background job that reads from its terminal is stopped by SIGTTIN, so never block in `read`.
+    // A background job that reads from its terminal is stopped by SIGTTIN, which would stop the dashboard. So wait for
+    // input with `poll`, and read it only while this process is in the foreground.
     while retry_on_intr(|| poll(&mut [PollFd::new(&stdin, PollFlags::IN)], None)).is_ok() {
-        if rustix::termios::tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != rustix::process::getpgrp()) {
+        let is_in_background =
+            rustix::termios::tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != rustix::process::getpgrp());
+        if is_in_background {
             std::thread::sleep(UI_BACKGROUND_WAIT);
             continue;
         }

@@ -1,6 +1,7 @@
 //! Translates clap's parse errors into Docker's messages, which scripts and users expect.
 //!
-//! Docker uses different exit codes for a flag that it cannot parse and for any error that it finds later.
+//! Docker uses one exit code for a flag that it cannot parse, and another for an error that it finds later. The first
+//! kind becomes `CommandError::InvalidFlag` here, and the second `Error::Usage`.
 
 use std::error::Error as _;
 
@@ -25,6 +26,7 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
         command = command.find_subcommand(word).unwrap_or(command);
     }
     let path = command.get_bin_name()?;
+    // Clap suggests either flags or subcommands, so at most one of the two parts is not empty.
     let similar = context(ContextKind::SuggestedArg) + &similar_commands(error);
     let hint = usage_hint(path, &similar);
     let invalid_flag = |message| {
@@ -45,10 +47,10 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
                 .find(|argument| argument.to_string() == invalid_arg)?;
             let choices = || format!("use one of {}", context(ContextKind::ValidValue));
             let reason = error.source().map_or_else(choices, ToString::to_string);
-            let last = words.last()?;
-            let lacks_value = value.is_empty() && error.source().is_none() && last.starts_with('-');
+            let last_word = words.last()?;
+            let lacks_value = value.is_empty() && error.source().is_none() && last_word.starts_with('-');
             if lacks_value {
-                invalid_flag(format!("flag needs an argument: {}", describe_flag(last)))
+                invalid_flag(format!("flag needs an argument: {}", describe_flag(last_word)))
             } else if is_text(argument) {
                 usage_error(format!("{}: {reason}", invalid_choice_message(path, argument, &value)))
             } else if is_named_resource(argument, &value) {
@@ -63,14 +65,14 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
             } else {
                 "shorthand flag"
             };
-            let plugin = if command.get_name() == "build" {
+            let buildx_advice = if command.get_name() == "build" {
                 ", and run `docker buildx build`"
             } else {
                 ""
             };
             Error::from(CommandError::InvalidFlag {
                 message: format!("unknown {kind}: {}", describe_flag(&invalid_arg)),
-                hint: format!("{hint}\nfor a Docker option that shoal lacks, {DOCKER_CLI}{plugin}"),
+                hint: format!("{hint}\nfor a Docker option that shoal lacks, {DOCKER_CLI}{buildx_advice}"),
             })
         }
         ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument | ErrorKind::TooFewValues
@@ -98,7 +100,7 @@ pub(crate) fn unknown_command(parent: &Command, word: &str, similar: &str) -> Er
     Error::usage(format!("unknown command: {path} {word}"), hint)
 }
 
-/// Lists the subcommands that resemble an unknown one, best match first. Clap puts it last.
+/// Lists the subcommands that resemble an unknown one, best match first. Clap has them in the opposite order.
 fn similar_commands(error: &clap::Error) -> String {
     match error.get(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(names)) => names.iter().rev().map(String::as_str).collect::<Vec<_>>().join(", "),
@@ -119,14 +121,17 @@ fn is_text(argument: &Arg) -> bool {
     argument.is_positional() || matches!(argument.get_value_names(), Some([name]) if name.starts_with("string"))
 }
 
-/// Returns whether this is a generic resource with a `name=`, which is all that Docker checks while parsing flags.
+/// Returns whether this is a generic resource of the form `NAME=VALUE`. Docker checks only that form while it parses
+/// flags, so any other mistake in it is an error that Docker finds later.
 fn is_named_resource(argument: &Arg, value: &str) -> bool {
     argument.get_id().as_str().starts_with("generic_resource") && value.contains('=')
 }
 
 /// Returns the message of Docker's client for an invalid value, or else that of its daemon.
 fn invalid_choice_message(path: &str, argument: &Arg, word: &str) -> String {
-    match (path.split(' ').nth(1).unwrap_or_default(), argument.get_id().as_str()) {
+    // For `shoal swarm join`, this is `swarm`.
+    let top_level_command = path.split(' ').nth(1).unwrap_or_default();
+    match (top_level_command, argument.get_id().as_str()) {
         ("swarm", "role") => format!("unknown role {word}"),
         ("swarm", "availability") => {
             format!("invalid availability {word:?}, only active, pause and drain are supported")

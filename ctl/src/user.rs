@@ -1,4 +1,4 @@
-//! `shoal user` and `shoal whoami`.
+//! `shoal user` and `shoal whoami`: manage the swarm's users, their roles and their credentials.
 
 mod context;
 
@@ -105,11 +105,13 @@ impl RightFlags {
         } else {
             self.stack
         };
+        // With only `--build`, there is no role to grant.
+        let roles = match self.role {
+            Some(role) => scopes.into_iter().map(|scope| (scope, role)).collect(),
+            None => BTreeMap::new(),
+        };
         Rights {
-            roles: scopes
-                .into_iter()
-                .filter_map(|scope| Some((scope, self.role?)))
-                .collect(),
+            roles,
             build: self.build,
         }
     }
@@ -193,8 +195,8 @@ impl UserCommand {
                     .post(format!("/shoal/users/{name}/revoke"), "revoke the role")
                     .query_if("build", build.then_some("1"))
                     .query_if("scope", swarm.then_some(WHOLE_SWARM));
-                for name in &stack {
-                    call = call.query("scope", name);
+                for stack_name in &stack {
+                    call = call.query("scope", stack_name);
                 }
                 call.done().await?;
                 print_line(&name)
@@ -212,7 +214,9 @@ impl UserCommand {
                 for name in names {
                     let call = client.delete(format!("/shoal/users/{name}"), "remove the user");
                     let removed = call.done().await;
-                    errors.extend(removed.and_then(|()| print_line(&name)).err());
+                    if let Err(error) = removed.and_then(|()| print_line(&name)) {
+                        errors.push(error);
+                    }
                 }
                 Error::all(errors)
             }

@@ -10,6 +10,7 @@ use crate::failure::FlagError;
 /// A label to assign to simulated nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodeLabel {
+    /// The flag as the user wrote it, for error messages.
     text: String,
     key: String,
     /// Each value with its number of nodes. Values with `None` share the remaining nodes.
@@ -32,14 +33,14 @@ impl FromStr for NodeLabel {
             .split_once('=')
             .filter(|(key, _)| !key.is_empty())
             .ok_or(NodeLabelError::Form)?;
-        let value = |text: &str| match text.rsplit_once(':') {
+        let parse_value = |text: &str| match text.rsplit_once(':') {
             Some((value, count)) => {
                 let number = count.parse().map_err(|_| NodeLabelError::Count(count.to_owned()))?;
                 Ok((value.to_owned(), Some(number)))
             }
             None => Ok((text.to_owned(), None)),
         };
-        let values = values.split(',').map(value).collect::<Result<_, _>>()?;
+        let values = values.split(',').map(parse_value).collect::<Result<_, _>>()?;
         Ok(Self {
             text: text.to_owned(),
             key: key.to_owned(),
@@ -51,24 +52,23 @@ impl FromStr for NodeLabel {
 impl NodeLabel {
     /// Assigns the label to the nodes, starting with the values that have a count.
     pub(super) fn assign(&self, nodes: &mut [SimulatedNode]) -> Result<(), FlagError> {
-        let counted = self.values.iter().filter_map(|(value, count)| Some((value, (*count)?)));
-        let mut values: Vec<&String> = counted
-            .flat_map(|(value, count)| std::iter::repeat_n(value, count))
-            .collect();
+        // One value for each node, in the order of the nodes.
+        let mut values: Vec<&String> = Vec::new();
+        let mut round_robin_values: Vec<&String> = Vec::new();
+        for (value, count) in &self.values {
+            match count {
+                Some(count) => values.extend(std::iter::repeat_n(value, *count)),
+                None => round_robin_values.push(value),
+            }
+        }
         if values.len() > nodes.len() {
             return Err(FlagError::MoreLabels {
                 label: self.text.clone(),
                 nodes: nodes.len(),
             });
         }
-        let shared: Vec<&String> = self
-            .values
-            .iter()
-            .filter(|(_, count)| count.is_none())
-            .map(|(value, _)| value)
-            .collect();
-        let left = nodes.len() - values.len();
-        values.extend(shared.into_iter().cycle().take(left));
+        let remaining_nodes = nodes.len() - values.len();
+        values.extend(round_robin_values.into_iter().cycle().take(remaining_nodes));
         for (node, value) in nodes.iter_mut().zip(values) {
             node.labels.insert(self.key.clone(), value.clone());
         }

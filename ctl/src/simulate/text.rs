@@ -71,9 +71,10 @@ fn update(phase: &SimulatedPhase) -> String {
         } else {
             "-".to_owned()
         };
+        // The state is empty for a job, which is not updated. The duration is zero if the update did not finish.
         let outcome = match (service.update.as_str(), service.update_lasts) {
             ("", _) => "job: its next run uses the new image".to_owned(),
-            // The reasons why its tasks are waiting are listed separately.
+            // After a semicolon, the state says why tasks are waiting. That part is cut, because `reasons` lists them.
             (state, 0) => format!("{}, and does not finish", state.split(';').next().unwrap_or(state)),
             (state, _) => state.to_owned(),
         };
@@ -88,15 +89,17 @@ fn update(phase: &SimulatedPhase) -> String {
     text
 }
 
-fn node_loss(by: &str, loss: &SimulatedLoss) -> String {
+/// Formats the phase in which nodes fail. `domain_label` is the label of `--kill-by`, or empty if the seed chose the
+/// nodes.
+fn node_loss(domain_label: &str, loss: &SimulatedLoss) -> String {
     let managers = match loss.managers {
         0 => String::new(),
         count => format!(", {} among them", counted(count, "manager")),
     };
-    let domain = if by.is_empty() {
+    let domain = if domain_label.is_empty() {
         String::new()
     } else {
-        format!(", all of {by}={}", loss.domain)
+        format!(", all of {domain_label}={}", loss.domain)
     };
     let mut text = format!("\nLost at once{domain}: {}{managers}.\n", loss.hosts.join(", "));
     if loss.loses_quorum {
@@ -106,7 +109,7 @@ fn node_loss(by: &str, loss: &SimulatedLoss) -> String {
         );
     }
     let row = |service: &SimulatedService| {
-        let was_affected = service.fewest < service.before.min(service.wanted);
+        let was_affected = service.fewest < expected_tasks(service);
         let recovery_time = if service.running < service.wanted {
             "never".to_owned()
         } else if was_affected {
@@ -117,9 +120,7 @@ fn node_loss(by: &str, loss: &SimulatedLoss) -> String {
         vec![service.name.clone(), missing(service), recovery_time, running(service)]
     };
     text.push_str(&table(["SERVICE", "MISSING", "BACK AFTER", "RUNNING"], &loss.act, row));
-    text.push_str(&reasons(&loss.act, |service| {
-        service.running < service.before.min(service.wanted)
-    }));
+    text.push_str(&reasons(&loss.act, |service| service.running < expected_tasks(service)));
     if !loss.volumes.is_empty() {
         let _infallible = writeln!(
             text,
@@ -142,9 +143,14 @@ fn table(headers: [&str; 4], phase: &SimulatedPhase, row: impl Fn(&SimulatedServ
     table.lines().map(|line| format!("  {}\n", line.trim_end())).collect()
 }
 
+/// Returns the number of tasks that should run throughout the phase: they ran at its start and are still desired.
+fn expected_tasks(service: &SimulatedService) -> u64 {
+    service.before.min(service.wanted)
+}
+
 /// Formats the peak number of missing tasks, among those that were running and are still desired.
 fn missing(service: &SimulatedService) -> String {
-    let ran = service.before.min(service.wanted);
+    let ran = expected_tasks(service);
     match ran.saturating_sub(service.fewest) {
         0 => "none".to_owned(),
         missing => format!("{missing} of {ran}"),
@@ -169,6 +175,7 @@ fn reason(task: &TaskExplanation) -> String {
     text
 }
 
+/// Returns a warning if the simulator cut the phase short, or else an empty string.
 fn unfinished(phase: &SimulatedPhase) -> &'static str {
     if phase.whole {
         ""

@@ -1,7 +1,7 @@
 //! `shoal compose`: Docker Compose's commands for the project in this directory, across all nodes.
 //!
-//! They are forms of the commands of services and stacks. `deployed` finds the services that a command is for, and
-//! `options` applies the flags that come before the command.
+//! A project is deployed as a stack, so these commands are built on those for services and stacks. `deployed` finds the
+//! services that a command acts on, and `options` applies the flags that come before the command.
 
 mod access;
 mod attach;
@@ -113,7 +113,7 @@ enum ComposeCommand {
 }
 
 impl ComposeArgs {
-    /// Runs the command if it needs no daemon.
+    /// Runs the command if it needs no daemon. Returns `None` for any other command.
     pub(crate) fn run_offline(&self) -> Option<Result<u8, Error>> {
         match &self.command {
             ComposeCommand::Config(args) => {
@@ -124,13 +124,13 @@ impl ComposeArgs {
         }
     }
 
-    /// Returns whether the exit code is that of a container's command.
+    /// Returns whether this is `compose run`, whose exit code is that of the container's command.
     pub(crate) fn is_run(&self) -> bool {
         matches!(self.command, ComposeCommand::Run(_))
     }
 
-    /// Applies the flags that come before the command. It refuses `--dry-run` for a command that would change something
-    /// anyway.
+    /// Applies the flags that come before the command. It refuses `--dry-run` for a command that makes changes and has
+    /// no dry run.
     fn apply_options(&self) -> Result<(), Error> {
         use ComposeCommand as Command;
         let has_dry_run = matches!(

@@ -83,6 +83,7 @@ impl Snapshot {
     /// Returns the slot's number, or the host's name in a global service.
     pub(super) fn index(&self, service: &Service, task: &Task) -> String {
         let slot = slot_or_node(task, Some(&service.spec.mode));
+        // A global service has no slot numbers, so `slot_or_node` has returned the node's ID.
         if slot == task.node_id {
             self.hostname(task)
         } else {
@@ -112,7 +113,8 @@ impl Snapshot {
         containers
     }
 
-    /// Returns the container for the `tasks` of one slot. It stands for the task that serves, or else for the newest.
+    /// Returns the container for the `tasks` of one slot. It represents the task that is running and should stay so, or
+    /// else the newest task.
     fn container<'a>(&self, service: &'a Service, tasks: &[&Task]) -> Option<Container<'a>> {
         let serves = |task: &Task| {
             task.status.state == TaskState::Running && task.desired_state < TaskState::Shutdown && !self.is_away(task)
@@ -185,8 +187,10 @@ impl Container<'_> {
         &self.name[self.service.spec.name.len() + 1..]
     }
 
-    /// Returns the state of a running container's health check, or `None` if it has none. A task is starting until it
-    /// is healthy. An image's own check is not in the spec, so it shows only until it has passed, or when it fails.
+    /// Returns the state of a running container's health check, or `None` if it has none.
+    ///
+    /// The state is inferred from the task, which stays `Starting` until its check passes. A check that comes from the
+    /// image is not in the spec, so a container that has passed such a check looks like one without a check.
     pub(super) fn health(&self) -> Option<Health> {
         let status = &self.task.status;
         let check = self
@@ -221,7 +225,8 @@ impl State {
     }
 }
 
-/// Returns the name that a service, or the one whose one-off job it is, has in the files.
+/// Returns the service's name in the files, such as `web`. For a one-off job, it is the name of the service that the
+/// job runs for.
 pub(super) fn service_key<'a>(stack: &str, service: &'a Service) -> &'a str {
     let spec = &service.spec;
     let labelled = spec
@@ -298,7 +303,8 @@ pub(super) fn restart_condition(service: &Service) -> RestartCondition {
         .map_or(RestartCondition::Any, |policy| policy.condition)
 }
 
-/// Returns whether the newest task of a slot has ended for good. The managers create a replacement a moment after the end.
+/// Returns whether the newest task of a slot has ended and will not be replaced. The list of tasks cannot show that,
+/// because the managers create a replacement only a moment after the end.
 pub(super) async fn stays_ended(client: &Client, service: &Service, task: &Task) -> Result<bool, Error> {
     let condition = restart_condition(service);
     let is_job = service.job_status.is_some();

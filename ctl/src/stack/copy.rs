@@ -50,7 +50,8 @@ impl<'a> RemoteCopy<'a> {
         self.client.call(method, &path, action).query("node", self.node)
     }
 
-    /// Reads the record. Returns `None` if the node does not have the volume.
+    /// Describes the node's copy, with its record. Returns `None` if the node does not have the volume. Any other
+    /// failure is returned in the copy's `error`.
     pub(super) async fn describe(self, swarm: &SwarmFacts) -> Option<CopyOnNode> {
         let mut copy = CopyOnNode {
             volume: self.volume.to_owned(),
@@ -93,7 +94,8 @@ impl<'a> RemoteCopy<'a> {
                 .query("path", RECORD_PATH)
                 .bytes()
                 .await?;
-            // In an old volume, a service can reach the record. A damaged record counts as none, and is inferred again.
+            // In a volume from an older release, a service can write to the record. A damaged record is treated as
+            // missing, so `Self::record` infers a new one.
             copy.record = first_file(&archive)
                 .ok()
                 .and_then(|content| serde_json::from_slice(&content).ok());
@@ -231,6 +233,7 @@ fn record_edit(copy: &CopyOnNode, content: &[u8]) -> FileEdit {
     }
 }
 
+/// Copies the first `size` bytes of a file, and fails if it has fewer. The receiver relies on the announced size.
 fn copy_exactly(path: &Path, size: u64, out: &mut dyn Write) -> io::Result<()> {
     let copied = io::copy(&mut File::open(path)?.take(size), out)?;
     if copied == size {

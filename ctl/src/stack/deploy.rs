@@ -1,4 +1,7 @@
 //! `shoal stack deploy`, and the part of it that `shoal up` shares.
+//!
+//! An *atomic* release is one that the managers revert if a service fails. A plain `stack deploy` is not atomic, and
+//! falls back to one request for each object if the swarm cannot take a release.
 
 use std::pin::pin;
 
@@ -71,6 +74,7 @@ pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Erro
 }
 
 impl DeployFlags {
+    /// Prepares the stack's release, sends it, and waits for it as the flags say.
     pub(super) async fn run(&self, client: &Client, stack: &Stack, is_atomic: bool) -> Result<u8, Error> {
         let is_forced = matches!(self.intent.recreate, Recreate::Forced(_));
         let options = self.release.options(client, is_atomic, is_forced).await?;
@@ -89,12 +93,13 @@ impl DeployFlags {
         }
     }
 
-    /// Returns the options of Compose's release in place of `atomic`, if the command and the swarm allow that.
-    fn adjust_options(&self, atomic: ReleaseOptions, prepared: &Prepared) -> ReleaseOptions {
+    /// Returns the release's final options. A command of `shoal compose` gets Compose's life cycle, unless a node is
+    /// too old for it or a flag asks for a revert. Otherwise the options from the flags stay.
+    fn adjust_options(&self, from_flags: ReleaseOptions, prepared: &Prepared) -> ReleaseOptions {
         let recreate = prepared.request.options.recreate.clone();
         let swarm = match &prepared.swarm {
             Some(swarm) if self.intent.meaning == Meaning::Compose => swarm,
-            Some(_) | None => return ReleaseOptions { recreate, ..atomic },
+            Some(_) | None => return ReleaseOptions { recreate, ..from_flags },
         };
         if !swarm.is_current() {
             note(&format!(
@@ -105,12 +110,12 @@ impl DeployFlags {
         if swarm.is_current() && !self.release.asks_for_revert() {
             ReleaseOptions {
                 compose: true,
-                dry_run: atomic.dry_run,
+                dry_run: from_flags.dry_run,
                 recreate,
                 ..ReleaseOptions::default()
             }
         } else {
-            ReleaseOptions { recreate, ..atomic }
+            ReleaseOptions { recreate, ..from_flags }
         }
     }
 
@@ -134,12 +139,12 @@ impl DeployFlags {
         let call = client
             .post(revisions_path(&stack.name), "release the stack")
             .json(&request);
-        let admitted = call.fetch::<Revision>().await.map_err(Error::or_unsupported);
+        let response = call.fetch::<Revision>().await.map_err(Error::or_unsupported);
         if is_atomic || flags.dry_run {
             if !self.prune {
                 self.report_orphans(&orphans);
             }
-            let revision = admitted?;
+            let revision = response?;
             if !flags.wait.quiet
                 && let Some(swarm) = swarm
             {
@@ -155,14 +160,16 @@ impl DeployFlags {
             .iter()
             .map(|service| service.spec.name.clone())
             .collect();
+        // Only a release can run `pre_start` steps, so a stack that has any cannot be sent one object at a time.
         let needs_release = request.services.iter().any(|service| !service.pre_start.is_empty());
-        let revision = match admitted {
+        let revision = match response {
             Ok(revision) => {
                 announce(&revision, &names, &known)?;
                 revision
             }
             Err(error) if cannot_take_release(&error) && !needs_release => {
                 one_by_one::deploy(client, request, &known).await?;
+                // There is no revision. One without services tells `converge` that every service already has its spec.
                 Revision::default()
             }
             Err(error) => return Err(error),
@@ -231,7 +238,8 @@ fn announce(revision: &Revision, names: &[String], known: &StackObjects) -> Resu
     Ok(())
 }
 
-/// Watches each service from the time that the release gives it its spec.
+/// Waits until the named services have converged. The managers apply a release in the order of the dependencies, so
+/// each service is watched only once it has its new spec.
 async fn converge(client: &Client, mut revision: Revision, mut names: Vec<String>, quiet: bool) -> Result<(), Error> {
     let mut follow = Follow::new(
         Operation::Release {
@@ -253,15 +261,15 @@ async fn converge(client: &Client, mut revision: Revision, mut names: Vec<String
             .map(|service| Line::new(&service.name, &service.status))
             .collect();
         follow.screen.replace(&lines)?;
-        let due: Vec<String> = names
+        let applied: Vec<String> = names
             .extract_if(.., |name| !waiting.iter().any(|service| service.name == *name))
             .collect();
-        if due.is_empty() {
+        if applied.is_empty() {
             follow.pause().await?;
             continue;
         }
         follow.screen.replace(&[])?;
-        watch_all(client, &due, quiet).await?;
+        watch_all(client, &applied, quiet).await?;
     }
     Ok(())
 }

@@ -24,6 +24,8 @@ use crate::limits::{FILE_TIME_RESOLUTION, PROJECT_FILE_HEAD_BYTES};
 const NANOSECONDS_PER_SECOND: i128 = 1_000_000_000;
 /// The length of a fingerprint in hexadecimal digits.
 const FINGERPRINT_DIGITS: usize = 16;
+/// Takes the place of a stamp that would not be reliable. It matches no recorded stamp, so the file is read again.
+const NO_STAMP: &str = "";
 
 /// The files of this machine, for one project.
 pub(super) struct LocalDisk {
@@ -74,14 +76,15 @@ pub(super) fn describe_tree(
             continue;
         };
         let changed_at = i128::from(metadata.ctime()) * NANOSECONDS_PER_SECOND + i128::from(metadata.ctime_nsec());
-        // Another edit within the same tick of the file system's clock would leave the stamp as it is.
+        // Another edit within the same tick of the file system's clock would leave the stamp as it is. So a stamp is
+        // reliable only if the clock has fractions of a second, and the tick of the last change is over.
         let has_fine_clock = metadata.ctime_nsec() != 0;
         let is_past_tick = now - changed_at > FILE_TIME_RESOLUTION.as_nanos().cast_signed();
         let has_settled = has_fine_clock && is_past_tick;
         let stamp = if metadata.is_file() && has_settled {
             stamp(metadata)
         } else {
-            String::new()
+            NO_STAMP.to_owned()
         };
         let state = match record.state_with_stamp(&name, &stamp) {
             Some(known) => known.clone(),
@@ -153,6 +156,7 @@ impl Disk for LocalDisk {
     }
 
     fn resolve(&self, path: &Path) -> PathBuf {
+        // The path may not exist yet. Resolve its longest ancestor that does, and append the rest unchanged.
         let resolve_below = |existing: &Path| {
             let mut resolved = existing.canonicalize().ok()?;
             resolved.extend(path.strip_prefix(existing).ok()?);
@@ -169,7 +173,8 @@ impl Disk for LocalDisk {
 
     fn identity(&self, directory: &Path) -> Option<String> {
         let metadata = fs::metadata(directory).ok()?;
-        // A file system reuses inode numbers, but not with the same birth time. Without one, the path must do.
+        // A file system reuses inode numbers, so the birth time is added to tell the directories apart. If the file
+        // system has no birth times, the path is added instead.
         let birth = metadata
             .created()
             .ok()
@@ -200,8 +205,8 @@ impl Disk for LocalDisk {
     }
 }
 
-/// Tells whether a directory is empty, has only hidden files, or has others. One that cannot be read may well have
-/// data.
+/// Tells whether a directory is empty, has only hidden files, or has other files. An unreadable directory may have
+/// data, so it counts as not empty.
 fn examine_directory(path: &Path) -> Found {
     let Ok(entries) = fs::read_dir(path) else {
         return Found::Directory;

@@ -81,10 +81,12 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
     let DownArgs { project, flags, .. } = args;
     let stack = project.name()?;
     let deletes = flags.deletes();
-    let outline = if deletes == Deletes::default() {
-        None
-    } else {
+    // The files are read only to decide which data to delete.
+    let deletes_data = deletes != Deletes::default();
+    let outline = if deletes_data {
         project.outline(&["volumes"], &[])?
+    } else {
+        None
     };
     let paths = flags.named_paths(&project, &Names::new())?;
     let services = stack_services(client, &stack).await?;
@@ -152,7 +154,7 @@ impl ComposeDownArgs {
         let stack = project.name()?;
         let outline = self.outline(project)?;
         let named: Names = self.services.iter().map(|key| service_name(&stack, key)).collect();
-        // Without files, a wrong name cannot be told from a service that is already gone.
+        // Reject unknown service names. Without files, a wrong name cannot be told from a service that is already gone.
         if let Some(outline) = &outline {
             select::resolve(&stack, &self.services, &outline.names())?;
         }
@@ -250,7 +252,7 @@ impl Removal {
         for service in &self.removed {
             print_line(&format!("Would remove service {}", service.spec.name))?;
         }
-        for member in other_members(&self.members).filter(|member| self.takes_along(member.id, member.name)) {
+        for member in other_members(&self.members).filter(|member| self.removes_member(member.id, member.name)) {
             print_line(&format!("Would remove {} {}", member.kind, member.name))?;
         }
         volumes::print(client, self.deletion()).await
@@ -259,12 +261,13 @@ impl Removal {
     pub(super) async fn apply(&self, client: &Client, timeout: Option<u32>) -> Result<(), Error> {
         let stack = &self.down.stack;
         if self.members.services.is_empty() {
-            // The history goes with the last service, but a first release that was reverted has left none.
+            // The managers delete a stack's history with its last service. If the first release was reverted, there is
+            // a history but no service, so it is deleted here.
             drop(client.delete(revisions_path(stack), "remove the history").done().await);
         }
         end_services(client, stack, self.removed.clone(), Ending::Remove, timeout).await?;
         let mut failures = Vec::new();
-        for member in other_members(&self.members).filter(|member| self.takes_along(member.id, member.name)) {
+        for member in other_members(&self.members).filter(|member| self.removes_member(member.id, member.name)) {
             Screen::new(false).print_line(&format!("Removing {} {}", member.kind, member.name))?;
             match member.remove(client).await {
                 // As in Compose, it is no failure that something outside the project uses it.
@@ -287,9 +290,10 @@ impl Removal {
     }
 
     /// Returns whether a network, secret or config is removed together with the services.
-    fn takes_along(&self, id: &str, name: &str) -> bool {
-        let is_rm = matches!(self.down.target, Target::Services(_));
-        !is_rm && is_left_over(id, name, &self.removed, &self.remaining)
+    fn removes_member(&self, id: &str, name: &str) -> bool {
+        // `compose rm` keeps them all. `down` removes those that only the removed services need.
+        let removes_only_services = matches!(self.down.target, Target::Services(_));
+        !removes_only_services && is_left_over(id, name, &self.removed, &self.remaining)
     }
 
     fn report_remaining(&self) {

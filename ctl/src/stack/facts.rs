@@ -1,4 +1,6 @@
 //! Reads what a plan depends on: the node that the client runs on, and the state that the stack already has.
+//!
+//! A *copy* is a volume that holds a project's paths on a node. Its *record* says what was last sent to it.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -46,6 +48,7 @@ pub(super) async fn gather(
         services,
         ..SwarmFacts::default()
     };
+    // A swarm with older nodes does not support homes, so the remaining facts are not asked for.
     if !swarm.nodes_before(HOMES_VERSION).is_empty() {
         return Ok((swarm, Questions::default()));
     }
@@ -94,7 +97,7 @@ async fn describe_on_nodes(client: &Client, stack: &str, volume: &CopyVolume, sw
 /// Returns the sources of the writable bind mounts of all services outside the stack.
 async fn written_by_other_stacks(client: &Client, stack: &str) -> Result<Vec<PathBuf>, Error> {
     let mut services: Vec<Service> = client.get("/services", "list the services").fetch().await?;
-    services.retain(|service| service.spec.labels.get(STACK_LABEL).is_none_or(|own| own != stack));
+    services.retain(|service| service.spec.labels.get(STACK_LABEL).is_none_or(|owner| owner != stack));
     let containers = services
         .into_iter()
         .filter_map(|service| service.spec.task_template.container_spec);
@@ -126,7 +129,8 @@ async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Res
     }
 }
 
-/// Reads the records of the other stacks' copies, as far as the user may.
+/// Reads the records of the other stacks' copies, skipping those that the user may not read. Also lists the stacks that
+/// have a copy on a node that is down.
 pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &SwarmFacts) -> Result<OtherCopies, Error> {
     let mut copies: Vec<RemoteCopy<'_>> = Vec::new();
     for record in &swarm.volumes {
@@ -161,14 +165,14 @@ pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &Swarm
             });
         }
     }
-    let read = async |copy: RemoteCopy<'_>| {
+    let read_record = async |copy: RemoteCopy<'_>| {
         Some(OtherCopy {
             stack: copy.stack.to_owned(),
             record: copy.describe(swarm).await?.record?,
         })
     };
     let records: Vec<_> = stream::iter(copies)
-        .map(read)
+        .map(read_record)
         .buffered(CONCURRENT_LOOKUPS_MAX)
         .collect()
         .await;
@@ -190,7 +194,8 @@ async fn shares_host(client: &Client, info: &SystemInfo) -> bool {
     if kernel.trim() != info.kernel_version || lacks_data_root {
         return false;
     }
-    // A process outside the client's PID namespace has the ID 0.
+    // The kernel reports the PID 0 for a peer outside the client's PID namespace, as when the client runs in a
+    // container.
     let peer = UnixStream::connect(socket).await.and_then(|stream| stream.peer_cred());
     peer.is_ok_and(|peer| peer.pid().is_some_and(|pid| pid > 0))
 }

@@ -33,9 +33,10 @@ pub(super) struct Reader {
     dialect: Dialect,
     /// The variables that were already reported as unset.
     unset: BTreeSet<String>,
+    /// Replaces variables, and counts the bytes read and produced against the size limit.
     pub(super) expansion: Expansion,
     /// The `include` and `extends` references that are being resolved, outermost first.
-    open: Vec<String>,
+    open_references: Vec<String>,
     reference_count: usize,
 }
 
@@ -47,7 +48,8 @@ impl Reader {
         }
     }
 
-    /// Returns `outer` and the variables in `files`. `outer` takes precedence, and then a later file.
+    /// Returns the variables in `files` merged with `outer`, which are those of the process or of the including file.
+    /// `outer` overrides all files, and a later file overrides an earlier one.
     pub(super) fn variables(&mut self, files: &[PathBuf], outer: &Variables) -> Result<Variables, Error> {
         let mut variables = Variables::new();
         for file in files {
@@ -57,11 +59,12 @@ impl Reader {
         Ok(variables)
     }
 
-    /// Adds the variables in `file`, whose values can use `outer`.
+    /// Adds the variables in `file` to `variables`. A value can refer to the variables that `outer` looks up.
     pub(super) fn env_file(&mut self, file: &Path, variables: &mut Variables, outer: Lookup<'_>) -> Result<(), Error> {
         let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
         self.expansion.count(text.len()).map_err(in_file(file))?;
         compose::parse_dotenv(&text, variables, outer, &mut self.expansion).map_err(in_file(file))?;
+        // Bytes that could not be decoded matter only if they are in a value, and not in a comment.
         if let Some(error) = encoding_error
             && variables
                 .values()
@@ -73,7 +76,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Merges `files`, whose paths are relative to `directory`. Without variables, no other file is read.
+    /// Merges `files`, whose paths are relative to `directory`. If `variables` is `None`, no variables are replaced,
+    /// and `include` and `extends` are left unresolved.
     pub(super) fn merged(
         &mut self,
         files: &[PathBuf],
@@ -94,14 +98,7 @@ impl Reader {
                     tags: &tags,
                 };
                 self.resolve_includes(&mut document, source)?;
-                let original = document.clone();
-                for name in original["services"]
-                    .as_object()
-                    .into_iter()
-                    .flat_map(serde_json::Map::keys)
-                {
-                    document["services"][name] = self.extended(&original, name, source)?;
-                }
+                self.resolve_extends(&mut document, source)?;
             }
             documents.push(document);
         }
@@ -121,8 +118,8 @@ impl Reader {
         Ok(compose::merged(documents))
     }
 
-    /// Reads one file, and replaces its variables if they are given. Also returns the paths of the tagged values, which
-    /// replace what earlier files say.
+    /// Reads one file, and replaces its variables if they are given. Also returns the paths of the values tagged
+    /// `!reset` or `!override`, which replace what earlier files say.
     fn document(&mut self, file: &Path, variables: Option<&Variables>) -> Result<(Value, Vec<TagPath>), Error> {
         let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
         let mut document = compose::parse(&text).map_err(in_file(file))?;
@@ -162,6 +159,20 @@ impl Reader {
         }
     }
 
+    /// Replaces each service of `document` with the result of its `extends` key.
+    fn resolve_extends(&mut self, document: &mut Value, source: Source<'_>) -> Result<(), Error> {
+        let original = document.clone();
+        let Some(services) = original["services"].as_object() else {
+            return Ok(());
+        };
+        for name in services.keys() {
+            document["services"][name] = self.extended(&original, name, source)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the `include` key from `document`, and adds the definitions of the files that it names. Each entry has
+    /// its own directory and variables.
     fn resolve_includes(&mut self, document: &mut Value, source: Source<'_>) -> Result<(), Error> {
         for entry in take(document, "include").as_array().into_iter().flatten() {
             let files = source.paths(if entry.is_object() { &entry["path"] } else { entry })?;
@@ -184,7 +195,7 @@ impl Reader {
             self.enter(first.display().to_string())
                 .map_err(|reason| source.error("include", &reason))?;
             let mut included = self.merged(&files, &directory, Some(&variables))?;
-            self.open.pop();
+            self.open_references.pop();
             self.expansion.count_copy(&included).map_err(in_file(source.file))?;
             compose::make_absolute(&mut included, base(&directory));
             if self.dialect == Dialect::Project {
@@ -197,7 +208,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Gives a value to the variables of services that have only a name, while the included project's are known.
+    /// Turns each bare `NAME` in the `environment` of an included service into `NAME=VALUE`. This cannot wait, because
+    /// the included project's variables are not kept.
     fn complete_environments(&mut self, included: &mut Value, variables: &Variables) -> Result<(), StackError> {
         for (_, service) in compose::services(included) {
             let Some(environment) = service.get_mut("environment") else {
@@ -224,24 +236,28 @@ impl Reader {
             if !labels.is_empty() {
                 *service = compose::merge_projects(json!({"labels": labels}), service.take());
             }
-            for option in service
-                .get_mut("security_opt")
-                .and_then(Value::as_array_mut)
-                .into_iter()
-                .flatten()
-            {
-                if let Some(file) = option.as_str().and_then(compose::seccomp_file) {
-                    let file = base(directory).resolve(file);
-                    let (profile, _) = input::read_commented_text(&file, SPEC_BYTES_MAX)?;
-                    let invalid = |error| StackError::at("invalid seccomp profile", error);
-                    let profile: Value = serde_json::from_str(&profile)
-                        .map_err(invalid)
-                        .map_err(in_file(&file))?;
-                    self.expansion.count_copy(&profile).map_err(in_file(&file))?;
-                    *option = format!("seccomp={profile}").into();
+            if let Some(options) = service.get_mut("security_opt").and_then(Value::as_array_mut) {
+                for option in options {
+                    self.inline_seccomp_profile(option, directory)?;
                 }
             }
         }
+        Ok(())
+    }
+
+    /// If an entry of `security_opt` names a seccomp profile's file, replaces the name with the profile.
+    fn inline_seccomp_profile(&mut self, option: &mut Value, directory: &Path) -> Result<(), Error> {
+        let Some(file) = option.as_str().and_then(compose::seccomp_file) else {
+            return Ok(());
+        };
+        let file = base(directory).resolve(file);
+        let (profile, _) = input::read_commented_text(&file, SPEC_BYTES_MAX)?;
+        let invalid = |error| StackError::at("invalid seccomp profile", error);
+        let profile: Value = serde_json::from_str(&profile)
+            .map_err(invalid)
+            .map_err(in_file(&file))?;
+        self.expansion.count_copy(&profile).map_err(in_file(&file))?;
+        *option = format!("seccomp={profile}").into();
         Ok(())
     }
 
@@ -278,33 +294,33 @@ impl Reader {
             }
             None => self.extended(document, &base_name, source)?,
         };
-        self.open.pop();
+        self.open_references.pop();
         self.expansion.count_copy(&base).map_err(in_file(source.file))?;
-        // The rules for merging work on whole documents.
+        // The merge functions take whole documents, so each service is wrapped in one.
         let mut base = json!({"services": {name: base}});
-        let own = json!({"services": {name: service}});
+        let extending = json!({"services": {name: service}});
         cut_tagged(&mut base, source.tags);
         let is_project = self.dialect == Dialect::Project;
         let mut merged = if is_project {
-            compose::merge_projects(base, own)
+            compose::merge_projects(base, extending)
         } else {
-            compose::merged(vec![base, own])
+            compose::merged(vec![base, extending])
         };
         Ok(merged["services"][name].take())
     }
 
-    /// Opens a reference, which the caller closes by popping `self.open`. The error is the reason why it must not be
-    /// followed.
+    /// Records that a reference is being followed. The caller pops `self.open_references` when it is done. Fails with
+    /// the reason if the reference closes a cycle or exceeds the limits.
     fn enter(&mut self, reference: String) -> Result<(), String> {
-        if self.open.contains(&reference) {
+        if self.open_references.contains(&reference) {
             return Err(format!(
                 "cycle: {} -> {reference}; remove one of these references",
-                self.open.join(" -> ")
+                self.open_references.join(" -> ")
             ));
         }
-        self.open.push(reference);
+        self.open_references.push(reference);
         self.reference_count += 1;
-        if self.open.len() > STACK_DEPTH_MAX || self.reference_count > STACK_REFERENCES_MAX {
+        if self.open_references.len() > STACK_DEPTH_MAX || self.reference_count > STACK_REFERENCES_MAX {
             return Err(format!(
                 "a stack can use include and extends {STACK_REFERENCES_MAX} times, nested {STACK_DEPTH_MAX} deep"
             ));

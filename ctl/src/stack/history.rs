@@ -128,6 +128,7 @@ pub(super) async fn rollback(args: RollbackArgs, client: &Client) -> Result<u8, 
         revision: args.revision,
     };
     let revision = request_rollback(client, &args.stack, &request).await?;
+    // An origin such as "rollback to 3" is printed as "rollback to revision 3".
     note(&format!(
         "A {} runs no job or pre_start step, and data changes are not undone.",
         revision.origin.replace("to", "to revision")

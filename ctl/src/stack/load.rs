@@ -49,7 +49,9 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
     let mut document = if args.skip_interpolation {
         Reader::default().merged(&args.files.compose_file, &directory, None)?
     } else {
-        let (document, _stack) = args.files.read("stack", Dialect::Stack, false)?;
+        // The stack is converted only to validate the files, so its name does not matter.
+        let reads_builds = false;
+        let (document, _stack) = args.files.read("stack", Dialect::Stack, reads_builds)?;
         document
     };
     compose::make_absolute(&mut document, base(&directory));
@@ -97,6 +99,7 @@ impl FileFlags {
         }
         let mut document = reader.merged(&self.compose_file, &directory, Some(&variables))?;
         let mut profiles = active_profiles(&self.profile, &variables);
+        // Naming a service activates its profiles.
         for key in &self.services {
             profiles.extend(compose::texts(&document["services"][key]["profiles"]));
         }
@@ -104,6 +107,8 @@ impl FileFlags {
             compose::take(&mut document, "name");
         }
         self.add_mounts(&mut document)?;
+        // The binds and the built images are collected before `select_profiles` drops the inactive services, so that
+        // they cover all profiles.
         let binds = if dialect == Dialect::Project {
             compose::declared_binds(&document, name, base(&directory))
         } else {
@@ -159,7 +164,8 @@ impl FileFlags {
         Ok(())
     }
 
-    /// Returns the base for relative paths: the first file's directory, or the current directory for standard input.
+    /// Returns the base for relative paths: `--project-directory`, or else the first file's directory, which is the
+    /// current directory for standard input.
     pub(super) fn directory(&self) -> Result<PathBuf, Error> {
         let directory = self
             .compose_file

@@ -7,6 +7,7 @@ use shoal_console::error::Error;
 /// The format version of `shoal.stopped`, `KeepFailed` and a one-off task's `Command`.
 const COMPOSE_VERSION: u32 = 13;
 
+/// Returns whether every manager has at least `COMPOSE_VERSION`.
 pub(super) async fn managers_are_current(client: &Client) -> Result<bool, Error> {
     let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
     let mut managers = nodes.iter().filter(|node| node.manager_status.is_some());

@@ -34,7 +34,7 @@ impl StackObjects {
         self.services.iter().find(|service| service.spec.name == name)
     }
 
-    /// Returns the services that the request does not name, without the one-off jobs.
+    /// Returns the deployed services that the request neither releases nor keeps. One-off jobs are never orphans.
     pub(super) fn orphans(&self, request: &ReleaseRequest) -> impl Iterator<Item = &Service> {
         let is_wanted = |name: &String| {
             request.keep.contains(name) || request.services.iter().any(|service| service.spec.name == *name)
@@ -68,7 +68,8 @@ pub(super) async fn stack_services(client: &Client, stack: &str) -> Result<Vec<S
         .await
 }
 
-/// Fails if the user's roles do not cover the stack. The lists of objects are filtered, so it would seem empty.
+/// Fails if the user's roles do not cover the stack. Call this when a stack seems empty: the daemon leaves out of its
+/// lists what a user may not see, without an error.
 pub(super) async fn check_visible(client: &Client, stack: &str) -> Result<(), Error> {
     if !client.is_user() {
         return Ok(());

@@ -1,8 +1,12 @@
-//! Compares a stack's networks with those that exist, which cannot be changed.
+//! Compares a stack's networks with those that exist. An existing network cannot be changed, so a difference is
+//! reported.
 //!
 //! A network also has settings that no file gave it: a subnet from the pools, and the daemon's `--default-network-opt`.
-//! The label `shoal.declared` tells them from those that were removed from the file. A network without that label may
-//! come from a release that ignored the IPv6 and IPAM keys other than `subnet`, so a difference in those is a warning.
+//! So when a project creates a network, it lists the keys that the file set in the label `shoal.declared`. A setting
+//! that is in that list but no longer in the file was removed by the user.
+//!
+//! A network without the label may have been created by an older Shoal, which ignored the keys in `NEWER_KEYS`. The
+//! file may then be unchanged although those keys differ, so that is only a warning.
 
 use std::net::IpAddr;
 
@@ -68,8 +72,9 @@ pub(super) fn missing(stack: &Stack, known: &[NetworkResource]) -> Result<Vec<Ne
     Error::all(failures).map(|()| missing)
 }
 
-/// Removes the static addresses that a project cannot get, with a warning. Earlier releases ignored them, so an old swarm
-/// does not know the label, and a network from then may have given the addresses to others.
+/// Removes static addresses from the request, with a warning, if they cannot be granted. Older versions of Shoal
+/// ignored them: an old swarm does not know their label, and a network that such a version created may have given the
+/// addresses to others. A service that already has the label keeps it.
 pub(super) fn drop_static_addresses(request: &mut ReleaseRequest, known: &StackObjects, is_old_swarm: bool) {
     let has_old_network = known
         .networks
@@ -136,7 +141,8 @@ fn is_satisfied(network: &NetworkResource, key: &str, wanted: &str, actual: Opti
     if network.driver != "overlay" {
         return true;
     }
-    // The network may have a further subnet from the pools, of the other family.
+    // The wanted items need only be among the actual ones, because the network may have an extra subnet from the pools
+    // for the other IP version.
     let actual_items: Vec<&str> = actual.map_or("", String::as_str).split(' ').collect();
     wanted.split(' ').all(|item| actual_items.contains(&item))
 }
@@ -150,7 +156,8 @@ fn is_removed_from_file(network: &NetworkResource, key: &str, value: &str) -> bo
         return was_declared || can_only_be_from_file;
     }
     match key {
-        // Without the key, the file asks for the default.
+        // A file without the key asks for the default, which is IPv4 on and IPv6 off. Only the opposite value is a
+        // change.
         "enable_ipv4" => was_declared && value == "false",
         "enable_ipv6" => was_declared && value == "true",
         // A file without a subnet is content with any.
@@ -174,35 +181,36 @@ fn settings(ipv4: Option<bool>, ipv6: Option<bool>, subnets: &[IpamConfig], opti
         .iter()
         .map(|(key, value)| (format!("{OPTION_PREFIX}{key}"), value.clone()))
         .collect();
-    let mut add = |key: &str, value: &str| {
-        if !value.is_empty() {
-            let list = all.entry(key.to_owned()).or_default();
-            *list = format!("{list} {}", normalized(value)).trim_start().to_owned();
-        }
-    };
-    add(
-        "enable_ipv4",
-        &ipv4.map(|is_enabled| is_enabled.to_string()).unwrap_or_default(),
-    );
-    add(
-        "enable_ipv6",
-        &ipv6.map(|is_enabled| is_enabled.to_string()).unwrap_or_default(),
-    );
+    if let Some(is_enabled) = ipv4 {
+        append_value(&mut all, "enable_ipv4", &is_enabled.to_string());
+    }
+    if let Some(is_enabled) = ipv6 {
+        append_value(&mut all, "enable_ipv6", &is_enabled.to_string());
+    }
     for config in subnets {
-        add(SUBNET, &config.subnet);
-        add("gateway", &config.gateway);
-        add("ip_range", &config.ip_range);
+        append_value(&mut all, SUBNET, &config.subnet);
+        append_value(&mut all, "gateway", &config.gateway);
+        append_value(&mut all, "ip_range", &config.ip_range);
         for address in config.auxiliary_addresses.values() {
-            add("aux_addresses", address);
+            append_value(&mut all, "aux_addresses", address);
         }
     }
     all
 }
 
+/// Appends a value to the space-separated list under `key`. An empty value means that the setting is absent.
+fn append_value(settings: &mut StringMap, key: &str, value: &str) {
+    if !value.is_empty() {
+        let list = settings.entry(key.to_owned()).or_default();
+        *list = format!("{list} {}", normalized(value)).trim_start().to_owned();
+    }
+}
+
 /// Returns an address or a subnet in its canonical spelling, because IPv6 has several. Any other text stays as it is.
 fn normalized(text: &str) -> String {
     let (address, length) = text.split_at(text.find('/').unwrap_or(text.len()));
-    address
-        .parse::<IpAddr>()
-        .map_or_else(|_| text.to_owned(), |address| format!("{address}{length}"))
+    match address.parse::<IpAddr>() {
+        Ok(address) => format!("{address}{length}"),
+        Err(_) => text.to_owned(),
+    }
 }

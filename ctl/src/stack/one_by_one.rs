@@ -29,8 +29,8 @@ pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &Sta
             .done()
             .await?;
     }
-    let secrets = apply(client, Kind::Secret, &request).await?;
-    let configs = apply(client, Kind::Config, &request).await?;
+    let secret_ids = apply(client, Kind::Secret, &request).await?;
+    let config_ids = apply(client, Kind::Config, &request).await?;
     for ReleaseService {
         mut spec,
         registry_auth: auth,
@@ -45,10 +45,10 @@ pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &Sta
         }
         let container = spec.task_template.container_spec.get_or_insert_default();
         for secret in &mut container.secrets {
-            secret.secret_id = secrets.get(&secret.secret_name).cloned().unwrap_or_default();
+            secret.secret_id = secret_ids.get(&secret.secret_name).cloned().unwrap_or_default();
         }
         for config in &mut container.configs {
-            config.config_id = configs.get(&config.config_name).cloned().unwrap_or_default();
+            config.config_id = config_ids.get(&config.config_name).cloned().unwrap_or_default();
         }
         announce(&spec.name, known)?;
         if let Some(existing) = known.service(&spec.name) {
@@ -85,7 +85,8 @@ pub(super) fn announce(name: &str, known: &StackObjects) -> Result<(), Error> {
     }
 }
 
-/// Creates the missing objects, and sends the existing ones for the managers to compare. Returns all IDs by name.
+/// Creates the secrets or configs that are missing, and updates those that exist; the managers find out whether the
+/// data has changed. Returns the IDs by name, including those of external objects.
 async fn apply(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<BTreeMap<String, String>, Error> {
     let known = find_existing(client, kind, request).await?;
     let mut identifiers: BTreeMap<String, String> = known

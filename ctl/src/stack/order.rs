@@ -1,4 +1,4 @@
-//! The order in which deployed services start and stop, which their labels record.
+//! Derives the order in which deployed services start and stop from the dependencies that their labels record.
 
 use shoal_api::types::Service;
 use shoal_plan::Names;
@@ -33,7 +33,8 @@ pub(super) fn stages(stack: &str, mut waiting: Vec<Service>) -> Vec<Vec<Service>
     stages
 }
 
-/// Returns the full names of the dependencies that must have done more than start.
+/// Returns the dependencies that must be healthy or completed before the service starts, by their full names. Those
+/// that only need to have started are left out.
 pub(super) fn conditions(stack: &str, service: &Service) -> Vec<(String, Condition)> {
     let mut conditions = Vec::new();
     for entry in label::entries(&service.spec.labels, DEPENDS_ON) {

@@ -1,7 +1,7 @@
-//! What a project's files say about its services and volumes, for the commands that release nothing.
+//! Answers questions about the services and volumes in a project's files, for the commands that release nothing.
 //!
-//! The files are merged but not converted, so these commands work without most variables, and without the other files
-//! that a release would read.
+//! An *outline* is the merged files, not converted to specs. These commands therefore work without most variables, and
+//! without the other files that a release would read. Services go by their full names here, such as `shop_web`.
 
 use serde_json::Value;
 use shoal_compose::{service_name, texts};
@@ -70,7 +70,8 @@ impl Outline {
             .collect()
     }
 
-    /// Returns whether `logs` and a foreground `up` show a service that they do not name.
+    /// Returns false if the service has `attach: false`. `logs` and a foreground `up` then show its output only on
+    /// request.
     pub(super) fn is_attached(&self, name: &str) -> bool {
         !texts(&self.service(name)["attach"]).iter().any(|word| is_false(word))
     }
@@ -80,12 +81,14 @@ impl Outline {
         let service = self.service(name);
         let mut needs = Vec::new();
         let mut add = |reference: &str, passes_restart| {
+            // A link or a `volumes_from` entry may have a suffix, as in `db:alias` or `db:ro`.
             let key = reference.split(':').next().unwrap_or(reference);
             needs.push(Need {
                 name: service_name(&self.stack, key),
                 passes_restart,
             });
         };
+        // As in Compose, links and shared namespaces always pass on a restart, and `depends_on` only if it says so.
         match &service["depends_on"] {
             Value::Object(entries) => {
                 for (key, options) in entries {
@@ -117,42 +120,43 @@ impl Outline {
         needs
     }
 
-    /// Returns what Compose calls the project for a command: the named services with their dependencies, or else those
-    /// of the active profiles.
+    /// Returns the services that a command acts on: the named ones with their dependencies, or those of the active
+    /// profiles if none is named. A dependency is left out if none of its profiles is enabled.
     pub(super) fn selected(&self, named: &Names) -> Names {
-        let mut names = self.active();
         if named.is_empty() {
-            return names;
+            return self.active();
         }
-        // Naming a service activates its profiles, but not those of a dependency that is not required.
-        let profiles: Vec<String> = named
-            .iter()
-            .flat_map(|name| texts(&self.service(name)["profiles"]))
-            .collect();
-        let shares_profile = |service: &Value| {
-            texts(&service["profiles"])
-                .iter()
-                .any(|profile| profiles.contains(profile))
-        };
-        names.extend(
-            self.entries()
-                .filter(|(_, service)| shares_profile(service))
-                .map(|(name, _)| name),
-        );
+        let enabled = self.enabled_by(named);
         let mut selected = named.clone();
-        let mut open: Vec<String> = named.iter().cloned().collect();
-        while let Some(name) = open.pop() {
+        let mut unvisited: Vec<String> = named.iter().cloned().collect();
+        while let Some(name) = unvisited.pop() {
             for need in self.needs(&name) {
-                if names.contains(&need.name) && !selected.contains(&need.name) {
+                if enabled.contains(&need.name) && !selected.contains(&need.name) {
                     selected.insert(need.name.clone());
-                    open.push(need.name);
+                    unvisited.push(need.name);
                 }
             }
         }
         selected
     }
 
-    /// Returns the facts by which `down` decides.
+    /// Returns the services of the active profiles, and those of the profiles that the `named` services are in.
+    fn enabled_by(&self, named: &Names) -> Names {
+        let named_profiles: Vec<String> = named
+            .iter()
+            .flat_map(|name| texts(&self.service(name)["profiles"]))
+            .collect();
+        let mut enabled = self.active();
+        for (name, service) in self.entries() {
+            let profiles = texts(&service["profiles"]);
+            if profiles.iter().any(|profile| named_profiles.contains(profile)) {
+                enabled.insert(name);
+            }
+        }
+        enabled
+    }
+
+    /// Returns what `down` must know of the files: their services, the selected ones, and the declared volumes.
     pub(super) fn files(&self, named: &Names) -> Files {
         let selected = self.selected(named);
         let mounts = selected
@@ -164,6 +168,7 @@ impl Outline {
         for (key, declaration) in self.document["volumes"].as_object().into_iter().flatten() {
             let external = &declaration["external"];
             let is_external = is_true(external);
+            // The legacy `external.name` takes precedence over `name`.
             let mut given = texts(&external["name"]).into_iter().chain(texts(&declaration["name"]));
             let default = if is_external {
                 key.clone()

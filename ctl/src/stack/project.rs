@@ -82,7 +82,8 @@ impl ProjectFlags {
         .load(&name, Dialect::Project, builds)
     }
 
-    /// Like [`Self::outline`], for a command of Compose, which looks for no files if a flag gives the project's name.
+    /// Like [`Self::outline`], but returns `None` if `--project-name` is given and no file is named. As in Compose, the
+    /// command then ignores any files in the current directory.
     pub(super) fn given_outline(&self, sections: &[&str], keys: &[&str]) -> Result<Option<Outline>, Error> {
         let names_files =
             !self.file.is_empty() || environment().get("COMPOSE_FILE").is_some_and(|list| !list.is_empty());
@@ -90,7 +91,7 @@ impl ProjectFlags {
             return Ok(None);
         }
         match self.outline(sections, keys)? {
-            // Otherwise every service would be an orphan.
+            // An empty file is refused, because every deployed service would count as an orphan.
             Some(outline) if outline.document.is_null() => Err(Error::usage(
                 "the Compose file is empty",
                 "name another with --file, or give only --project-name",
@@ -99,8 +100,11 @@ impl ProjectFlags {
         }
     }
 
-    /// Returns the merged files, or `None` if there are none. Variables are replaced only in the top-level `sections` and
-    /// in the services' `keys`, so that the others need no values, unless the files refer to other files or services.
+    /// Returns the merged files, or `None` if there are none.
+    ///
+    /// Variables are replaced only in the top-level `sections` and in the services' `keys`, so the variables elsewhere
+    /// need no values. The exception is a project with `include`, or with `extends` if any `keys` are asked for:
+    /// resolving those replaces all variables.
     pub(super) fn outline(&self, sections: &[&str], keys: &[&str]) -> Result<Option<Outline>, Error> {
         let Some(files) = self.files()? else { return Ok(None) };
         let stack = self.name()?;
@@ -147,7 +151,7 @@ impl ProjectFlags {
     pub(super) fn find(&self) -> Result<(String, FileFlags), Error> {
         let Some(files) = self.files()? else {
             return Err(Error::usage(
-                format!("no compose.yaml in {} or its parents", self.start()?.display()),
+                format!("no compose.yaml in {} or its parents", self.search_start()?.display()),
                 "change to the project's directory, or name the file with --file",
             ));
         };
@@ -176,13 +180,13 @@ impl ProjectFlags {
             ..FileFlags::default()
         };
         if files.compose_file.is_empty() {
-            let start = self.start()?;
-            let here = self.env_files(&start);
-            let variables = Reader::default().variables(&here, &environment())?;
+            let start = self.search_start()?;
+            let start_env_files = self.env_files(&start);
+            let variables = Reader::default().variables(&start_env_files, &environment())?;
             match variables.get("COMPOSE_FILE").filter(|list| !list.is_empty()) {
                 Some(list) => {
                     files.compose_file = list.split(':').map(PathBuf::from).collect();
-                    files.env_file = here;
+                    files.env_file = start_env_files;
                 }
                 None => files.compose_file = default_files(&start),
             }
@@ -190,12 +194,14 @@ impl ProjectFlags {
         if files.compose_file.is_empty() {
             return Ok(None);
         }
+        // The project directory's variables go first, so that those from the file that set `COMPOSE_FILE` override
+        // them.
         files.env_file.splice(0..0, self.env_files(&files.directory()?));
         Ok(Some(files))
     }
 
     /// Returns the directory in which the search for the files begins.
-    fn start(&self) -> Result<PathBuf, Error> {
+    fn search_start(&self) -> Result<PathBuf, Error> {
         let directory = self.project_directory.as_deref().unwrap_or(Path::new("."));
         directory.canonicalize().map_err(Error::file("open", directory))
     }
@@ -251,6 +257,7 @@ fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> R
             return Ok(normalized(&name));
         }
     }
+    // A path that ends in `..` has no name until it is resolved.
     let resolved = if directory.file_name().is_some() {
         directory.into()
     } else {

@@ -21,7 +21,7 @@ use crate::limits::FIRST_POLL_INTERVAL;
 
 /// The format version from which daemons apply `KeepSecrets`. Earlier ones would ignore it.
 const KEEP_SECRETS_VERSION: u32 = 12;
-/// The same for `KeepFailed` and `Recreate`.
+/// The format version from which daemons apply `KeepFailed` and `Recreate`.
 const COMPOSE_OPTIONS_VERSION: u32 = 13;
 /// The pause between two polls is the time that the release has taken so far, divided by this.
 const ELAPSED_TIME_PER_PAUSE: u32 = 16;
@@ -50,6 +50,7 @@ pub(super) struct ReleaseFlags {
     pub(super) until_ready: bool,
 }
 
+/// Fails if the daemon's format version is below `version`.
 async fn require_version(client: &Client, version: u32, action: &'static str) -> Result<(), Error> {
     let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
     if info.format_version < version {
@@ -118,11 +119,12 @@ impl ReleaseFlags {
         self.monitor.is_some() || self.timeout.is_some() || self.keep_secrets
     }
 
+    /// Returns the monitoring period: how long the managers watch for failures once all services are ready.
     fn monitor(&self) -> Nanoseconds {
-        Nanoseconds(
-            self.monitor
-                .map_or(RELEASE_MONITOR.as_nanos().try_into().unwrap_or_default(), |time| time.0),
-        )
+        match self.monitor {
+            Some(time) => Nanoseconds(time.0),
+            None => Nanoseconds(RELEASE_MONITOR.as_nanos().try_into().unwrap_or_default()),
+        }
     }
 
     /// Bounds the wait for a release that is not atomic. The managers bound an atomic one.
@@ -185,6 +187,7 @@ impl ReleaseFlags {
         self.until_ready && revision.state == RevisionState::Monitoring && revision.failure.is_none() && !prunes
     }
 
+    /// Polls the revision and shows its progress, until it ends or is ready enough. Returns its last state.
     async fn watch(&self, client: &Client, mut revision: Revision, screen: Screen) -> Result<Revision, Error> {
         let mut follow = Follow::new(
             Operation::Release {
@@ -234,6 +237,7 @@ fn service_status<'a>(revision: &Revision, service: &'a RevisionService) -> &'a 
     }
 }
 
+/// Returns whether a failed release was reverted except for some services, which are marked `kept`.
 fn is_partly_reverted(revision: &Revision) -> bool {
     revision.state == RevisionState::Failed && revision.services.iter().any(|service| service.kept)
 }

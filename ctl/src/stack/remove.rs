@@ -34,8 +34,9 @@ pub(super) async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Erro
     for stack in &args.stacks {
         let members = StackObjects::fetch(client, stack).await?;
         if members.services.is_empty() {
-            // The history goes with the last service, but a first release that was reverted has left no service. The
-            // call may fail, because an older daemon has no history.
+            // The managers delete a stack's history with its last service. If the first release was reverted, there is
+            // a history but no service, so it is deleted here. A failure is ignored, because an older daemon keeps no
+            // history.
             drop(client.delete(revisions_path(stack), "remove the history").done().await);
         }
         if members.is_empty() {
@@ -103,11 +104,14 @@ pub(super) fn other_members(members: &StackObjects) -> impl Iterator<Item = Memb
 async fn remove_other_members(client: &Client, members: &StackObjects, failures: &mut Vec<Error>) -> Result<(), Error> {
     for member in other_members(members) {
         print_line(&format!("Removing {} {}", member.kind, member.name))?;
-        failures.extend(member.remove(client).await.err());
+        if let Err(error) = member.remove(client).await {
+            failures.push(error);
+        }
     }
     Ok(())
 }
 
+/// Removes the services, and adds each failed request to `failures`. It returns an error only if it cannot print.
 pub(super) async fn remove_services<'a>(
     client: &Client,
     services: impl Iterator<Item = &'a Service>,

@@ -65,6 +65,7 @@ pub(super) async fn prepare(client: &Client, stack: &Stack, known: &StackObjects
     Ok(request)
 }
 
+/// Fails if the swarm lacks one of the external networks.
 async fn check_networks(client: &Client, external: &[String]) -> Result<(), Error> {
     for name in external {
         let call = client
@@ -81,18 +82,18 @@ async fn check_networks(client: &Client, external: &[String]) -> Result<(), Erro
     Ok(())
 }
 
-/// Completes the entries that have only a name.
+/// Turns each bare `NAME` into `NAME=VALUE` if `variables` has a value for it. Other entries stay as they are.
 pub(super) fn with_values(entries: &[String], variables: &Variables) -> Vec<String> {
     entries
         .iter()
-        .map(|entry| {
-            variables
-                .get(entry)
-                .map_or_else(|| entry.clone(), |value| format!("{entry}={value}"))
+        .map(|entry| match variables.get(entry) {
+            Some(value) => format!("{entry}={value}"),
+            None => entry.clone(),
         })
         .collect()
 }
 
+/// Returns the data of the secret or config `name`. It is empty if a driver provides the data.
 pub(super) fn read_data(name: &str, source: &DataSource, variables: &Variables) -> Result<Vec<u8>, Error> {
     Ok(match source {
         DataSource::File(file) => input::read(file, SECRET_OR_CONFIG_BYTES_MAX)?,
@@ -117,6 +118,7 @@ pub(super) fn read_data(name: &str, source: &DataSource, variables: &Variables) 
 pub(super) async fn find_existing(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<Vec<Secret>, Error> {
     let wanted = kind.choose(&request.secrets, &request.configs);
     let referred = request.services.iter().flat_map(|service| kind.names_in(&service.spec));
+    // The names have the form of a filter's values, in which each maps to `true`.
     let names: BTreeMap<String, bool> = referred
         .chain(wanted.iter().map(|spec| spec.name.clone()))
         .map(|name| (name, true))
@@ -129,10 +131,10 @@ pub(super) async fn find_existing(client: &Client, kind: Kind, request: &Release
         .filters(&[("name".to_owned(), names.clone())].into())
         .fetch()
         .await?;
-    let exists = |name: &String| {
+    let will_exist = |name: &String| {
         wanted.iter().any(|spec| spec.name == *name) || known.iter().any(|known| known.spec.name == *name)
     };
-    match names.into_keys().find(|name| !exists(name)) {
+    match names.into_keys().find(|name| !will_exist(name)) {
         Some(name) => Err(Error::Reference {
             kind: kind.choose("secret", "config"),
             name,

@@ -1,4 +1,5 @@
-//! Sends the edits of a project's secrets and configs, and guards those that other files have deployed.
+//! Adjusts the secrets and configs in a project's release. It adds those whose files were edited, and refuses to change
+//! those that services from other Compose files use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use shoal_plan::{EditedSecret, SecretName};
 use super::request::find_existing;
 use crate::secret_config::Kind;
 
-/// Adds the secrets and configs of deployed services with their new data, unless the request has them.
+/// Adds each edited secret or config to the request, with its deployed spec and its file's new data. It skips those
+/// that the request already has, and those that are not deployed.
 pub(super) async fn add_edited(
     client: &Client,
     request: &mut ReleaseRequest,
@@ -48,7 +50,8 @@ pub(super) fn omit(request: &mut ReleaseRequest, names: &BTreeSet<SecretName>) {
         .retain(|spec| !names.contains(&SecretName::Config(spec.name.clone())));
 }
 
-/// Fails if the request would change the data of one of the `protected` secrets or configs.
+/// Fails if the request would change the data of one of the `protected` secrets or configs. `protected` maps each to
+/// the spec of a deployed service that uses it.
 pub(super) async fn check_unchanged(
     client: &Client,
     stack: &str,
@@ -70,18 +73,18 @@ pub(super) async fn check_unchanged(
     preview
         .configs
         .retain(|spec| protected.contains_key(&SecretName::Config(spec.name.clone())));
-    let Some(user) = protected.values().next() else {
+    let Some(deployed_spec) = protected.values().next() else {
         return Ok(());
     };
     if preview.secrets.is_empty() && preview.configs.is_empty() {
         return Ok(());
     }
-    // A release needs a service. One that is deployed as it is adds no change to the preview.
+    // A release must have a service. A deployed service with its current spec adds no change to the preview.
     preview.services.push(ReleaseService {
-        spec: (*user).clone(),
+        spec: (*deployed_spec).clone(),
         ..ReleaseService::default()
     });
-    // Only the managers can compare the contents of secrets.
+    // Only the managers can read the data of secrets, so a dry run makes them compare it.
     let revision: Revision = client
         .post(revisions_path(stack), "compare the secrets")
         .json(&preview)

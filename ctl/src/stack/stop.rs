@@ -1,9 +1,11 @@
 //! Stops or removes services, those that depend on others first.
 //!
-//! A stopped service has the label `shoal.stopped`, so that its state is in the swarm and the rest of its spec stays.
+//! A service is stopped by giving it the label `shoal.stopped`. The swarm thus remembers the state, and the rest of the
+//! spec stays.
 //!
-//! A node kills a task when its grace period ends. For a shorter timeout, the client kills it earlier. For a longer one,
-//! the client sends the stop signal itself, and tells the managers only when one grace period of the timeout is left.
+//! A node kills a stopping task when the service's grace period ends, so the client must enforce any other `--timeout`.
+//! If the timeout is shorter, the client kills the task itself. If it is longer, the client sends the stop signal
+//! itself and waits for the extra time. Only then does it stop or remove the service, which starts the grace period.
 
 use std::time::Duration;
 
@@ -32,7 +34,8 @@ pub(super) enum Ending {
     Remove,
 }
 
-/// Returns once the containers have stopped. `seconds` replaces each service's grace period.
+/// Stops or removes the services, and returns once their containers have stopped. `seconds` replaces each service's
+/// grace period.
 pub(super) async fn end_services(
     client: &Client,
     stack: &str,
@@ -99,7 +102,8 @@ fn check(service: &Service, ending: Ending, limit: Option<Duration>) -> Result<(
         .container_spec
         .as_ref()
         .is_some_and(|container| container.labels.contains_key(PRE_STOP));
-    // The node runs the hooks, so the client's own signal would come before them.
+    // A longer timeout makes the client send the stop signal itself. That signal would arrive before the node has run
+    // the `pre_stop` hooks.
     if has_hooks && limit.is_some_and(|limit| limit > period) {
         return Err(Error::usage(
             format!("--timeout exceeds the grace period of service {name}, {period:?}, which has pre_stop hooks"),
@@ -161,7 +165,7 @@ struct InspectedConfig {
 /// Sends a container its stop signal, and waits at most `limit` for it to exit.
 async fn stop_gently(client: &Client, task: &Task, limit: Duration) -> Result<(), Error> {
     let container = container_id(task);
-    // The service's spec does not have the signal if the image names it.
+    // Ask the container, because a stop signal that comes from the image is not in the service's spec.
     let inspection: Inspection = client
         .get(format!("/containers/{container}/json"), "inspect the task")
         .fetch()

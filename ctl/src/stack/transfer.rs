@@ -2,6 +2,8 @@
 //!
 //! An *immutable copy* of a path travels with the release, as a config, a secret or an image. The *stack's copy* is a
 //! volume for the paths that services write to. A node fills it once from an image, and later gets only the edits.
+//!
+//! The copy holds a *record* of what was last sent to it, by which the client tells its own edits from a service's.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -176,9 +178,9 @@ impl<'a> Sender<'a> {
         }
         let append = move |archive: &mut Archive<'_>| {
             let mut added_parents = BTreeSet::new();
-            for (tree, top) in &trees {
-                append_parents(archive, top, &mut added_parents)?;
-                tree.append_to(archive, top, Times::Own)?;
+            for (tree, path_in_volume) in &trees {
+                append_parents(archive, path_in_volume, &mut added_parents)?;
+                tree.append_to(archive, path_in_volume, Times::Own)?;
             }
             append_file(archive, RECORD_PATH, &record)
         };
@@ -210,6 +212,7 @@ fn append_parents<'p>(archive: &mut Archive<'_>, path: &'p Path, added: &mut BTr
     Ok(())
 }
 
+/// Warns of the files that the copy keeps although this checkout lacks them.
 fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
     if kept.is_empty() {
         return;
@@ -218,7 +221,8 @@ fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
         "WARNING: the swarm keeps {}, which this checkout lacks",
         comparison.list(kept)
     );
-    // `replace` refuses to delete a file that is itself mounted.
+    // Suggest `replace` only for a file inside a mounted directory, because it refuses to delete a file that is itself
+    // mounted.
     if let Some(path) = kept.iter().find(|path| !comparison.is_named(path)) {
         warning += &format!(
             "; `shoal compose replace {}` would delete that one",
@@ -228,6 +232,7 @@ fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
     note(&warning);
 }
 
+/// Warns of the files that are not sent because another checkout has sent a newer version.
 fn warn_of_overridden(comparison: &Comparison<'_>, overridden: &[String]) {
     let Some(first) = overridden.first() else { return };
     note(&format!(

@@ -26,6 +26,7 @@ use crate::archive::upload;
 use crate::limits::PROJECT_FILE_HEAD_BYTES;
 use crate::staging::STAGING_PREFIX;
 
+/// The size of a block in a tar archive. Headers take one block, and names and contents are padded to whole blocks.
 const BLOCK_BYTES: u64 = 512;
 
 /// The files at and below a path. A missing path is an empty directory.
@@ -40,8 +41,9 @@ pub(super) struct Tree {
 /// Which modification times the files have in an archive.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Times {
+    /// Each file keeps its modification time.
     Own,
-    /// The archive then depends only on names, contents, modes and owners.
+    /// Each file's time is derived from its content, so the archive depends only on names, contents, modes and owners.
     FromContent,
 }
 
@@ -59,7 +61,8 @@ impl Tree {
             if is_whiteout && path != root {
                 return Err(format!("an image cannot have the name of {}", path.display()));
             }
-            // A long name takes a header and blocks of its own.
+            // Assume the worst case: besides the entry's header, a long name needs a second header and blocks of its
+            // own.
             bytes += 2 * BLOCK_BYTES + (path.as_os_str().len() as u64).next_multiple_of(BLOCK_BYTES);
             if metadata.is_file() {
                 bytes += metadata.len().next_multiple_of(BLOCK_BYTES);
@@ -127,18 +130,19 @@ impl Tree {
         }
     }
 
-    /// Adds the files to an archive, in which the tree's root has the name `top`.
-    pub(super) fn append_to(&self, archive: &mut Archive<'_>, top: &Path, times: Times) -> Result<(), Error> {
-        let top = if top.as_os_str().is_empty() {
+    /// Adds the files to an archive, in which the tree's root has the name `root_name`.
+    pub(super) fn append_to(&self, archive: &mut Archive<'_>, root_name: &Path, times: Times) -> Result<(), Error> {
+        let root_name = if root_name.as_os_str().is_empty() {
             Path::new(".")
         } else {
-            top
+            root_name
         };
+        // A missing path is sent as an empty directory.
         if self.entries.is_empty() {
-            append_directory(archive, top)?;
+            append_directory(archive, root_name)?;
         }
         for (path, metadata) in &self.entries {
-            let mut name = top.to_owned();
+            let mut name = root_name.to_owned();
             name.extend(path.strip_prefix(&self.root).unwrap_or(path));
             append(archive, path, &name, metadata, times).map_err(Error::file("send", path))?;
         }
@@ -215,7 +219,8 @@ fn header(kind: EntryType, mode: u32, uid: u32, gid: u32) -> Header {
     header
 }
 
-/// The start of 1981. Zip archives cannot hold much earlier times.
+/// The earliest time that this module makes up for an entry: the start of 1981. A service may put the files into a Zip
+/// archive, which cannot hold times before 1980.
 const TIMES_FROM: u64 = 347_155_200;
 
 /// Adds the local file, directory or symlink at `path` to the archive as `name`.
@@ -242,8 +247,9 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
     let mut head = vec![0; metadata.len().min(PROJECT_FILE_HEAD_BYTES) as usize];
     content.read_exact(&mut head)?;
     if times == Times::FromContent {
-        // Web servers and interpreters take a file with the same time and size for unchanged, so the time is derived
-        // from the start of the content. 30 bits of seconds keep it before 2016.
+        // Web servers and interpreters assume that a file with the same time and size is unchanged, so different
+        // contents need different times. The time is a checksum of the start of the content, cut to 30 bits so that it
+        // lies before 2016 and never in the future.
         let mut checksum = flate2::Crc::new();
         checksum.update(&head);
         header.set_mtime(TIMES_FROM + u64::from(checksum.sum() >> 2));

@@ -69,7 +69,7 @@ impl SelectionFlags {
         }
     }
 
-    /// Loads the project, and enters the selection in the intent.
+    /// Loads the project, selects its services, and records the selection and these flags in `deploy.intent`.
     pub(super) fn load(
         &self,
         project: &ProjectFlags,
@@ -97,7 +97,8 @@ impl SelectionFlags {
 pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
     let mut deploy = args.deploy;
     let selection = args.selection.load(&args.project, args.no_deps, &mut deploy)?;
-    // With these flags, `--wait` ends when the services are ready, and not after the monitoring period.
+    // Together with `--detach` or `--wait-timeout`, `--wait` returns as soon as the services are ready. Otherwise the
+    // command also waits out the period in which the managers watch for failures.
     let returns_early = deploy.release.wait.detach || args.wait_timeout.is_some();
     if args.wait && returns_early {
         deploy.release.wait.detach = false;

@@ -35,7 +35,8 @@ pub(super) async fn within(
         })?
 }
 
-/// Waits for the named services that lack running tasks. A release watches only those that it changes.
+/// Waits for those of the named services that lack running tasks. `up --wait` needs this, because a release watches
+/// only the services that it changes.
 pub(super) async fn until_running(client: &Client, stack: &str, names: &Names) -> Result<(), Error> {
     for service in stack_services(client, stack).await? {
         let is_short = service
@@ -58,8 +59,8 @@ pub(super) fn grace_period(spec: &ServiceSpec) -> Duration {
     given.map_or(STOP_GRACE_PERIOD, |nanos| Duration::from_nanos(nanos.unsigned_abs()))
 }
 
-/// Refuses a `--timeout` that cannot be applied where the managers stop the tasks, because the nodes kill a task after its
-/// grace period.
+/// Refuses a `--timeout` that is longer than a service's grace period. It is for the commands that leave the stopping
+/// to the managers: the node would kill the task at the end of the grace period anyway.
 pub(super) fn check_timeout(seconds: Option<u32>, services: &[Service]) -> Result<(), Error> {
     let Some(seconds) = seconds else { return Ok(()) };
     for Service { spec, .. } in services {
@@ -91,8 +92,8 @@ pub(super) async fn until_stopped(
     let mut announced = false;
     loop {
         let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
-        let is_open = |task: &&Task| is_awaited(task) && !has_ended(task) && !snapshot.is_away(task);
-        let mut tasks: Vec<&Task> = snapshot.tasks.iter().filter(is_open).collect();
+        let is_outstanding = |task: &&Task| is_awaited(task) && !has_ended(task) && !snapshot.is_away(task);
+        let mut tasks: Vec<&Task> = snapshot.tasks.iter().filter(is_outstanding).collect();
         if tasks.is_empty() {
             return Ok(());
         }
@@ -104,7 +105,8 @@ pub(super) async fn until_stopped(
                 .print_line(&format!("Waiting for {count} to stop; press Ctrl-C to stop waiting"))?;
         }
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            // A task that has yet to be told to stop would be replaced.
+            // Kill only the tasks that the managers have told to stop. They would replace any other task that is
+            // killed.
             tasks.retain(|task| task.desired_state >= TaskState::Shutdown);
             for container in tasks.into_iter().map(container_id) {
                 if !container.is_empty() && !killed.contains(container) {
@@ -130,13 +132,11 @@ pub(super) async fn kill_slow_tasks(client: &Client, stack: &str, limit: Duratio
         };
         let is_stopping =
             |task: &&Task| is_running(task) && task.desired_state >= TaskState::Shutdown && !snapshot.is_away(task);
-        for container in snapshot
-            .tasks
-            .iter()
-            .filter(is_stopping)
-            .map(container_id)
-            .filter(|id| !id.is_empty())
-        {
+        for task in snapshot.tasks.iter().filter(is_stopping) {
+            let container = container_id(task);
+            if container.is_empty() {
+                continue;
+            }
             let since = stopping_since.entry(container.to_owned()).or_insert_with(Instant::now);
             if since.elapsed() >= limit
                 && let Err(error) = send_signal(client, container, "SIGKILL").await

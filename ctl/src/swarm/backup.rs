@@ -140,7 +140,8 @@ fn passphrase(unencrypted: bool, file: Option<&Path>) -> Result<String, Error> {
     }
 }
 
-/// A UTF-8 byte order mark stays, because existing backups are encrypted with it.
+/// Decodes a passphrase file. A UTF-8 byte order mark is kept as part of the passphrase, because existing backups were
+/// encrypted with it and could not be restored otherwise.
 fn decode_passphrase(bytes: &[u8]) -> std::io::Result<String> {
     let Ok(text) = str::from_utf8(bytes) else {
         return shoal_syntax::text::decode(bytes).map_err(std::io::Error::other);

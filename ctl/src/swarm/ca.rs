@@ -52,6 +52,7 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
     }
     match args.ca_cert {
         Some(certificate) => spec.ca_config.signing_ca_cert = certificate,
+        // Raising this counter makes the managers generate a new certificate and key.
         None => spec.ca_config.force_rotate += 1,
     }
     if let Some(key) = args.ca_key {
@@ -74,23 +75,30 @@ pub(crate) async fn ca(args: CaArgs, client: &Client) -> Result<(), Error> {
 
 impl CaArgs {
     fn check(&self) -> Result<(), FlagError> {
-        let certificate = self.ca_cert.is_some();
-        let key = self.ca_key.is_some();
-        let external = !self.external_ca.is_empty();
-        let expiry = self.cert_expiry.is_some();
-        let flags = [
-            ("ca-cert", certificate),
-            ("ca-key", key),
-            ("cert-expiry", expiry),
-            ("external-ca", external),
+        let has_certificate = self.ca_cert.is_some();
+        let has_key = self.ca_key.is_some();
+        let has_external_ca = !self.external_ca.is_empty();
+        let rotation_flags = [
+            ("ca-cert", has_certificate),
+            ("ca-key", has_key),
+            ("cert-expiry", self.cert_expiry.is_some()),
+            ("external-ca", has_external_ca),
         ];
-        match flags.into_iter().find(|(_, is_given)| *is_given) {
-            Some((flag, _)) if !self.rotate => Err(FlagError::NoRotation(flag)),
-            _ if external && !certificate => Err(FlagError::ExternalCaAlone),
-            _ if key && !certificate => Err(FlagError::KeyAlone),
-            _ if certificate && !key && !external => Err(FlagError::NoSigner),
-            _ => Ok(()),
+        for (flag, is_given) in rotation_flags {
+            if is_given && !self.rotate {
+                return Err(FlagError::NoRotation(flag));
+            }
         }
+        if has_external_ca && !has_certificate {
+            return Err(FlagError::ExternalCaAlone);
+        }
+        if has_key && !has_certificate {
+            return Err(FlagError::KeyAlone);
+        }
+        if has_certificate && !has_key && !has_external_ca {
+            return Err(FlagError::NoSigner);
+        }
+        Ok(())
     }
 }
 

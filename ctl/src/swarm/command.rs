@@ -97,10 +97,11 @@ async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
     if args.force {
         call = call.query("force", "1");
     }
-    let before = standalone_networks(client).await;
+    // Leaving disconnects containers from overlay networks. Compare their networks before and after, to tell the user.
+    let networks_before = standalone_networks(client).await;
     call.done().await?;
     for (container, remaining) in standalone_networks(client).await {
-        let Some(earlier) = before.get(&container) else {
+        let Some(earlier) = networks_before.get(&container) else {
             continue;
         };
         for network in earlier.difference(&remaining) {
@@ -112,7 +113,8 @@ async fn leave(args: LeaveArgs, client: &Client) -> Result<(), Error> {
     print_line("Node left the swarm.")
 }
 
-/// Returns the networks of each running container that is no task. A failure must not keep the node from leaving.
+/// Returns the networks of each running standalone container, by its name. If the request fails, the result is empty,
+/// because that must not keep the node from leaving.
 async fn standalone_networks(client: &Client) -> BTreeMap<String, BTreeSet<String>> {
     let call = client.get("/containers/json", "list containers");
     let containers: Vec<ContainerSummary> = call.fetch().await.unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The flags of `shoal swarm update` for DNS providers and for the external account. The leader validates their labels.
+//! The flags of `shoal swarm update` for DNS providers and for ACME's external account binding (EAB). They set labels
+//! of the swarm, which the leader validates.
 
 use clap::Args;
 use shoal_api::types::{SwarmSpec, SystemInfo};
@@ -29,11 +30,19 @@ pub(super) struct DnsFlags {
 impl DnsFlags {
     /// Returns the labels that the flags change. An empty value removes one.
     pub(super) async fn into_labels(self, spec: &SwarmSpec, client: &Client) -> Result<Vec<(String, String)>, Error> {
-        let mut labels = Vec::from_iter(self.acme_eab.map(|secret| (ACME_EAB.to_owned(), secret)));
-        labels.extend(edit(spec, DNS_PROVIDERS, &self.dns_provider_add, &self.dns_provider_rm));
-        labels.extend(edit(spec, DNS_PUBLISH, &self.dns_publish_add, &self.dns_publish_rm));
+        let mut labels = Vec::new();
+        if let Some(secret) = self.acme_eab {
+            labels.push((ACME_EAB.to_owned(), secret));
+        }
+        if let Some(providers) = edit(spec, DNS_PROVIDERS, &self.dns_provider_add, &self.dns_provider_rm) {
+            labels.push(providers);
+        }
+        if let Some(hosts) = edit(spec, DNS_PUBLISH, &self.dns_publish_add, &self.dns_publish_rm) {
+            labels.push(hosts);
+        }
+        // An older daemon would store the labels and ignore them. All three need the same format version, so it is
+        // enough to check the first.
         if let Some(definition) = labels.first().and_then(|(key, _)| label::find(key)) {
-            // An older daemon would store the labels and ignore them.
             let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
             if info.format_version < definition.manager_format {
                 let message = "this daemon is too old for DNS providers and external accounts";

@@ -94,11 +94,14 @@ pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<()
 fn address_listing(status: &FloatingStatus) -> Listing {
     let mut rows = Vec::new();
     for entry in &status.addresses {
-        let state = match &entry.previous {
-            _ if status.paused => "paused".to_owned(),
-            _ if !entry.fault.is_empty() => entry.fault.clone(),
-            Some(previous) => format!("taking over from {}", previous.name),
-            None => "held".to_owned(),
+        let state = if status.paused {
+            "paused".to_owned()
+        } else if !entry.fault.is_empty() {
+            entry.fault.clone()
+        } else if let Some(previous) = &entry.previous {
+            format!("taking over from {}", previous.name)
+        } else {
+            "held".to_owned()
         };
         let holder = entry.holder.clone().unwrap_or_default().name;
         rows.push(
@@ -117,7 +120,7 @@ fn address_listing(status: &FloatingStatus) -> Listing {
     }
 }
 
-/// Prints the serving nodes, and the state of the DNS update and of the command.
+/// Prints the serving nodes, the state of the update of their DNS records, and the state of `--floating-command`.
 fn print_summary(status: FloatingStatus) -> Result<(), Error> {
     let mut serving: Vec<String> = status
         .serving
@@ -130,11 +133,11 @@ fn print_summary(status: FloatingStatus) -> Result<(), Error> {
     } else {
         serving.join(", ")
     };
-    let describe = |runs: Option<FloatingCommand>, lead_in: &str| match runs {
+    let describe = |outcome: Option<FloatingCommand>, error_prefix: &str| match outcome {
         None => "none".to_owned(),
         Some(_) if status.paused => "paused".to_owned(),
-        Some(runs) if !runs.error.is_empty() => format!("retrying; {lead_in}{}", runs.error),
-        Some(runs) if runs.current => "succeeded".to_owned(),
+        Some(outcome) if !outcome.error.is_empty() => format!("retrying; {error_prefix}{}", outcome.error),
+        Some(outcome) if outcome.current => "succeeded".to_owned(),
         Some(_) => "pending".to_owned(),
     };
     print_line(&format!("Serving: {serving}"))?;

@@ -39,6 +39,7 @@ pub(super) struct RouteFlags {
 impl RouteFlags {
     /// Returns the labels of the flags that were given.
     pub(super) fn into_labels(mut self) -> Result<Vec<(String, String)>, Error> {
+        // The label holds the certificate itself, so the file's name is replaced with its content.
         if let Some(file) = &mut self.acme_ca
             && !file.is_empty()
         {

@@ -142,9 +142,16 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     flag_labels.extend(args.backups.into_labels());
     flag_labels.extend(args.dns.into_labels(&spec, client).await?);
     flag_labels.extend(args.floating.into_labels(&spec, client).await?);
-    flag_labels.extend(args.alert_delay.map(|delay| (ALERT_DELAY.to_owned(), delay)));
-    flag_labels.extend(args.user_port.map(|port| (USERS_PORT.to_owned(), port)));
-    flag_labels.extend(args.user_names.map(|names| (USERS_NAMES.to_owned(), names)));
+    let plain_flags = [
+        (ALERT_DELAY, args.alert_delay),
+        (USERS_PORT, args.user_port),
+        (USERS_NAMES, args.user_names),
+    ];
+    for (key, value) in plain_flags {
+        if let Some(value) = value {
+            flag_labels.push((key.to_owned(), value));
+        }
+    }
     let has_labels = !args.label_add.is_empty() || !args.label_rm.is_empty() || !flag_labels.is_empty();
     for (key, value) in flag_labels {
         if value.is_empty() {
@@ -154,7 +161,11 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
         }
     }
     if let Some(size) = &args.log_max_size {
-        spec.task_defaults.log_driver = (!size.is_empty()).then(|| limited_logs(size));
+        spec.task_defaults.log_driver = if size.is_empty() {
+            None
+        } else {
+            Some(limited_logs(size))
+        };
     }
     let has_changes = has_labels || args.autolock.is_some() || args.log_max_size.is_some() || args.settings.given();
     if !has_changes {
@@ -168,8 +179,10 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     Ok(())
 }
 
-/// An older daemon would store a default for routes, and ignore it.
+/// Fails if the daemon is too old for swarm-wide defaults of route options. It would store their labels and ignore
+/// them.
 async fn check_route_defaults(client: &Client) -> Result<(), Error> {
+    /// The first format version that applies those defaults.
     const FORMAT_VERSION_MIN: u32 = 16;
     let action = "set a default for routes";
     let info: SystemInfo = client.get("/info", action).fetch().await?;
@@ -181,12 +194,17 @@ async fn check_route_defaults(client: &Client) -> Result<(), Error> {
 }
 
 impl SettingsFlags {
+    /// Returns whether any of these flags was given.
     fn given(&self) -> bool {
-        let times =
-            self.cert_expiry.is_some() || self.dispatcher_heartbeat.is_some() || self.node_grace_period.is_some();
-        let counts = self.max_snapshots.is_some() || self.snapshot_interval.is_some();
-        let others = !self.external_ca.is_empty() || self.task_history_limit.is_some();
-        times || counts || others || self.wait_for_volumes.is_some() || self.encrypt_networks.is_some()
+        self.cert_expiry.is_some()
+            || self.dispatcher_heartbeat.is_some()
+            || self.encrypt_networks.is_some()
+            || !self.external_ca.is_empty()
+            || self.max_snapshots.is_some()
+            || self.node_grace_period.is_some()
+            || self.snapshot_interval.is_some()
+            || self.task_history_limit.is_some()
+            || self.wait_for_volumes.is_some()
     }
 }
 
@@ -198,7 +216,8 @@ pub(super) struct Rotation {
     pub(super) unlock_key: bool,
 }
 
-/// Posts a spec at the version that was read.
+/// Updates the swarm's spec. `version` is the version that was read, so the update fails if the swarm has changed
+/// since.
 pub(super) async fn send(client: &Client, version: u64, spec: &SwarmSpec, rotation: Rotation) -> Result<(), Error> {
     let call = client
         .post("/swarm/update", "update the swarm")

@@ -31,7 +31,7 @@ pub(super) async fn disk_usage(args: DiskUsageArgs, client: &Client) -> Result<u
     }
     let mut usage: DiskUsage = client.get("/system/df", "measure the disk usage").fetch().await?;
     if args.format.is_some() {
-        // Scripts expect Docker's four rows.
+        // Scripts expect Docker's four rows, so leave out Shoal's row for logs.
         usage.logs = None;
     }
     if args.verbose {
@@ -64,6 +64,7 @@ impl Totals {
 
     fn row(&self, kind: &str) -> Row {
         let free = self.bytes - self.active_bytes;
+        // As in Docker, the row of the build cache has no percentage.
         let share = if self.bytes > 0 && kind != BUILD_CACHE {
             format!(" ({}%)", free.saturating_mul(100) / self.bytes)
         } else {
@@ -83,7 +84,8 @@ fn summary(usage: &DiskUsage) -> Listing {
     for image in usage.images.iter().flatten() {
         images.add(unique_size(image), image.containers > 0);
     }
-    // The total also has the shared layers.
+    // The sum so far has only the layers that belong to one image. The daemon's total also counts each shared layer,
+    // once.
     images.bytes = usage.layers_size;
     let mut containers = Totals::default();
     for container in usage.containers.iter().flatten() {
@@ -231,11 +233,12 @@ fn section<const N: usize>(title: &str, headers: [&str; N], rows: impl Iterator<
     format!("{title}\n\n{}", aligned(&rows))
 }
 
+/// Returns the number of containers that use the volume, and its size in bytes, which is negative if unknown.
 fn links_and_size(volume: &Volume) -> (i64, i64) {
     volume
         .usage_data
         .as_ref()
-        .map_or((0, -1), |usage| (usage.ref_count, usage.size))
+        .map_or((0, UNKNOWN_SIZE), |usage| (usage.ref_count, usage.size))
 }
 
 /// A negative size is unknown.
@@ -247,6 +250,8 @@ fn size(bytes: i64) -> String {
     }
 }
 
+/// The API's value for a size that was not measured.
+const UNKNOWN_SIZE: i64 = -1;
 const BUILD_CACHE: &str = "Build Cache";
 const IMAGE_HEADERS: [&str; 8] = [
     "REPOSITORY",

@@ -1,4 +1,4 @@
-//! `shoal info`.
+//! `shoal info`: prints the daemon's state and settings in Docker's layout.
 
 use std::fmt::{self, Write};
 
@@ -50,6 +50,7 @@ fn write_info(out: &mut String, info: &SystemInfo) -> fmt::Result {
     )?;
     writeln!(out, " Images: {}", info.images)?;
     writeln!(out, " Server Version: {}", info.server_version)?;
+    // A daemon that reports no format version, such as dockerd, gets no line for it.
     if info.format_version != 0 {
         writeln!(out, " Format Version: {}", info.format_version)?;
     }

@@ -51,7 +51,8 @@ async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value
     {
         let path = format!("{}{name}{}", kind.prefix, kind.suffix);
         match client.get(path, "inspect the object").fetch::<Value>().await {
-            // The container of a task on another node, by name. Without `--type`, that name means the task.
+            // A response with `ServiceID` means that the name is that of a task on another node. Without `--type`, that
+            // name should give the task and not its container, so the search goes on.
             Ok(object) if wanted.is_none() && kind.name == "container" && object.get("ServiceID").is_some() => {}
             Ok(object) => return Ok(object),
             Err(Error::Api { status: 404, .. }) => {}
@@ -67,6 +68,7 @@ async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value
     })
 }
 
+/// The kinds in the order in which they are tried.
 const KINDS: [ObjectKind; 9] = [
     ObjectKind {
         name: "container",

@@ -14,12 +14,12 @@ use crate::output::{Inspection, decode_for_display};
 pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
     let mut server: Value = client.get("/version", ACTION).fetch().await?;
-    // The server reports a release of Docker, with its own as build metadata.
-    if let Some((_, own)) = server["Version"]
+    // The server reports `DOCKER_VERSION+shoal.SHOAL_VERSION`. Show only Shoal's version.
+    if let Some((_, shoal_version)) = server["Version"]
         .as_str()
         .and_then(|version| version.split_once("+shoal."))
     {
-        server["Version"] = own.into();
+        server["Version"] = shoal_version.into();
     }
     if let Inspection::Pretty = inspection {
         let server: SystemVersion = decode_for_display(server, ACTION)?;
@@ -29,7 +29,8 @@ pub(crate) async fn version(args: FormatArgs, client: &Client) -> Result<u8, Err
             "Version": env!("CARGO_PKG_VERSION"),
             "GitCommit": COMMIT,
             "ApiVersion": client.version(),
-            "DefaultAPIVersion": API_VERSION_MAX.to_string(), "Os": std::env::consts::OS,
+            "DefaultAPIVersion": API_VERSION_MAX.to_string(),
+            "Os": std::env::consts::OS,
             "Arch": arch(),
         });
         print_formatted(&inspection.render(&[json!({ "Client": client, "Server": server })])?)?;

@@ -26,10 +26,8 @@ impl ContextFlags {
     /// Makes the call that issues the credentials, and writes them. The file is opened first: the daemon does not keep
     /// the key, so it would be lost if the file could not be created.
     pub(super) async fn save(self, user: &str, call: Call<'_>) -> Result<(), Error> {
-        let call = call.query_if(
-            "lifetime",
-            self.expiry.map(|expiry| (expiry.0 / 1_000_000_000).to_string()),
-        );
+        let lifetime_seconds = self.expiry.map(|expiry| (expiry.0 / 1_000_000_000).to_string());
+        let call = call.query_if("lifetime", lifetime_seconds);
         let path = self.output.unwrap_or_else(|| format!("{user}.dockercontext").into());
         let failed = |source| Error::Local {
             action: format!("write {}", path.display()),
@@ -49,6 +47,7 @@ impl ContextFlags {
         write(&mut file, user, &credentials)
             .and_then(|()| file.commit(Durability::Synced))
             .map_err(failed)?;
+        // A user who signs in with OIDC tokens gets no key.
         let content = if credentials.key.is_empty() {
             "no secret"
         } else {
@@ -68,6 +67,7 @@ impl ContextFlags {
     }
 }
 
+/// Writes the context as a tar archive, without the files for which the credentials have no content.
 fn write(output: impl Write, user: &str, credentials: &UserCredentials) -> io::Result<()> {
     let UserCredentials {
         host,

@@ -101,6 +101,8 @@ impl VolumeCommand {
     }
 }
 
+/// Drops the managers' record of the volume `name` on a node. With `is_home`, `name` is a service, and its group's home
+/// is dropped instead.
 async fn forget(client: &Client, is_home: bool, name: &str, node: &str) -> Result<(), Error> {
     let node = resolve(client, node).await?;
     let call = if is_home {
@@ -153,7 +155,9 @@ async fn remove(client: &Client, force: bool, names: &[String]) -> Result<(), Er
         let call = client
             .delete(format!("/volumes/{name}"), "remove the volume")
             .query("force", force.to_string());
-        failures.extend(call.done().await.and_then(|()| print_line(name)).err());
+        if let Err(error) = call.done().await.and_then(|()| print_line(name)) {
+            failures.push(error);
+        }
     }
     Error::all(failures)
 }

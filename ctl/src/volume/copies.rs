@@ -1,4 +1,7 @@
-//! `shoal volume ls --swarm`: one row for each copy of a volume, whether its node lists it or the managers record it.
+//! `shoal volume ls --swarm`: prints one row for each copy of a volume.
+//!
+//! A *copy* is a local volume of a given name on one node. It has a row if its node lists it, or if the managers have a
+//! record of it.
 
 use shoal_api::types::{NodeVolume, NodeVolumes, SwarmVolumes, VolumeRecord};
 use shoal_client::Client;
@@ -26,7 +29,7 @@ pub(super) async fn list_copies(flags: &ListFlags, client: &Client) -> Result<()
             list.records_error
         ));
     } else if !list.has_records {
-        // An earlier release ignores the parameters, including the filters.
+        // An older daemon ignores the query's parameters, including the filters, so its list would be wrong.
         return Err(Error::Unsupported { action: ACTION });
     }
     let mut copies = Vec::new();
@@ -108,8 +111,9 @@ fn users(volume: &NodeVolume) -> Vec<String> {
     }
 }
 
-/// Says what is lost with the copy's node. The managers do not record a volume that only standalone containers use, and
-/// Shoal makes no copies of it.
+/// Returns what would be lost with the copy's node, as the managers' records say. A volume that only standalone
+/// containers use has no record, and Shoal makes no copies of it, so all of it would be lost. That is shown only if the
+/// node has measured the volume.
 fn at_risk(volume: &NodeVolume) -> &str {
     let recorded = volume
         .records
@@ -119,6 +123,7 @@ fn at_risk(volume: &NodeVolume) -> &str {
     recorded.unwrap_or(if volume.size.is_some() { "everything" } else { "" })
 }
 
+/// Returns the CURRENT column: whether this is the copy that a slot uses now. It is unknown if no record names a slot.
 fn current(records: &[VolumeRecord]) -> &'static str {
     if records.is_empty() {
         "N/A"

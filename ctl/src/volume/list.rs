@@ -93,8 +93,10 @@ fn row(volume: &Volume) -> Row {
 }
 
 fn status(volume: &ClusterVolume) -> String {
+    if volume.info.is_none() {
+        return "pending creation".to_owned();
+    }
     match volume.publish_status.len() {
-        _ if volume.info.is_none() => "pending creation".to_owned(),
         0 => "created".to_owned(),
         1 => "in use (1 node)".to_owned(),
         nodes => format!("in use ({nodes} nodes)"),

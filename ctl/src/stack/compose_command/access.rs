@@ -106,7 +106,8 @@ pub(super) struct CopyArgs {
     destination: String,
 }
 
-/// Prints the services one after another, unless it follows them. One that fails does not stop the others.
+/// Prints the services' logs one after another, or all at once with `--follow`. If the daemon refuses one service's
+/// logs, the others are still printed.
 pub(super) async fn logs(args: LogsArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     let deployed = Deployed::fetch(client, project, &args.services).await?;
     let mut services = deployed.selected();
@@ -150,7 +151,7 @@ fn has_logs(service: &Service) -> bool {
     driver.is_none_or(|driver| driver.name != "none")
 }
 
-/// Prints the logs of a slot's tasks, oldest first. `--tail` counts in each, as it does for a service.
+/// Prints the logs of a slot's tasks, oldest first. `--tail` applies to each task separately, as it does for a service.
 async fn replica_logs(
     client: &Client,
     stack: &str,
@@ -221,5 +222,10 @@ pub(super) async fn copy(args: CopyArgs, project: &ProjectFlags, client: &Client
 /// Returns `SERVICE` or `SERVICE.INDEX`, the form in which the commands of `shoal service` name a task.
 async fn reference(client: &Client, project: &ProjectFlags, key: &str, index: Option<String>) -> Result<String, Error> {
     let deployed = Deployed::fetch(client, project, &[key.to_owned()]).await?.require()?;
-    Ok(deployed.names.into_iter().chain(index).collect::<Vec<_>>().join("."))
+    // The one key has selected one service, so `names` has only that service's full name.
+    let mut parts: Vec<String> = deployed.names.into_iter().collect();
+    if let Some(index) = index {
+        parts.push(index);
+    }
+    Ok(parts.join("."))
 }

@@ -1,8 +1,8 @@
-//! A foreground `shoal compose up`: follows the containers' logs, reports their exits, and stops the services on Ctrl-C or
-//! when a flag says so.
+//! A foreground `shoal compose up`: follows the containers' logs, reports their exits, and stops the services on Ctrl-C
+//! or when an `--abort-on-container-*` flag asks for it. A *session* is one run of this command.
 //!
-//! It learns of containers by polling the tasks. A new container's log is read from its start, so nothing is lost between
-//! two polls, or while the release waits for dependencies.
+//! The session learns of containers by polling the tasks. A new container's log is read from its start, so nothing is
+//! lost between two polls, or while the release waits for dependencies.
 
 mod logs;
 
@@ -69,7 +69,7 @@ enum Abort {
     OnFailure,
 }
 
-/// The roles of the services, by their full names.
+/// What the session does with each service. The sets hold full service names, and may overlap.
 pub(super) struct Services {
     /// The services whose logs are printed.
     attached: Names,
@@ -77,6 +77,7 @@ pub(super) struct Services {
     watched: Names,
     /// The services that are stopped at the end.
     named: Names,
+    /// The service whose exit code the command returns.
     exit_code_from: Option<String>,
 }
 
@@ -112,7 +113,8 @@ impl AttachFlags {
         }
     }
 
-    /// Assigns the roles. `has_names` says that the command names services, and does not select all.
+    /// Decides which services the session attaches to, watches and stops. `has_names` is true if the command line names
+    /// services.
     pub(super) fn services(
         &self,
         selection: &Selection,
@@ -135,6 +137,7 @@ impl AttachFlags {
             let unwanted = select::named(stack, &self.no_attach)?;
             attached.retain(|name| !unwanted.contains(name));
         }
+        // Without named services, the session ends with the containers whose logs it prints, if there are any.
         let mut watched = if has_names || attached.is_empty() {
             named.clone()
         } else {
@@ -143,7 +146,9 @@ impl AttachFlags {
         let mut exit_code_from = None;
         if let Some(key) = &self.exit_code_from {
             exit_code_from = among_selected(std::slice::from_ref(key))?.into_iter().next();
-            watched.extend(exit_code_from.clone());
+            if let Some(name) = &exit_code_from {
+                watched.insert(name.clone());
+            }
         }
         Ok(Services {
             attached,
@@ -171,19 +176,20 @@ pub(super) struct Session<'a> {
     stop_seconds: Option<u32>,
     logs: Logs<'a>,
     /// The tasks that ran before the command. Only their new output is printed.
-    earlier: BTreeSet<String>,
+    preexisting_tasks: BTreeSet<String>,
     /// The tasks whose logs have been opened.
-    seen: BTreeSet<String>,
+    followed_tasks: BTreeSet<String>,
     /// The tasks whose ends have been reported, or that ended before this command followed them.
-    settled: BTreeSet<String>,
+    finished_tasks: BTreeSet<String>,
     /// The exit code of the container that has aborted the session.
     abort_code: Option<u8>,
     /// The first exit code of the service of `--exit-code-from`.
-    chosen_code: Option<u8>,
+    chosen_service_code: Option<u8>,
 }
 
 impl<'a> Session<'a> {
-    /// Call it before the release, so that it can tell the new containers from the old ones.
+    /// Creates the session. Call this before the release, so that the session can tell the new containers from the old
+    /// ones.
     pub(super) async fn new(
         client: &'a Client,
         stack: &'a str,
@@ -197,7 +203,7 @@ impl<'a> Session<'a> {
             has_prefix: !flags.no_log_prefix,
             has_timestamps: flags.timestamps,
         };
-        let earlier = Snapshot::fetch(client, stack)
+        let preexisting_tasks = Snapshot::fetch(client, stack)
             .await?
             .tasks
             .into_iter()
@@ -210,11 +216,11 @@ impl<'a> Session<'a> {
             abort: flags.abort(),
             stop_seconds,
             logs: Logs::new(client, format),
-            earlier,
-            seen: BTreeSet::new(),
-            settled: BTreeSet::new(),
+            preexisting_tasks,
+            followed_tasks: BTreeSet::new(),
+            finished_tasks: BTreeSet::new(),
             abort_code: None,
-            chosen_code: None,
+            chosen_service_code: None,
         })
     }
 
@@ -239,11 +245,11 @@ impl<'a> Session<'a> {
             self.stop().await?;
         }
         self.logs.drain_all().await?;
-        let has_chosen_service_failed = self.chosen_code.is_some_and(|code| code != EXIT_SUCCESS);
+        let has_chosen_service_failed = self.chosen_service_code.is_some_and(|code| code != EXIT_SUCCESS);
         if end == End::Interrupted && !has_chosen_service_failed {
             return Ok(EXIT_INTERRUPTED);
         }
-        Ok(self.chosen_code.or(self.abort_code).unwrap_or(EXIT_SUCCESS))
+        Ok(self.chosen_service_code.or(self.abort_code).unwrap_or(EXIT_SUCCESS))
     }
 
     /// Polls the tasks and prints their logs, until all have exited or one aborts the session.
@@ -269,16 +275,17 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Sets aside the tasks that are already over, and announces the containers whose logs will be printed.
+    /// Marks the old tasks that are already over as finished, so that their exits are not reported. Then announces the
+    /// containers whose logs will be printed.
     fn begin(&mut self, services: &[Service], snapshot: &Snapshot) -> Result<(), Error> {
         // The release has replaced these, or they had ended before it.
         let is_over = |task: &&Task| has_ended(task) || task.desired_state >= TaskState::Shutdown;
         let old = snapshot
             .tasks
             .iter()
-            .filter(|task| self.earlier.contains(&task.id))
+            .filter(|task| self.preexisting_tasks.contains(&task.id))
             .filter(is_over);
-        self.settled.extend(old.map(|task| task.id.clone()));
+        self.finished_tasks.extend(old.map(|task| task.id.clone()));
         let mut containers = snapshot.containers(services);
         containers.retain(|container| self.services.attached.contains(&container.service.spec.name));
         let names: Vec<String> = containers
@@ -296,19 +303,19 @@ impl<'a> Session<'a> {
     /// Opens the logs of the containers that have started, and reports the exits in their order.
     async fn observe(&mut self, services: &[Service], snapshot: &Snapshot) -> Result<(), Error> {
         let exists = |id: &String| snapshot.tasks.iter().any(|task| task.id == *id);
-        self.seen.retain(exists);
-        self.settled.retain(exists);
+        self.followed_tasks.retain(exists);
+        self.finished_tasks.retain(exists);
         let mut ended = Vec::new();
         for service in services {
             let is_attached = self.services.attached.contains(&service.spec.name);
             let is_watched = self.services.watched.contains(&service.spec.name);
             for task in snapshot.tasks_of(service) {
-                if self.settled.contains(&task.id) {
+                if self.finished_tasks.contains(&task.id) {
                     continue;
                 }
-                if is_attached && has_started(task) && !self.seen.contains(&task.id) {
-                    self.seen.insert(task.id.clone());
-                    let start = if self.earlier.contains(&task.id) {
+                if is_attached && has_started(task) && !self.followed_tasks.contains(&task.id) {
+                    self.followed_tasks.insert(task.id.clone());
+                    let start = if self.preexisting_tasks.contains(&task.id) {
                         Start::Now
                     } else {
                         Start::Beginning
@@ -323,12 +330,13 @@ impl<'a> Session<'a> {
         }
         ended.sort_by_key(|(_, task)| task.status.timestamp);
         for (service, task) in ended {
-            self.settled.insert(task.id.clone());
+            self.finished_tasks.insert(task.id.clone());
             self.report_exit(service, snapshot, task).await?;
         }
         Ok(())
     }
 
+    /// Prints the rest of an ended task's log and its exit, and records the exit code if a flag asks for it.
     async fn report_exit(&mut self, service: &Service, snapshot: &Snapshot, task: &Task) -> Result<(), Error> {
         let code = exit_status(task);
         let mut text = format!("exited with code {code}");
@@ -340,7 +348,7 @@ impl<'a> Session<'a> {
         self.logs.drain(&task.id).await?;
         self.logs.print_status(&self.name(service, snapshot, task), &text)?;
         if self.services.exit_code_from.as_ref() == Some(&service.spec.name) {
-            self.chosen_code.get_or_insert(code);
+            self.chosen_service_code.get_or_insert(code);
         }
         let aborts = match self.abort {
             Abort::Never => false,
@@ -353,6 +361,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    /// Returns whether all watched containers have exited, and none of them will be restarted.
     async fn have_all_exited(&self, services: &[Service], snapshot: &Snapshot) -> Result<bool, Error> {
         let mut containers = snapshot.containers(services);
         containers.retain(|container| self.services.watched.contains(&container.service.spec.name));
@@ -387,12 +396,13 @@ impl<'a> Session<'a> {
             outcome => outcome?,
         }
         let (services, snapshot) = poll(client, stack).await?;
-        // If the release was interrupted, the session has followed nothing.
-        let unseen = snapshot
+        // If the release was interrupted, `begin` has not run. The old tasks whose logs were never opened are marked as
+        // finished here, so that `observe` does not report them.
+        let unfollowed = snapshot
             .tasks
             .iter()
-            .filter(|task| self.earlier.contains(&task.id) && !self.seen.contains(&task.id));
-        self.settled.extend(unseen.map(|task| task.id.clone()));
+            .filter(|task| self.preexisting_tasks.contains(&task.id) && !self.followed_tasks.contains(&task.id));
+        self.finished_tasks.extend(unfollowed.map(|task| task.id.clone()));
         self.observe(&services, &snapshot).await
     }
 }

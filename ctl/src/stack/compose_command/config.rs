@@ -117,7 +117,7 @@ pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Er
 
 /// Returns the names of all profiles, one per line.
 fn profiles(project: &ProjectFlags) -> Result<String, Error> {
-    // Only this call fails if there are no files.
+    // `outline` accepts a project without files, so `find` is called for its error.
     project.find()?;
     let mut document = project
         .outline(&[], &["profiles"])?
@@ -149,7 +149,8 @@ fn resolved(args: &ConfigArgs, project: &ProjectFlags) -> Result<String, Error> 
     if !args.no_path_resolution {
         compose::make_absolute(&mut document, base(&stack.directory));
     }
-    // The output is a Compose file, whose variables will be replaced again.
+    // The output is itself a Compose file. Each `$` is escaped, so that reading it does not replace variables a second
+    // time.
     Ok(render(args, name, document)?.replace('$', "$$"))
 }
 

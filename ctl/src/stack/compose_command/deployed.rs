@@ -3,6 +3,9 @@
 //! As in Compose, a command that changes services takes only those that the files name, because other files may
 //! describe other services of the stack. A command that only lists takes the whole stack, and so does any command that
 //! has `--project-name` without `--file`.
+//!
+//! A service's *key* is its name in the files, such as `web`. Its *full name* is its name in the swarm, such as
+//! `shop_web`.
 
 use shoal_api::types::Service;
 use shoal_client::Client;
@@ -21,10 +24,11 @@ pub(super) struct Deployed {
     pub(super) stack: String,
     /// All services of the stack, without one-off jobs.
     pub(super) all: Vec<Service>,
+    /// The jobs that run one-off commands for the stack's services.
     one_offs: Vec<Service>,
     /// The full names of the services that the command is for. Some may be only in the files.
     pub(super) names: Names,
-    /// The files, if they limit the command.
+    /// The merged files, if the services were selected from them.
     pub(super) outline: Option<Outline>,
 }
 

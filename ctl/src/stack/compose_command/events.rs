@@ -69,14 +69,14 @@ fn attribute<'a>(event: &'a EventMessage, key: &str) -> &'a str {
     event.actor.attributes.get(key).map_or("", String::as_str)
 }
 
-/// Returns the container's event that a task's stands for, if any.
+/// Translates a task's event into the action of a container's event. Returns `None` if containers have no such event.
 fn action(event: &EventMessage) -> Option<&'static str> {
     let is_up = |state: &str| matches!(state, "starting" | "running");
-    let before = attribute(event, "state.old");
-    let after = attribute(event, "state.new");
-    let has_started = is_up(after) && !is_up(before);
-    let was_stopped = after == "shutdown" && is_up(before);
-    let has_exited = matches!(after, "complete" | "failed");
+    let old_state = attribute(event, "state.old");
+    let new_state = attribute(event, "state.new");
+    let has_started = is_up(new_state) && !is_up(old_state);
+    let was_stopped = new_state == "shutdown" && is_up(old_state);
+    let has_exited = matches!(new_state, "complete" | "failed");
     match event.action.as_str() {
         "create" => Some("create"),
         "remove" => Some("destroy"),

@@ -1,7 +1,11 @@
 //! `shoal compose fetch` and `replace`, which copy between a checkout and the swarm's copy of its paths.
 //!
-//! The copy is a volume on a node. `shoal_plan::edits` decides which files change. This module reads both sides, and
-//! applies that decision to the checkout or to the volume.
+//! The *checkout* is the project's directory on this machine. A *copy* is a volume on a node, with a *record* of what
+//! was last sent to it. An *update* (`CopyUpdate`) is one such volume together with the local paths in it that the
+//! command works on.
+//!
+//! `shoal_plan::edits` decides which files change. This module reads both sides, and applies that decision to the
+//! checkout or to the volume.
 
 // tidy: allow remove-tree: a staging directory has no mounts, and `shoal_fs::remove_tree` needs Linux
 
@@ -71,7 +75,8 @@ pub(super) async fn replace(args: PathArgs, project: &ProjectFlags, client: &Cli
 struct Copies<'a> {
     client: &'a Client,
     disk: LocalDisk,
-    /// Its `copies` are only those on the node that `--node` names. Those that the updates need have all answered.
+    /// With `--node`, `swarm.copies` has only the copies on that node. `find` has checked that all the copies of
+    /// `updates` are readable.
     swarm: SwarmFacts,
     /// One for each volume that has a part of the path.
     updates: Vec<CopyUpdate>,
@@ -113,6 +118,7 @@ impl<'a> Copies<'a> {
             disk: &disk,
         };
         let mut updates = parts_of(input, &asked.copies, &local);
+        // The path may lead through a symlink, so try again with the symlinks resolved.
         if updates.is_empty() {
             updates = parts_of(input, &asked.copies, &disk.resolve(&local));
         }
@@ -149,6 +155,7 @@ impl<'a> Copies<'a> {
         paths.collect::<Vec<_>>().join(", ")
     }
 
+    /// Makes one node's copy equal to the checkout. It refuses to delete a whole mounted path.
     async fn replace(&self, update: &CopyUpdate, copy: &CopyOnNode) -> Result<(), Error> {
         let directory = &self.disk.directory;
         let remote = RemoteCopy::new(self.client, &directory.stack, copy);
@@ -195,6 +202,7 @@ impl<'a> Copies<'a> {
         ))
     }
 
+    /// Fails if the checkout lacks the directory, or if a running service can write to it.
     fn check_directory_can_be_replaced(&self, update: &CopyUpdate, exists_here: bool) -> Result<(), Error> {
         let paths = self.describe(update);
         if !exists_here {
@@ -216,7 +224,8 @@ impl<'a> Copies<'a> {
         ))
     }
 
-    /// Downloads into a staging directory first, so that an interruption leaves no file half written.
+    /// Brings the changes in one node's copy into the checkout. It downloads into a staging directory first, so that an
+    /// interruption leaves no file half written.
     async fn fetch(&self, update: &CopyUpdate, copy: &CopyOnNode) -> Result<(), Error> {
         let directory = &self.disk.directory;
         let remote = RemoteCopy::new(self.client, &directory.stack, copy);
@@ -236,9 +245,15 @@ impl<'a> Copies<'a> {
         apply(&fetch, update, &downloads)?;
         // This removes the staging directories.
         drop(downloads);
-        let now = self.disk.local_files(update, &record)?;
+        // The copy gets no edits, only a new record of what the checkout has now.
+        let local_after_fetch = self.disk.local_files(update, &record)?;
         remote
-            .apply(copy, &update.volume, Vec::new(), &comparison.after_fetch(&found, &now))
+            .apply(
+                copy,
+                &update.volume,
+                Vec::new(),
+                &comparison.after_fetch(&found, &local_after_fetch),
+            )
             .await?;
         if !fetch.unsent.is_empty() {
             note(&format!(
@@ -335,23 +350,26 @@ impl Download {
 
     /// Returns the downloaded files, by their paths in the volume.
     fn describe(&self, update: &CopyUpdate) -> Result<RemoteFiles, Error> {
-        let top = self.staging.join(DOWNLOAD);
+        let download_root = self.staging.join(DOWNLOAD);
         let staging = Directory {
             stack: String::new(),
             path: self.staging.clone(),
         };
         let unreadable = |obstacle| Error::file("fetch", &self.root)(io::Error::other(obstacle));
-        let mut tree = Tree::scan(&staging, &top, &[]).map_err(unreadable)?;
-        let inner = |path: &Path| path.strip_prefix(&top).unwrap_or(path).to_owned();
-        for (path, _) in tree.entries.extract_if(.., |(path, _)| inner(path).to_str().is_none()) {
+        let mut tree = Tree::scan(&staging, &download_root, &[]).map_err(unreadable)?;
+        let below_root = |path: &Path| path.strip_prefix(&download_root).unwrap_or(path).to_owned();
+        for (path, _) in tree
+            .entries
+            .extract_if(.., |(path, _)| below_root(path).to_str().is_none())
+        {
             note(&format!(
                 "WARNING: {} is not fetched, because its name is not UTF-8; rename it in a container",
-                self.root.join(inner(&path)).display()
+                self.root.join(below_root(&path)).display()
             ));
         }
         let name_of = |path: &Path| {
             let mut name = update.volume.inner_path(&self.root);
-            name.extend(&inner(path));
+            name.extend(&below_root(path));
             name
         };
         let files = describe_tree(&tree, &name_of, &SentRecord::default())?;
@@ -397,6 +415,7 @@ fn set_aside(comparison: &Comparison<'_>, paths: &[String]) -> Result<(), Error>
 
 /// Deletes the files that the copy no longer has from the checkout, and moves the downloaded ones into it.
 fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(), Error> {
+    // The reverse order deletes the entries of a directory before the directory.
     for path in fetch.deleted.iter().rev().map(|path| update.volume.local_path(path)) {
         remove_entry(&path).map_err(Error::file("delete", &path))?;
     }
@@ -428,6 +447,7 @@ fn remove_entry(path: &Path) -> io::Result<()> {
 /// Moves a file or a symlink into the checkout, or creates a directory there.
 fn take_entry(staged: &Path, local: &Path) -> io::Result<()> {
     let metadata = staged.symlink_metadata()?;
+    // A rename replaces only a file with a file. If either side is a directory, the local entry must be removed first.
     if metadata.is_dir() || is_directory(local) {
         remove_entry(local)?;
     }

@@ -94,7 +94,9 @@ pub(super) struct PushArgs {
 }
 
 pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    args.progress.map_or(Ok(()), Progress::apply)?;
+    if let Some(progress) = args.progress {
+        progress.apply()?;
+    }
     let stack = project.load(&args.services, true)?;
     let mut names = select::named(&stack, &args.services)?;
     if args.with_dependencies {
@@ -104,6 +106,7 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
     for service in &mut part.services {
         let Some(build) = &mut service.build else { continue };
         if !args.build_arg.is_empty() {
+            // The label makes `up` and `run` keep this image, instead of building it again without the arguments.
             build.labels.push(kept_images::arguments_label(&service.spec));
         }
         build.args.extend_from_slice(&args.build_arg);
@@ -111,7 +114,8 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
         build.no_cache |= args.no_cache;
         build.pull |= args.pull;
     }
-    if builds::build(client, &part, false, args.quiet).await?.is_empty() {
+    let is_dry_run = false;
+    if builds::build(client, &part, is_dry_run, args.quiet).await?.is_empty() {
         note("No service has a build key.");
     }
     if args.push {
@@ -128,6 +132,7 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
     }
     let buildable = stack.services.iter().filter(|service| service.build.is_some());
     let built: BTreeSet<String> = buildable.map(|service| with_tag(image(&service.spec))).collect();
+    // A built image with the default name, `PROJECT-SERVICE`, is in no registry, so it is never pulled.
     let mut local_only = BTreeSet::new();
     for service in &stack.services {
         if kept_images::has_default_name(&stack, service) {
@@ -204,7 +209,7 @@ pub(super) async fn push(args: PushArgs, project: &ProjectFlags, client: &Client
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
-/// Pushes the images that the services build and name, and returns the failures.
+/// Pushes the images of the services that have both a `build` key and an `image` key, and returns the failures.
 async fn push_images(client: &Client, stack: &Stack, names: &Names, quiet: bool) -> Vec<Error> {
     let mut wanted = BTreeSet::new();
     for service in stack
@@ -227,7 +232,9 @@ async fn push_images(client: &Client, stack: &Stack, names: &Names, quiet: bool)
     }
     let mut failures = Vec::new();
     for name in &wanted {
-        failures.extend(push_image(client, name, false, quiet).await.err());
+        if let Err(error) = push_image(client, name, false, quiet).await {
+            failures.push(error);
+        }
     }
     failures
 }

@@ -60,21 +60,21 @@ pub(super) async fn kill_services(
     let mut failures = Vec::new();
     let mut ended = Vec::new();
     for service in services {
-        let own: Vec<&Container<'_>> = containers
+        let service_containers: Vec<&Container<'_>> = containers
             .iter()
             .filter(|container| container.service.id == service.id)
             .collect();
-        if own.is_empty() {
+        if service_containers.is_empty() {
             continue;
         }
         Screen::on_stderr(false).print_line(&format!("Sending {signal} to service {}", service.spec.name))?;
-        match kill_service(client, service, &own, signal).await {
-            Ok(Effect::Ended) => ended.extend(own.iter().map(|container| &container.task.id)),
+        match kill_service(client, service, &service_containers, signal).await {
+            Ok(Effect::Ended) => ended.extend(service_containers.iter().map(|container| &container.task.id)),
             Ok(Effect::MayStillRun) => {}
             Err(error) => failures.push(error),
         }
     }
-    // The next command must find them exited.
+    // Wait until the managers know of the exits, so that the user's next command sees these containers as exited.
     wait::until_stopped(
         client,
         stack,
@@ -120,8 +120,8 @@ async fn kill_service(
     let restarts = restart_condition(service) != RestartCondition::None;
     match signal.to_uppercase().trim_start_matches("SIG") {
         "KILL" | "9" if restarts => {
-            // If the containers were killed first, they would restart. If the service were stopped first, they would
-            // shut down in order. Frozen containers do neither.
+            // Freeze the containers, mark the service as stopped, and then kill them. If they were killed before the
+            // marking, they would restart. If they still ran during the marking, they would get a graceful shutdown.
             send("SIGSTOP").await?;
             let marked = mark_stopped(client, service).await;
             // They must not stay frozen, even if the service could not be marked.
@@ -133,7 +133,8 @@ async fn kill_service(
             send(signal).await?;
             Ok(Effect::Ended)
         }
-        // A process may survive these, so only an exit that the client sees keeps the service from restarting.
+        // A process may survive these signals, so the service is marked as stopped only if all its containers exit
+        // within the grace period.
         "TERM" | "15" | "INT" | "2" | "QUIT" | "3" if restarts => {
             send(signal).await?;
             let limit = grace_period(&service.spec);

@@ -1,7 +1,7 @@
 //! `shoal compose stop`, `start` and `restart`, in the order of the dependencies.
 //!
-//! `start` removes the label that `stop` has set. A container that has exited by itself starts again when its service's
-//! `ForceUpdate` rises.
+//! `stop` sets the label `shoal.stopped` on a service, and `start` removes it. A container that has exited by itself
+//! has no such label, so `start` raises its service's `ForceUpdate` counter, which makes the managers create new tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,8 @@ pub(super) struct RestartArgs {
     stop: StopArgs,
 }
 
-/// Says whether a service, the first argument, waits for the condition of a dependency, the second.
+/// `awaits(dependent, dependency)` returns whether the service `dependent` waits for its `depends_on` condition on
+/// `dependency`. Both are full service names.
 type Awaits<'a> = &'a dyn Fn(&str, &str) -> bool;
 
 pub(super) async fn stop(args: StopArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
@@ -70,6 +71,7 @@ pub(super) async fn start(args: StartArgs, project: &ProjectFlags, client: &Clie
     if deployed.all.is_empty() {
         return Err(not_deployed(&format!("project {}", deployed.stack)));
     }
+    // Add the dependencies: from the files if there are any, or else from the deployed services' specs.
     if let Some(outline) = &deployed.outline {
         deployed.names = outline.selected(&deployed.names);
     } else {
@@ -103,8 +105,13 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
     let mut deployed = Deployed::fetch(client, project, &keys).await?;
     // Whether `dependent` has `restart: true` for `dependency`.
     let passes_restart = |dependent: &str, dependency: &str| {
-        let mut needs = deployed.outline.iter().flat_map(|outline| outline.needs(dependent));
-        needs.any(|need| need.name == dependency && need.passes_restart)
+        let Some(outline) = &deployed.outline else {
+            return false;
+        };
+        outline
+            .needs(dependent)
+            .iter()
+            .any(|need| need.name == dependency && need.passes_restart)
     };
     if !args.no_deps {
         let active = deployed
@@ -188,18 +195,19 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
     let snapshot = Snapshot::fetch(client, stack).await?;
     let mut started = Vec::new();
     // The tasks that the start replaces, which do not count as started.
-    let mut earlier = BTreeSet::new();
+    let mut replaced_tasks = BTreeSet::new();
     for service in stage {
         let containers = snapshot.containers(std::slice::from_ref(&service));
         let has_exited = !is_cron_job(&service) && containers.iter().any(has_exited_by_itself);
-        // A release that failed has left it waiting for its dependencies.
+        // A service that should have tasks but has none was left waiting for its dependencies by a failed release.
         let is_held = readiness::expected_containers(&service) > 0 && snapshot.tasks_of(&service).next().is_none();
         if !has_exited && !is_held && !is_stopped(&service.spec) {
             continue;
         }
         let replaces_tasks = has_exited || is_held;
         if replaces_tasks {
-            // The managers hold a forced update until the dependencies are ready, which may never happen.
+            // The managers hold a forced update until all dependencies are ready, which may never happen. Waiting for
+            // them here first turns a failed dependency into an error instead of an endless wait.
             for name in select::dependencies(stack, &service.spec) {
                 require_dependency(stack, all, &service, &name)?;
             }
@@ -214,16 +222,16 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
         let replaced = snapshot
             .tasks_of(&service)
             .filter(|task| has_exited || has_ended(task) || task.desired_state >= TaskState::Shutdown);
-        earlier.extend(replaced.map(|task| task.id.clone()));
+        replaced_tasks.extend(replaced.map(|task| task.id.clone()));
         started.push(service);
     }
-    readiness::until_started(client, stack, &started, &earlier).await?;
+    readiness::until_started(client, stack, &started, &replaced_tasks).await?;
     warn_of_other_nodes(&snapshot, &Snapshot::fetch(client, stack).await?, &started);
     Ok(())
 }
 
-/// Warns of each container that has started on another node than before, and so lacks its files. The managers choose
-/// another node if its own cannot run it.
+/// Warns of each container that has started on another node than before, and so lacks its files. The managers move a
+/// container when its previous node cannot run it.
 fn warn_of_other_nodes(before: &Snapshot, after: &Snapshot, started: &[Service]) {
     let earlier = before.containers(started);
     for container in after.containers(started) {
@@ -254,6 +262,7 @@ fn start_with_new_tasks(spec: &mut ServiceSpec) {
     spec.task_template.force_update += 1;
 }
 
+/// Fails if the service `name`, on which `dependent` depends, is not deployed.
 fn require_dependency(stack: &str, all: &[Service], dependent: &Service, name: &str) -> Result<(), Error> {
     if all.iter().any(|service| service.spec.name == name) {
         return Ok(());

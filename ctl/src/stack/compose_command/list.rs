@@ -19,7 +19,8 @@ use crate::stack::containers::{Container, Health, Snapshot, State, container_id,
 use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
 
-/// Compose's states, of which a task never has the last three, and one of Shoal's own.
+/// The states that `--status` accepts: Compose's, and Shoal's own `unreachable`. A task is never `paused`, `removing`
+/// or `dead`, so those match nothing.
 const STATES: [&str; 8] = [
     "created",
     "restarting",
@@ -77,7 +78,10 @@ pub(super) async fn list(args: ListArgs, project: &ProjectFlags, client: &Client
         Deployed::fetch(client, project, &args.names).await?
     };
     edits::warn(client, project).await;
-    let states: Vec<&str> = args.status.iter().chain(&args.filter).map(String::as_str).collect();
+    let mut states: Vec<&str> = args.status.iter().map(String::as_str).collect();
+    if let Some(state) = &args.filter {
+        states.push(state.as_str());
+    }
     let services = if args.all || !states.is_empty() {
         deployed.selected_with_one_offs()
     } else {

@@ -54,6 +54,7 @@ impl Options {
         if self.ansi() == Ansi::Never {
             restrict(Restriction::Plain);
         }
+        // With -1 or 0, the default limit stays.
         if let Some(limit @ 1..) = self.parallel {
             parallel::set_limit(limit.unsigned_abs() as usize);
         }

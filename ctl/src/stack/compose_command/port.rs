@@ -57,7 +57,7 @@ pub(super) async fn port(args: PortArgs, project: &ProjectFlags, client: &Client
     Ok(EXIT_SUCCESS)
 }
 
-/// Returns the ports of the container's own node, and then those that every node serves.
+/// Returns the container's published ports: first those in host mode, and then the service's ingress ports.
 pub(super) fn published<'a>(container: &'a Container<'_>) -> impl Iterator<Item = &'a PortConfig> {
     let on_all_nodes = container
         .service

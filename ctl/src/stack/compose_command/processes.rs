@@ -1,4 +1,4 @@
-//! `shoal compose top` and `stats`: what the containers run, and what that uses.
+//! `shoal compose top` and `stats`, which show the containers' processes and their resource usage.
 
 use clap::Args;
 use shoal_api::types::ProcessList;
@@ -56,17 +56,18 @@ pub(super) async fn top(args: TopArgs, project: &ProjectFlags, client: &Client) 
                 continue;
             }
         };
+        // The first response supplies the column titles.
         if rows.is_empty() {
             rows.push([vec!["SERVICE".to_owned(), "#".to_owned()], list.titles].concat());
         }
-        let start = vec![
+        let leading_cells = vec![
             service_key(&deployed.stack, container.service).to_owned(),
             container.index().to_owned(),
         ];
         rows.extend(
             list.processes
                 .into_iter()
-                .map(|process| [start.clone(), process].concat()),
+                .map(|process| [leading_cells.clone(), process].concat()),
         );
     }
     print_formatted(&aligned(&rows))?;

@@ -44,6 +44,7 @@ fn name_filter(text: &str) -> Result<String, &'static str> {
 
 /// Returns whether the name contains the pattern, in which `^` and `$` stand for the name's start and end.
 fn matches_pattern(name: &str, pattern: &str) -> bool {
+    // With the anchors written around the name, a plain search for the pattern honours them.
     format!("^{name}$").contains(pattern)
 }
 
@@ -79,7 +80,7 @@ pub(super) async fn list(args: ProjectsArgs, client: &Client) -> Result<u8, Erro
             print_line(name)?;
         }
     } else if args.format == "json" {
-        // The swarm does not know the files that a release came from.
+        // `ConfigFiles` is empty, because the swarm does not know the files that a release came from.
         let objects = projects
             .iter()
             .map(|(name, status)| json!({"Name": name, "Status": status, "ConfigFiles": ""}));

@@ -1,4 +1,5 @@
-//! Waits until services have started, are healthy or have completed, and fails where Compose does.
+//! Waits until services have started, are healthy or have completed. A wait fails in the same cases as in Docker
+//! Compose, such as an unhealthy container.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,8 @@ use crate::stack::order::{self, Condition};
 /// What every container of a service must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// It runs, and has passed its health check if it has one. Any exit is a failure.
+    /// The container runs, and has passed its health check if it has one. An exit is a failure unless the container
+    /// restarts.
     Healthy,
     /// It is healthy, or has exited with 0. A crash is a failure even if the container restarts.
     HealthyOrCompleted,
@@ -37,7 +39,7 @@ pub(super) enum Goal {
 enum Verdict {
     Met,
     /// It may yet reach the goal.
-    Open,
+    Pending,
     /// It never will. The text follows the container's name in the error.
     Failed(String),
 }
@@ -51,7 +53,8 @@ impl From<Condition> for Goal {
     }
 }
 
-/// Waits until the named services reach `goal`. Jobs, and services whose completion another awaits, must complete.
+/// Waits until the named services reach `goal`. A job must complete instead, and so must a service on which another
+/// depends with `service_completed_successfully`.
 pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goal: Goal) -> Result<(), Error> {
     let mut services = stack_services(client, stack).await?;
     services.retain(|service| names.contains(&service.spec.name));
@@ -96,7 +99,7 @@ pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &
     if goals.is_empty() {
         return Ok(());
     }
-    // A service that sleeps, or whose node is down, would keep the command waiting without end.
+    // Skip the services that want no task or whose nodes are down, because the wait for them would never end.
     let services = stack_services(client, &stack.name).await?;
     let containers = Snapshot::fetch(client, &stack.name).await?.containers(&services);
     let can_answer =
@@ -139,7 +142,7 @@ pub(super) async fn until_reached(
             for container in &containers {
                 match judge(client, container, goal).await? {
                     Verdict::Met => {}
-                    Verdict::Open => {
+                    Verdict::Pending => {
                         is_reached = false;
                         show_obstacle(&mut follow.screen, &container.name, &container.task)?;
                     }
@@ -160,6 +163,7 @@ pub(super) async fn until_reached(
     Ok(())
 }
 
+/// Decides whether a container has reached the goal, may still reach it, or never will.
 async fn judge(client: &Client, container: &Container<'_>, goal: Goal) -> Result<Verdict, Error> {
     let task = &container.task;
     let may_complete = matches!(goal, Goal::HealthyOrCompleted | Goal::Completed);
@@ -167,25 +171,26 @@ async fn judge(client: &Client, container: &Container<'_>, goal: Goal) -> Result
     Ok(match container.state {
         State::Created if is_stopped(&container.service.spec) => Verdict::Failed("is stopped".to_owned()),
         State::Restarting if !may_restart => Verdict::Failed("has failed and restarts".to_owned()),
-        State::Created | State::Restarting | State::Unreachable => Verdict::Open,
-        State::Running if goal == Goal::Completed => Verdict::Open,
+        State::Created | State::Restarting | State::Unreachable => Verdict::Pending,
+        State::Running if goal == Goal::Completed => Verdict::Pending,
         State::Running => match container.health() {
             Some(Health::Unhealthy) => Verdict::Failed("is unhealthy".to_owned()),
-            Some(Health::Starting) => Verdict::Open,
+            Some(Health::Starting) => Verdict::Pending,
             None if goal == Goal::HealthyDependency && lacks_health_check(client, task).await => {
                 Verdict::Failed("has no healthcheck configured, which service_healthy needs".to_owned())
             }
             Some(Health::Healthy) | None => Verdict::Met,
         },
         State::Exited if may_complete && task.status.state == TaskState::Complete => Verdict::Met,
-        State::Exited if !stays_ended(client, container.service, task).await? => Verdict::Open,
+        State::Exited if !stays_ended(client, container.service, task).await? => Verdict::Pending,
         State::Exited if may_complete && exit_status(task) == 0 => Verdict::Met,
         State::Exited if has_started(task) => Verdict::Failed(format!("exited ({})", exit_code(task))),
         State::Exited => Verdict::Failed(format!("did not start: {}", task.status.err)),
     })
 }
 
-/// Only the container shows whether its image has a check. One that cannot be inspected is assumed to have one.
+/// Returns whether the task's container has no health check. The spec does not show a check that comes from the image,
+/// so this inspects the container. If that fails, it assumes that there is a check.
 async fn lacks_health_check(client: &Client, task: &Task) -> bool {
     let call = client.get(
         format!("/containers/{}/json", container_id(task)),
@@ -225,6 +230,7 @@ pub(super) async fn until_started(
                 }
             }
             let has_enough = started_slots.len() as u64 >= expected_containers(service);
+            // A slot that has only a starting task is not done, even if enough other slots are.
             if !has_enough || !starting_slots.is_subset(&started_slots) {
                 are_started = false;
             }
@@ -236,8 +242,9 @@ pub(super) async fn until_started(
     }
 }
 
-/// Returns whether the task has started, including its `post_start` commands, as in Compose. Its node reports a reason
-/// for a starting task only after those commands.
+/// Returns whether the task has started and its `post_start` commands have succeeded, which is what a start means in
+/// Compose. A node sets the `reason` of a starting task only after those commands, so without a reason they are still
+/// running.
 fn has_completed_start(task: &Task) -> bool {
     let has_hooks = task
         .spec
@@ -262,6 +269,7 @@ pub(super) fn expected_containers(service: &Service) -> u64 {
     mode.replicated.as_ref().and_then(|mode| mode.replicas).unwrap_or(1)
 }
 
+/// Shows the error that keeps a task from getting ready, if it has one.
 fn show_obstacle(screen: &mut Screen, name: &str, task: &Task) -> Result<(), Error> {
     if task.status.err.is_empty() {
         Ok(())

@@ -1,4 +1,4 @@
-//! `shoal compose images` and `volumes`: what the project's containers are made of, and where they keep their data.
+//! `shoal compose images` and `volumes`, which list the images of the project's containers and its named volumes.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,9 @@ struct Image {
     container: String,
     repository: String,
     tag: String,
+    /// The image's ID, or else the digest in its reference. It is empty if neither is known.
     id: String,
+    /// `None` if the manager lacks the image, or the user may not read it.
     details: Option<ImageInspect>,
 }
 
@@ -179,13 +181,15 @@ pub(super) async fn volumes(args: VolumesArgs, project: &ProjectFlags, client: &
             ));
         }
         for volume in &node.volumes {
+            // A volume with `FILL_FROM` is the swarm's copy of the project's paths, and not a volume that the files
+            // declare.
             let is_named = !volume.labels.contains_key(ANONYMOUS) && !volume.labels.contains_key(FILL_FROM);
-            let is_own = volume.labels.get(STACK_LABEL) == Some(&deployed.stack);
+            let is_in_stack = volume.labels.get(STACK_LABEL) == Some(&deployed.stack);
             let is_asked_for = args.services.is_empty() || services.iter().any(|service| mounts(service, volume));
             // With --quiet, a volume that several nodes have is listed once.
             let is_first = names.insert(&volume.name);
             let is_repeated = !is_first && style == Style::Quiet;
-            if is_named && is_own && is_asked_for && !is_repeated {
+            if is_named && is_in_stack && is_asked_for && !is_repeated {
                 let labels: Vec<String> = volume
                     .labels
                     .iter()

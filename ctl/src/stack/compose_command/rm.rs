@@ -42,22 +42,22 @@ pub(super) async fn rm(args: RmArgs, project: &ProjectFlags, client: &Client) ->
     }
     let services = deployed.selected();
     let containers = Snapshot::fetch(client, &deployed.stack).await?.containers(&services);
-    let mut names = Names::new();
-    let mut removed = Vec::new();
+    let mut removed_services = Names::new();
+    let mut removed_containers = Vec::new();
     for service in &services {
-        let own: Vec<&Container<'_>> = containers
+        let service_containers: Vec<&Container<'_>> = containers
             .iter()
             .filter(|container| container.service.id == service.id)
             .collect();
         let mut stopped = Vec::new();
-        for container in &own {
+        for container in &service_containers {
             if has_stopped(client, container).await? {
                 stopped.push(container.name.as_str());
             }
         }
-        if !stopped.is_empty() && stopped.len() == own.len() {
-            names.insert(service.spec.name.clone());
-            removed.extend(stopped);
+        if !stopped.is_empty() && stopped.len() == service_containers.len() {
+            removed_services.insert(service.spec.name.clone());
+            removed_containers.extend(stopped);
         } else if !stopped.is_empty() {
             note(&format!(
                 "Keeping {}, because other replicas of the service run",
@@ -65,11 +65,11 @@ pub(super) async fn rm(args: RmArgs, project: &ProjectFlags, client: &Client) ->
             ));
         }
     }
-    if names.is_empty() {
+    if removed_services.is_empty() {
         note("No stopped containers");
         return Ok(EXIT_SUCCESS);
     }
-    let announcement = format!("Going to remove {}", removed.join(", "));
+    let announcement = format!("Going to remove {}", removed_containers.join(", "));
     if args.force {
         print_line(&announcement)?;
     } else if !agrees(&announcement)? {
@@ -81,7 +81,7 @@ pub(super) async fn rm(args: RmArgs, project: &ProjectFlags, client: &Client) ->
     };
     let down = Down {
         stack: deployed.stack,
-        target: Target::Services(names),
+        target: Target::Services(removed_services),
         files: None,
         deletes,
     };

@@ -1,7 +1,9 @@
 //! `shoal compose run`: runs a command with the image, mounts and settings that the files give a service now.
 //!
-//! It first starts the service's dependencies and sends the checkout's edits, as `up` would. See [`shoal_plan::one_off`]
-//! for where the task gets its settings from.
+//! It first starts the service's dependencies and sends the checkout's edits, as `up` would. The task inherits its
+//! settings from a *parent* service. That is the deployed service if it is close enough to the files. Otherwise it is
+//! the *template*, a temporary copy of the service without tasks, which this command releases and removes. See
+//! [`shoal_plan::one_off`].
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -80,6 +82,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
         ..files
     };
     let mut stack = files.load(&name, Dialect::Project, true)?;
+    // This fails if the files have no such service, so `add_template` below finds it.
     select::named(&stack, keys)?;
     let service = service_name(&stack.name, &keys[0]);
     let suffix = format!("{:08x}", RandomState::new().hash_one(0) as u32);
@@ -103,9 +106,10 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
         intent,
         ..DeployFlags::default()
     };
-    // Standard output belongs to the command.
+    // Print no progress, because standard output belongs to the container's command.
     deploy.release.wait.quiet = true;
     let mut prepared = deploy.preparation(client).run(&stack).await?;
+    // If the preparation has gathered no facts about the swarm, the deployed services are enough to choose the parent.
     let deployed = SwarmFacts {
         services: prepared.known.services.clone(),
         ..SwarmFacts::default()
@@ -157,7 +161,10 @@ impl CommandFlags {
             None if !words.is_empty() => spec.args = words.to_vec(),
             None => {}
         }
-        spec.env = environment(&[] as &[&str], &[spec.env.clone(), self.process.env.clone()].concat())?;
+        // The variables of `--env` come last, so they override the service's.
+        let variables = [spec.env.clone(), self.process.env.clone()].concat();
+        let no_files: &[&str] = &[];
+        spec.env = environment(no_files, &variables)?;
         if let Some(user) = &self.process.user {
             spec.user.clone_from(user);
         }

@@ -24,7 +24,8 @@ use crate::stack::project::ProjectFlags;
 use crate::stack::up::{Selection, SelectionFlags};
 use crate::stack::{select, wait};
 
-// `--timeout` has Compose's meaning too, so the release's own flag of that name steps aside.
+// `DeployFlags` has a `--timeout` too. It is renamed and hidden here, so that `any_timeout` can have that name and
+// accept both meanings.
 #[derive(Args, Debug)]
 #[command(mut_arg("timeout", |timeout| timeout.long("release-timeout").hide(true)))]
 #[command(mut_arg("detach", |detach| detach.help("Return once the containers have started, and follow no logs")))]
@@ -124,10 +125,12 @@ impl FromStr for Replicas {
     }
 }
 
+/// The value of `--timeout`, whose meaning depends on whether it has a unit.
 #[derive(Clone, Copy, Debug)]
 enum Timeout {
-    /// Compose's meaning, in seconds.
+    /// A plain number, as in Compose: the seconds after which a stopping container is killed.
     Stop(u32),
+    /// A duration such as `5m`: the time in which all services must be ready.
     Release(PositiveNanoseconds),
 }
 
@@ -143,7 +146,7 @@ impl FromStr for Timeout {
 
 /// What `up` does once the containers have started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Then {
+enum AfterStart {
     Return,
     Wait(Goal),
     Attach,
@@ -157,7 +160,7 @@ enum Dependencies {
 }
 
 impl Dependencies {
-    fn unless(no_deps: bool) -> Self {
+    fn from_no_deps(no_deps: bool) -> Self {
         if no_deps { Self::Skipped } else { Self::Included }
     }
 }
@@ -169,7 +172,7 @@ pub(super) async fn up(
     client: &Client,
 ) -> Result<u8, Error> {
     args.check()?;
-    let then = args.then(options);
+    let after_start = args.after_start(options);
     let mut deploy = args.deploy;
     let mut stop_seconds = None;
     let mut health_seconds = args.wait_timeout;
@@ -186,7 +189,7 @@ pub(super) async fn up(
     deploy.wait_timeout = args.wait_timeout;
     deploy.intent.leaves_stopped = args.no_start;
     deploy.prune |= project.removes_orphans(None)?;
-    let dependencies = Dependencies::unless(args.no_deps);
+    let dependencies = Dependencies::from_no_deps(args.no_deps);
     let selection = prepare(
         &args.selection,
         &args.containers,
@@ -195,6 +198,7 @@ pub(super) async fn up(
         project,
         &mut deploy,
     )?;
+    // The services that get new containers even if their definitions have not changed.
     let mut forced = Names::new();
     if args.selection.force_recreate || args.renew_anon_volumes {
         forced.extend(selection.named.iter().cloned());
@@ -209,8 +213,8 @@ pub(super) async fn up(
         deploy.intent.recreate = Recreate::Forced(forced);
     }
     let stack = &selection.stack.name;
-    match then {
-        Then::Return => {
+    match after_start {
+        AfterStart::Return => {
             let starts_containers = !deploy.intent.leaves_stopped && !deploy.release.dry_run;
             release(client, deploy, &selection, stop_seconds).await?;
             if starts_containers {
@@ -218,7 +222,7 @@ pub(super) async fn up(
                 wait::within(health_seconds, stack, conditions).await?;
             }
         }
-        Then::Wait(goal) => {
+        AfterStart::Wait(goal) => {
             release(client, deploy, &selection, stop_seconds).await?;
             let ready = async {
                 readiness::until_ready(client, stack, &selection.selected, goal).await?;
@@ -226,7 +230,7 @@ pub(super) async fn up(
             };
             wait::within(health_seconds, stack, ready).await?;
         }
-        Then::Attach => {
+        AfterStart::Attach => {
             let services = args
                 .attach
                 .services(&selection, !args.selection.services.is_empty(), project)?;
@@ -264,19 +268,19 @@ impl ComposeUpArgs {
         self.attach.check()
     }
 
-    fn then(&self, options: &Options) -> Then {
+    fn after_start(&self, options: &Options) -> AfterStart {
         let release = &self.deploy.release;
         if self.no_start || release.dry_run || options.dry_run {
-            Then::Return
+            AfterStart::Return
         } else if self.wait {
-            Then::Wait(Goal::Healthy)
+            AfterStart::Wait(Goal::Healthy)
         } else if release.wait.detach {
-            Then::Return
+            AfterStart::Return
         } else if is_terminal() || self.attach.is_requested() {
-            Then::Attach
+            AfterStart::Attach
         } else {
             // A script that runs `up` without --detach would otherwise never go on.
-            Then::Wait(Goal::HealthyOrCompleted)
+            AfterStart::Wait(Goal::HealthyOrCompleted)
         }
     }
 }
@@ -334,7 +338,7 @@ pub(super) async fn scale(
     let selection = prepare(
         &named,
         &containers,
-        Dependencies::unless(args.no_deps),
+        Dependencies::from_no_deps(args.no_deps),
         options,
         project,
         &mut deploy,
@@ -343,7 +347,7 @@ pub(super) async fn scale(
     Ok(EXIT_SUCCESS)
 }
 
-/// Loads the project, and enters the flags that all three commands have in the intent.
+/// Loads the project, and records in `deploy` the flags that `up`, `create` and `scale` share.
 fn prepare(
     named: &SelectionFlags,
     containers: &ContainerFlags,
@@ -357,7 +361,8 @@ fn prepare(
     let selection = named.load(project, dependencies == Dependencies::Skipped, deploy)?;
     if containers.no_recreate {
         deploy.intent.recreate = Recreate::Never;
-        // The containers would not get the new images, but later commands would take them for the user's last build.
+        // Build only the missing images. The kept containers would not use a rebuilt image, but later commands would
+        // treat it as the user's latest build.
         if deploy.intent.builds == Builds::Usual {
             deploy.intent.builds = Builds::Missing;
         }
@@ -384,9 +389,10 @@ async fn release(
     deploy.release.wait.detach = false;
     deploy.release.until_ready = true;
     deploy.release.keeps_failed = managers_are_current(client).await?;
+    let is_atomic = true;
     let seconds = match stop_seconds {
         Some(seconds) if !deploy.release.dry_run => seconds,
-        _ => return deploy.run(client, stack, true).await.map(drop),
+        _ => return deploy.run(client, stack, is_atomic).await.map(drop),
     };
     let mut running = stack_services(client, &stack.name).await?;
     running.retain(|service| {
@@ -395,7 +401,7 @@ async fn release(
     });
     wait::check_timeout(Some(seconds), &running)?;
     tokio::select! {
-        outcome = deploy.run(client, stack, true) => outcome.map(drop),
+        outcome = deploy.run(client, stack, is_atomic) => outcome.map(drop),
         error = wait::kill_slow_tasks(client, &stack.name, Duration::from_secs(seconds.into())) => Err(error),
     }
 }

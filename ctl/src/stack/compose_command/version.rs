@@ -1,5 +1,5 @@
-//! `shoal compose version`. Scripts compare it with versions of Compose, so Shoal's own is build metadata, as in the
-//! version that the daemon reports.
+//! `shoal compose version`. Scripts compare the output with versions of Compose, so it is a Compose version with
+//! Shoal's own version as build metadata: `5.5.1+shoal.VERSION`. The daemon reports its version in the same way.
 
 use clap::Args;
 use serde_json::json;

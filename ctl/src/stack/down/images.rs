@@ -1,5 +1,5 @@
-//! `shoal compose down --rmi`: removes images from the manager, which builds and pulls them. The other nodes remove
-//! the images that no task needs by themselves.
+//! `shoal compose down --rmi`: removes images from the manager, which builds and pulls them. The other nodes need no
+//! request, because they delete unused images automatically.
 
 use std::collections::BTreeSet;
 
@@ -27,20 +27,22 @@ impl Images {
         let stack = &removal.down.stack;
         let default_name = |service: &str| format!("{stack}-{}", select::key(stack, service)).to_lowercase();
         let mut images = BTreeSet::new();
-        let mut add = |service: &str, image: String| {
+        let mut add_if_in_scope = |service: &str, image: String| {
             if self == Self::All || image == default_name(service) {
                 images.insert(image);
             }
         };
+        // The files name the images even of services that are not deployed. Without files, only the labels of the
+        // removed services do.
         if let Some(outline) = outline {
             for service in &outline.selected(named) {
                 let written = texts(&outline.service(service)["image"]).pop();
-                add(service, written.unwrap_or_else(|| default_name(service)));
+                add_if_in_scope(service, written.unwrap_or_else(|| default_name(service)));
             }
         } else {
             for spec in removal.removed.iter().map(|service| &service.spec) {
                 if let Some(image) = spec.labels.get(IMAGE_LABEL) {
-                    add(&spec.name, image.clone());
+                    add_if_in_scope(&spec.name, image.clone());
                 }
             }
         }

@@ -20,16 +20,18 @@ use crate::stack::copy::RemoteCopy;
 struct Facts {
     list: SwarmVolumes,
     remaining: Vec<Service>,
-    /// The copies of project paths that also have data of paths that the files do not mount.
+    /// The names of the volumes that hold project paths, but must stay because they also have data of paths that the
+    /// files do not mount.
     shared_copies: BTreeSet<String>,
 }
 
-/// A command whose services are, or would be, `removed`.
+/// The inputs that decide which volumes a `down` or an `rm` deletes.
 #[derive(Clone, Copy)]
 pub(super) struct Deletion<'a> {
     pub(super) down: &'a Down,
+    /// The services that the command has removed, or would remove in a dry run.
     pub(super) removed: &'a [Service],
-    /// `None` without files, or if no project path is to be deleted.
+    /// The paths to which `--project-files` is limited. It is `None` without that flag, or without Compose files.
     pub(super) paths: Option<&'a NamedPaths>,
 }
 
@@ -153,14 +155,17 @@ pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<()
                     let outcome = follow
                         .unless_interrupted(delete_copy(client, &path, &node.node_id, deadline))
                         .await?;
-                    failures.extend(outcome.err());
+                    if let Err(error) = outcome {
+                        failures.push(error);
+                    }
                     deleted.insert(volume.name.as_str());
                 }
             }
         }
     }
     Error::all(failures)?;
-    // The records go with each node's next report. Until then, `up` would not fill a project path again.
+    // The managers drop a volume's record when its node next reports. Wait for that, because an `up` that still finds
+    // the record would not fill the project's paths again.
     while !deleted.is_empty() && facts.list.has_records && Instant::now() < deadline + VOLUME_RELEASE_WAIT {
         let records: Vec<VolumeRecord> = client
             .get("/shoal/volume-records", "list the volume records")
@@ -206,7 +211,8 @@ async fn delete_copy(client: &Client, path: &str, node: &str, deadline: Instant)
         {
             // A node removes a task's container some time after the task has ended.
             Err(Error::Api { status: 409, .. }) if Instant::now() < deadline => sleep(POLL_INTERVAL * 3).await,
-            // Several nodes may list one volume of a plugin.
+            // Several nodes may list the same volume of a plugin, so it may already have been deleted through another
+            // node.
             Err(Error::Api { status: 404, .. }) => return Ok(()),
             outcome => return outcome,
         }

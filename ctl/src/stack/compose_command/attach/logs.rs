@@ -126,7 +126,7 @@ impl<'a> Logs<'a> {
         Ok(())
     }
 
-    /// Prints what is on its way from the containers that still run.
+    /// Keeps printing for one more poll interval, for the output that is in transit from containers that still run.
     pub(super) async fn drain_all(&mut self) -> Result<(), Error> {
         if self.streams.is_empty() {
             return Ok(());
@@ -134,7 +134,8 @@ impl<'a> Logs<'a> {
         self.during(pin!(sleep(POLL_INTERVAL).map(Ok))).await
     }
 
-    /// A log that cannot be read does not end the session, because the container runs on.
+    /// Handles a log that has ended. A failure to read it is only a warning, because the container runs on. A failure
+    /// to print it ends the session.
     fn close(&mut self, closed: Closed) -> Result<(), Error> {
         self.open_tasks.remove(&closed.task);
         match closed.outcome {
@@ -176,6 +177,7 @@ impl Palette {
     }
 }
 
+/// Prints one container's log until its stream ends.
 async fn print_log(
     client: &Client,
     palette: &RefCell<Palette>,
@@ -196,14 +198,15 @@ async fn print_log(
     let mut frames = Frames::default();
     let mut stdout = Lines {
         channel: Channel::Stdout,
-        rest: Vec::new(),
+        partial_line: Vec::new(),
     };
     let mut stderr = Lines {
         channel: Channel::Stderr,
-        rest: Vec::new(),
+        partial_line: Vec::new(),
     };
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
         let prefix = palette.borrow_mut().prefix(name);
+        // A terminal's output is one raw stream. Any other output comes in frames that name their channel.
         if has_tty {
             stdout.print(&prefix, &chunk)?;
             continue;
@@ -229,14 +232,14 @@ async fn print_log(
 struct Lines {
     channel: Channel,
     /// The start of a line whose end has yet to arrive.
-    rest: Vec<u8>,
+    partial_line: Vec<u8>,
 }
 
 impl Lines {
     fn print(&mut self, prefix: &str, bytes: &[u8]) -> Result<(), Error> {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            self.rest.extend_from_slice(part);
-            if part.ends_with(b"\n") || self.rest.len() >= STREAM_LINE_BYTES_MAX {
+            self.partial_line.extend_from_slice(part);
+            if part.ends_with(b"\n") || self.partial_line.len() >= STREAM_LINE_BYTES_MAX {
                 self.end_line(prefix)?;
             }
         }
@@ -244,10 +247,10 @@ impl Lines {
     }
 
     fn end_line(&mut self, prefix: &str) -> Result<(), Error> {
-        if self.rest.is_empty() {
+        if self.partial_line.is_empty() {
             return Ok(());
         }
-        let text = std::mem::take(&mut self.rest);
+        let text = std::mem::take(&mut self.partial_line);
         let line = [prefix.as_bytes(), text.strip_suffix(b"\n").unwrap_or(&text), b"\n"].concat();
         self.channel.print(&line, ACTION)
     }
