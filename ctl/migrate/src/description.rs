@@ -26,6 +26,7 @@ pub(crate) fn describe(inventory: &Inventory, groups: &[&Group]) -> String {
     format!("\n{}{remark}\n", aligned(&rows))
 }
 
+/// Returns the column DATA: the size and number of the group's volumes.
 fn data(group: &Group) -> String {
     if group.volumes.is_empty() {
         return "none".to_owned();
@@ -53,7 +54,8 @@ fn members(group: &Group) -> String {
     members.join(", ")
 }
 
-/// Estimates the pause: from the handover's own time, to that plus the slowest member's delay.
+/// Returns the column PAUSE, the estimated downtime. It is a range: at best only the time that the migration itself
+/// takes, and at worst that time plus the delay of the slowest member.
 fn pause(inventory: &Inventory, group: &Group) -> String {
     match longest_delay(inventory, group) {
         Some(delay) => format!("{HANDOVER_SECONDS} to {} s", delay.saturating_add(HANDOVER_SECONDS)),

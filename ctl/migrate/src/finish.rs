@@ -76,11 +76,11 @@ impl<'a> Finish<'a> {
                 record.is_finished = true;
                 record.store(self.fleet).await?;
             }
-            let left = runner::collect(join_all(self.fleet.hosts.iter().map(replace_docker)).await)?;
+            let left_volumes = runner::collect(join_all(self.fleet.hosts.iter().map(replace_docker)).await)?;
             for record in &self.records {
                 record.remove(self.fleet).await?;
             }
-            Ok(left)
+            Ok(left_volumes)
         };
         runner::apply(Operation::Steps, steps).await
     }
@@ -116,7 +116,8 @@ async fn check_all_moved(fleet: &Fleet) -> Result<(), Error> {
     Error::all(findings.sorted().report())
 }
 
-/// Names what Docker has beyond the groups that have `moved`, including what was created since they did.
+/// Describes each service, container and volume that is in Docker but in none of the groups that have `moved`. That
+/// includes those that were created in Docker after their group moved.
 pub(crate) fn left_in_docker(in_docker: &[Group], moved: &[Group]) -> Vec<String> {
     let in_docker = contents(in_docker);
     let moved = contents(moved);
@@ -146,7 +147,8 @@ fn contents(groups: &[Group]) -> BTreeSet<Item<'_>> {
             description: format!("container {}", container.name),
             id: Some(&container.id),
         }));
-        // A volume's host is not compared. Without its task, each copy of a service's volume looks like the one in use.
+        // A volume's host is not compared. Docker has deleted the tasks of a moved service, so its group now lists the
+        // volume on every host that has one of that name, and not only on the host where it was in use.
         items.extend(group.volumes.iter().map(|volume| Item {
             description: format!("volume {}", volume.name),
             id: None,

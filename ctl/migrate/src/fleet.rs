@@ -86,7 +86,7 @@ impl Fleet {
         self.manager(System::Shoal)
     }
 
-    /// Like [`Self::shoal`], but `None` if there was no swarm when the command logged in.
+    /// Returns a manager of Shoal's swarm, or `None` if Shoal had no swarm when the command logged in.
     pub(crate) fn existing_swarm(&self) -> Option<&Client> {
         if is_shoal_manager(self.first_host()) {
             self.shoal().ok()
@@ -129,7 +129,7 @@ async fn survey_node(ssh: &Ssh, locator: &Locator, first: &SurveyedHost, node: &
         hint: "say how ssh reaches it with --ssh NODE=DESTINATION, or remove a lost node with `docker node rm`"
             .to_owned(),
     };
-    // Either client tells the locator as which user the first login was made.
+    // The locator uses the client only to learn the SSH user of the first login, so either daemon's client will do.
     let client = first.docker().or(first.shoal())?;
     let destination = locator.destination(client, node)?;
     let host = survey(ssh, &destination)
@@ -165,7 +165,8 @@ async fn nodes_of(host: &SurveyedHost) -> Result<Vec<Node>, Error> {
     }
     let mut in_docker = match list_nodes(docker).await {
         Ok(nodes) => nodes,
-        // An interrupted `finish` may have cost Docker its quorum.
+        // An interrupted `finish` may have cost Docker its quorum. Shoal's swarm has the same hosts, so its list
+        // serves.
         Err(_) if has_shoal_swarm => return Ok(in_shoal),
         Err(error) => return Err(error),
     };
@@ -178,16 +179,16 @@ async fn nodes_of(host: &SurveyedHost) -> Result<Vec<Node>, Error> {
 /// Gives one of Docker's nodes what a [`Locator`] needs: a real address, and the destination that Shoal has stored for
 /// it.
 fn complete_destination(node: &mut Node, in_shoal: &[Node]) {
-    // The status of a leader can have the address 0.0.0.0.
+    // Docker may report a leader's address as 0.0.0.0, so a manager's Raft address is used instead.
     if let Some(status) = &node.manager_status
         && let Ok(address) = status.addr.parse::<SocketAddr>()
     {
         node.status.addr = address.ip().to_string();
     }
-    let twin = in_shoal
+    let shoal_node = in_shoal
         .iter()
-        .find(|twin| twin.description.hostname == node.description.hostname);
-    if let Some(destination) = twin.and_then(|twin| twin.spec.labels.get(SSH)) {
+        .find(|other| other.description.hostname == node.description.hostname);
+    if let Some(destination) = shoal_node.and_then(|shoal_node| shoal_node.spec.labels.get(SSH)) {
         node.spec.labels.insert(SSH.to_owned(), destination.clone());
     }
 }

@@ -93,7 +93,8 @@ impl GroupVolume {
     }
 }
 
-/// Returns the groups in the order of their names. `begun` are the groups that have left Docker, or are on their way.
+/// Returns the groups in the order of their names. `begun` are the groups that have begun or completed their move to
+/// Shoal; their volumes are not counted as unused.
 pub(crate) fn groups(inventory: &Inventory, begun: &[Group]) -> Vec<Group> {
     let candidates = ties::candidates(inventory);
     let mut groups: BTreeMap<String, Group> = BTreeMap::new();
@@ -103,7 +104,7 @@ pub(crate) fn groups(inventory: &Inventory, begun: &[Group]) -> Vec<Group> {
     }
     let unused = unused_volumes(inventory, &candidates, begun);
     if !unused.is_empty() {
-        // A stack may happen to have this name too.
+        // If a stack happens to have this name too, the volumes join its group instead of replacing it.
         let group = groups.entry(UNUSED_VOLUMES.to_owned()).or_default();
         UNUSED_VOLUMES.clone_into(&mut group.name);
         group.volumes.extend(unused);
@@ -127,10 +128,13 @@ fn connected_sets(candidates: &[Candidate]) -> Vec<Vec<&Candidate>> {
         let mut waiting = vec![start];
         while let Some(index) = waiting.pop() {
             let is_new = visited.insert(index);
-            if is_new {
-                set.push(&candidates[index]);
-                for tie in &candidates[index].ties {
-                    waiting.extend(holders.remove(tie).unwrap_or_default());
+            if !is_new {
+                continue;
+            }
+            set.push(&candidates[index]);
+            for tie in &candidates[index].ties {
+                if let Some(tied_indexes) = holders.remove(tie) {
+                    waiting.extend(tied_indexes);
                 }
             }
         }
@@ -206,7 +210,8 @@ pub(crate) fn uncopied_volumes(inventory: &Inventory, groups: &[&Group]) -> Vec<
             .collect();
         for volume in host.volumes.values() {
             let name = volume.name.as_str();
-            // Such a volume is deleted with its task, and is reported with the service.
+            // A task's anonymous volume is deleted with the task. `obstacles` reports it with the service, so it is
+            // left out here.
             let goes_with_task = is_anonymous(name) && of_tasks.contains(name);
             if !copied.contains(name) && !goes_with_task {
                 uncopied.push(GroupVolume::new(host, volume));

@@ -1,5 +1,5 @@
-//! Asks each host whether it can take its part in the migration: for what would be lost with its dockerd, and for
-//! Shoal's plugins, settings and disk space. Changes nothing.
+//! Checks whether each host is ready for the migration: what it would lose with its dockerd, and whether Shoal has the
+//! plugins, valid settings and disk space that it needs there. Changes nothing.
 
 use futures_util::future::try_join_all;
 use shoal_api::types::Plugin;
@@ -37,7 +37,8 @@ pub(crate) async fn check_access(
         .map(|host| host.connection.run("check dockerd's access", &check));
     let outputs = try_join_all(runs).await?;
     for (host, output) in hosts.iter().zip(outputs) {
-        // The script's only other line is "rules".
+        // The script prints "listens" if dockerd serves TCP, "rules" if DOCKER-USER has the user's rules, and nothing
+        // else.
         let listens_on_tcp = output.lines().any(|line| line == "listens");
         let has_own_rules = output.lines().any(|line| line != "listens");
         if listens_on_tcp {
@@ -119,12 +120,13 @@ async fn missing_plugins(host: &SurveyedHost) -> Result<Vec<Plugin>, Error> {
     plugins.retain(|plugin| plugin.enabled);
     if let Ok(shoal) = host.shoal() {
         let in_shoal: Vec<Plugin> = shoal.get("/plugins", "list the plugins").fetch().await?;
-        plugins.retain(|plugin| !in_shoal.iter().any(|twin| twin.enabled && twin.name == plugin.name));
+        plugins.retain(|plugin| !in_shoal.iter().any(|other| other.enabled && other.name == plugin.name));
     }
     Ok(plugins)
 }
 
-/// Has the host's `shoald` validate the settings. Does nothing if it has none, which is an obstacle of its own.
+/// Has the host's `shoald` validate the settings. Does nothing if the host has no `shoald`, which is reported as a
+/// separate obstacle.
 async fn validate(host: &SurveyedHost, settings: &Settings) -> Result<(), Error> {
     let Some(shoald) = host.shoald() else { return Ok(()) };
     let command = format!(

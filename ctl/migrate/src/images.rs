@@ -1,9 +1,10 @@
 //! Decides which of Docker's images Shoal needs, and how much space they take. `copy` gives them to Shoal, before any
 //! group stops.
 //!
-//! A service's image with a digest is pulled, because a copy from Docker would lose the digest. Any other is copied,
-//! and the service is pinned to its ID. Every manager gets those, since a deploy through a manager that lacks one would
-//! remove the pin. The images of standalone containers are copied on their own hosts.
+//! If a service names its image with a digest, Shoal pulls the image, because a copy from Docker would lose the digest.
+//! Any other service's image is copied, and the service is pinned to the image's ID. Every manager gets the copied
+//! images, since a deploy through a manager that lacks the image would remove the pin. The images of standalone
+//! containers are copied on their own hosts.
 
 mod copy;
 
@@ -68,6 +69,7 @@ pub(crate) fn of_services(inventory: &Inventory) -> BTreeSet<&str> {
     containers.map(|container| container.image.as_str()).collect()
 }
 
+/// Returns the image's tags, without the placeholder that Docker lists for an untagged image.
 fn tags(image: &ImageSummary) -> Vec<String> {
     image
         .repo_tags
@@ -79,15 +81,16 @@ fn tags(image: &ImageSummary) -> Vec<String> {
 
 /// Returns the images of a host's standalone containers, and the tagged ones that no registry could supply again.
 fn of_host(host: &DockerHost) -> Vec<&ImageSummary> {
-    // In containerd's store, built images have digests too.
+    // An image without a registry digest was built on this host. In containerd's image store, built images have digests
+    // too, so any image there may have been built on this host.
     let driver_status = &host.info.driver_status;
     let has_containerd = driver_status
         .iter()
         .any(|[_, value]| value.starts_with("io.containerd.snapshotter"));
     let is_needed = |image: &&ImageSummary| {
         let may_be_built_here = has_containerd || image.repo_digests.is_empty();
-        let is_reader = image.repo_tags.contains(&with_tag(SECRET_READER));
-        let is_irreplaceable = may_be_built_here && !tags(image).is_empty() && !is_reader;
+        let is_secret_reader = image.repo_tags.contains(&with_tag(SECRET_READER));
+        let is_irreplaceable = may_be_built_here && !tags(image).is_empty() && !is_secret_reader;
         let is_in_use = host.containers.iter().any(|container| container.image == image.id);
         is_irreplaceable || is_in_use
     };
@@ -108,7 +111,11 @@ pub(crate) fn bytes(inventory: &Inventory, host_name: &str) -> u64 {
             images.push(source.image);
         }
     }
-    let distinct: BTreeSet<(&String, i64)> = images.iter().map(|image| (&image.id, image.size)).collect();
-    let unpacked: u64 = distinct.iter().map(|(_, size)| u64::try_from(*size).unwrap_or(0)).sum();
+    // An image may be listed several times, but is stored once. A negative size is unknown, and counts as 0.
+    let ids_and_sizes: BTreeSet<(&String, i64)> = images.iter().map(|image| (&image.id, image.size)).collect();
+    let unpacked: u64 = ids_and_sizes
+        .iter()
+        .map(|(_, size)| u64::try_from(*size).unwrap_or(0))
+        .sum();
     COPIES_OF_A_LAYER * unpacked
 }

@@ -115,7 +115,8 @@ impl Inventory {
 
     /// Adds a service with its tasks, and those of its networks that are not known yet.
     async fn add_service(&mut self, docker: &Client, mut service: Service) -> Result<(), Error> {
-        // A list of all services' tasks, with their history, would take the most memory by far.
+        // The tasks are listed for one service at a time, because a list of all tasks with their history would take far
+        // more memory than the rest of the inventory.
         let of_service = filter("service", [&service.id]);
         let tasks: Vec<Task> = docker
             .get("/tasks", "list Docker's tasks")
@@ -128,7 +129,7 @@ impl Inventory {
         let tasks = last_tasks(tasks).filter_map(|task| self.locate_task(&task)).collect();
         service.previous_spec = None;
         for attachment in service.spec.task_template.networks.iter().chain(&service.spec.networks) {
-            // The list leaves out the swarm's own "host" and "bridge".
+            // Docker's list of networks leaves out the swarm's own "host" and "bridge", so those are fetched here.
             if self.network(&attachment.target).is_none() {
                 let call = docker.get(format!("/networks/{}", attachment.target), "inspect Docker's network");
                 self.networks.push(call.query("scope", "swarm").fetch().await?);
@@ -142,7 +143,8 @@ impl Inventory {
         Ok(())
     }
 
-    /// Adds what the task's host knows of its container. Returns `None` if that host is not among ours.
+    /// Combines a task with the image and mounts of its container, which only its host knows. Returns `None` if that
+    /// host is not in the inventory.
     fn locate_task(&self, task: &Task) -> Option<DockerTask> {
         let host = self.hosts.iter().find(|host| host.info.swarm.node_id == task.node_id)?;
         let container = host.task_containers.get(&task.id).cloned().unwrap_or_default();
@@ -209,7 +211,7 @@ impl Inventory {
     }
 }
 
-/// The place of a task, which its replacement takes over.
+/// The position that a task fills in its service, and that its replacement takes over: a slot, or a node.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TaskPlace {
     /// The ID of the node, for a task of a global service.
@@ -220,6 +222,7 @@ pub(crate) enum TaskPlace {
 impl TaskPlace {
     pub(crate) fn of(task: &Task) -> Self {
         match task.slot {
+            // The tasks of a global service have no slots, which Docker reports as slot 0.
             0 => Self::Node(task.node_id.clone()),
             slot => Self::Slot(slot),
         }
@@ -235,14 +238,14 @@ pub(crate) fn container_id(task: &Task) -> Option<&str> {
 /// Returns the running task in each place, or else the last one that had a container.
 fn last_tasks(tasks: Vec<Task>) -> impl Iterator<Item = Task> {
     let rank = |task: &Task| (task.status.state == TaskState::Running, task.created_at);
-    let mut last: BTreeMap<TaskPlace, Task> = BTreeMap::new();
+    let mut best_by_place: BTreeMap<TaskPlace, Task> = BTreeMap::new();
     for task in tasks.into_iter().filter(|task| container_id(task).is_some()) {
         let place = TaskPlace::of(&task);
-        if last.get(&place).is_none_or(|best| rank(best) < rank(&task)) {
-            last.insert(place, task);
+        if best_by_place.get(&place).is_none_or(|best| rank(best) < rank(&task)) {
+            best_by_place.insert(place, task);
         }
     }
-    last.into_values()
+    best_by_place.into_values()
 }
 
 impl DockerHost {

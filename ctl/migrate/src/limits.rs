@@ -6,7 +6,7 @@ use std::time::Duration;
 pub(crate) const DISK_RESERVE_BYTES: u64 = 512 << 20;
 /// A container that has written more than this outside of its named volumes probably keeps data there.
 pub(crate) const UNCOPIED_BYTES_WARNED: i64 = 1 << 20;
-/// The pause between two views of a group that is moving. It adds to the group's downtime.
+/// The interval at which the state of a moving group is polled. It is short, because it adds to the group's downtime.
 pub(crate) const CUTOVER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a group may take to stop. The daemons kill it after its grace period, so this only ends a hang.
 pub(crate) const CUTOVER_STOP_TIMEOUT: Duration = Duration::from_mins(15);
@@ -15,7 +15,8 @@ pub(crate) const CUTOVER_STOP_TIMEOUT: Duration = Duration::from_mins(15);
 pub(crate) const CONTAINER_STOPS_AT_ONCE: usize = 3;
 /// How often a volume is copied while its group serves. Under a steady load, further copies would not be shorter.
 pub(crate) const LIVE_COPIES_MAX: usize = 4;
-/// After a copy as short as this, another would not shorten the final one.
+/// If a live copy of a volume takes no longer than this, little is left to copy, so a further live copy would not
+/// shorten the final one.
 pub(crate) const SHORT_COPY: Duration = Duration::from_millis(500);
 /// The part of a group's pause that the migration itself takes, for the plan's estimate.
 pub(crate) const HANDOVER_SECONDS: i64 = 3;

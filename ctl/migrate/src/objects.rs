@@ -20,8 +20,8 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, options: &StartOp
     let mut translator = Translator::new(inventory);
     for node in list_nodes(shoal).await? {
         let mut in_docker = inventory.nodes.iter();
-        if let Some(twin) = in_docker.find(|twin| twin.description.hostname == node.description.hostname) {
-            translator.ids.insert(twin.id.clone(), node.id);
+        if let Some(original) = in_docker.find(|other| other.description.hostname == node.description.hostname) {
+            translator.ids.insert(original.id.clone(), node.id);
         }
     }
 
@@ -65,7 +65,7 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// `kind` is `secret` or `config`.
+    /// Lists Shoal's secrets or its configs. `kind` is `secret` or `config`.
     pub(crate) async fn list(shoal: &Client, kind: &'static str) -> Result<Self, Error> {
         let all: Vec<Secret> = shoal
             .get(format!("/{kind}s"), "list the secrets and configs")

@@ -199,18 +199,20 @@ impl ServiceCheck<'_> {
             let fix = "remove the service, and create it and its volume in Shoal afterwards";
             findings.refuse(subject, "a cluster volume cannot change its swarm", fix);
         }
-        let is_named_after = |field: &str| container.mounts.iter().any(|mount| mount.source.contains(field));
+        let has_mount_named_after = |field: &str| container.mounts.iter().any(|mount| mount.source.contains(field));
         for field in [".Node.ID", ".Service.ID"] {
-            if is_named_after(field) {
+            if has_mount_named_after(field) {
                 let fix = "name it after .Node.Hostname or .Service.Name instead, and move its data there";
                 findings.refuse(subject, format!("a mount is named after {field}, which changes"), fix);
             }
         }
+        // Shoal numbers the slots from 1 to the number of replicas. A task whose slot is higher in Docker would get
+        // another number, and so another mount.
         let slots = &self.member.slots;
         let has_gaps = self
             .replicas()
             .is_some_and(|replicas| slots.keys().any(|slot| *slot > replicas));
-        if is_named_after(".Task.Slot") && has_gaps {
+        if has_mount_named_after(".Task.Slot") && has_gaps {
             let problem = "its mounts are named after slots, and Shoal would close the gaps between their numbers";
             let fix = "scale it up to its highest slot, which `docker service ps` shows";
             findings.refuse(subject, problem, fix);
@@ -231,7 +233,8 @@ impl ServiceCheck<'_> {
         }
     }
 
-    /// Reports a task's anonymous volumes. One that seems to have the data of a running service is an obstacle.
+    /// Reports a task's anonymous volumes, which the move would delete. A large volume of a service that has not
+    /// completed probably holds data, so it is refused. Any other gets a warning.
     fn check_anonymous_volumes(&self, host: &DockerHost, task: &DockerTask, findings: &mut Findings) {
         for mount in &task.mounts {
             if mount.kind != "volume" || !is_anonymous(&mount.name) {
@@ -288,7 +291,8 @@ fn has_fixed_address(endpoint: &EndpointSettings) -> bool {
     config.is_some_and(|config| !config.ipv4_address.is_empty() || !config.ipv6_address.is_empty())
 }
 
-/// Returns whether the path is in the directory of one of Docker's volumes. The directory of all volumes is not.
+/// Returns whether the path is at or below the directory of one of Docker's volumes. Their common parent,
+/// `DATA_ROOT/volumes`, does not count.
 fn is_in_a_volume(host: &DockerHost, path: &str) -> bool {
     let below = Path::new(path).strip_prefix(Path::new(&host.info.docker_root_dir).join("volumes"));
     below.is_ok_and(|below| below.iter().next().is_some())

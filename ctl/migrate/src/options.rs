@@ -1,4 +1,4 @@
-//! What the user has asked of `migrate plan` or `migrate start`.
+//! Holds the options that the user has given to `shoal migrate plan` or `shoal migrate start`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use shoal_hosts::{Destination, Locator, SetupOptions};
 pub enum Purpose {
     /// It is only shown, so no host is locked.
     Show,
-    /// It is to be applied. `may_read_secrets` says that the user has consented to that, or can be asked.
+    /// The plan is to be applied. `may_read_secrets` is set if the user has consented to reading the secrets' values
+    /// from Docker, or can be asked for that consent.
     Start { may_read_secrets: bool },
 }
 

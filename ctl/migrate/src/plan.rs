@@ -35,6 +35,7 @@ pub struct Migration<'a> {
     /// The groups that this command would move.
     pending: Vec<Group>,
     findings: Findings,
+    /// The number of secrets whose values must be read from Docker.
     unread_secrets: usize,
     /// Locks no host if the plan is only shown.
     lock: Lock,
@@ -68,6 +69,7 @@ impl<'a> Migration<'a> {
         let unread_secrets = check_secrets(&fleet, &inventory, options, purpose, &mut findings).await?;
         host_checks::check_access(&fleet.hosts, options, &mut findings).await?;
 
+        // Choose each host's settings, whose address pools avoid Docker's subnets. Shoal's swarm must then avoid both.
         let mut takeover = takeover(&inventory);
         let hosts = fleet.hosts.iter().zip(&inventory.hosts);
         let readings = hosts.map(|(host, docker)| Settings::for_host(host, docker, &takeover.subnets));
@@ -155,7 +157,8 @@ impl<'a> Migration<'a> {
     }
 }
 
-/// Returns the groups that have left Docker or are on their way, and warns of the latter.
+/// Returns the groups that have begun or completed their move to Shoal. Warns of each group whose move is incomplete,
+/// because it may be down.
 async fn begun_groups(fleet: &Fleet) -> Result<Vec<Group>, Error> {
     let mut begun = Vec::new();
     for Record { group, phase, .. } in state::begun(fleet).await? {
@@ -174,7 +177,8 @@ fn has_group(groups: &[Group], name: &str) -> bool {
     groups.iter().any(|group| group.name == name)
 }
 
-/// Returns the groups that have not `begun` to move, or `only` that one of them. Fails if no group has that name.
+/// Returns the groups that have not `begun` to move. If `only` names a group, the result has at most that group. Fails
+/// if no group has that name.
 fn pending_groups<'a>(groups: &'a [Group], begun: &[Group], only: Option<&str>) -> Result<Vec<&'a Group>, Error> {
     let mut pending: Vec<&Group> = groups.iter().filter(|group| !has_group(begun, &group.name)).collect();
     if let Some(name) = only {
@@ -204,10 +208,10 @@ async fn check_secrets(
         .iter()
         .filter(|secret| secrets::needs_reading(secret, files))
         .count();
-    let lacks_consent = purpose
-        == Purpose::Start {
-            may_read_secrets: false,
-        };
+    let lacks_consent = match purpose {
+        Purpose::Show => false,
+        Purpose::Start { may_read_secrets } => !may_read_secrets,
+    };
     if unread > 0 && lacks_consent {
         let fix = "add --copy-secrets, or name their files with --secret NAME=FILE";
         findings.refuse(

@@ -35,7 +35,8 @@ pub(crate) fn needs_reading(secret: &Secret, files: &Files) -> bool {
     secret.spec.driver.is_none() && files.iter().all(|(name, _)| *name != secret.spec.name)
 }
 
-/// Refuses the templates among the `missing` secrets that have no file, and the mistakes in `--secret`.
+/// Refuses each `missing` secret that is a template and has no file, because a container sees only the expanded text.
+/// Also refuses a `--secret` that names no stored secret, or a file that cannot be read.
 pub(crate) fn check(inventory: &Inventory, missing: &[&Secret], files: &Files, findings: &mut Findings) {
     for secret in missing {
         if secret.spec.templating.is_some() && needs_reading(secret, files) {
@@ -67,6 +68,7 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, files: &Files) ->
         }
         let data = match files.iter().find(|(name, _)| *name == secret.spec.name) {
             Some((_, path)) => input::read(path, SECRET_OR_CONFIG_BYTES_MAX)?,
+            // The secret has a driver, and so no value.
             None => Vec::new(),
         };
         create(shoal, secret, data).await?;

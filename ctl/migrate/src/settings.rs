@@ -1,9 +1,9 @@
 //! Gives each host's shoald the settings of its dockerd.
 //!
-//! Both daemons read a `daemon.json` with the same keys. Shoal's file becomes Docker's without the keys that the two
-//! cannot share, with the values that dockerd has from its flags, and with an address pool that Docker does not use.
-//! Whatever the user has put in Shoal's file takes precedence. The settings stay JSON, so that unknown keys are copied
-//! too.
+//! Both daemons read a `daemon.json` with the same keys. Shoal's file starts as a copy of Docker's, without the keys
+//! that the two daemons cannot share. It then gets the values that dockerd has from its flags, and an address pool that
+//! Docker does not use. Whatever the user has put in Shoal's file takes precedence. The settings stay JSON, so that
+//! unknown keys are copied too.
 
 use std::net::Ipv4Addr;
 
@@ -24,7 +24,8 @@ const DOCKER_FILE: &str = "/etc/docker/daemon.json";
 const SHOAL_FILE: &str = "/etc/shoal/daemon.json";
 const DEFAULT_DATA_ROOT: &str = "/var/lib/shoal";
 
-/// While this file exists, containers that mount Docker's socket get Shoal's. If it says "host", the host does too.
+/// While this file exists, containers that mount Docker's socket get Shoal's. If the file contains "host", Shoal also
+/// takes over Docker's socket on the host itself.
 pub(crate) const SOCKET_MARKER: &str = "/etc/shoal/replace-docker-socket";
 
 /// The key of the address pools, from which a host's bridges get their subnets.

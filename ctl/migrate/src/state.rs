@@ -33,15 +33,16 @@ const LOCK: &str = include_str!("../scripts/lock.sh");
 pub(crate) struct Record {
     pub(crate) group: Group,
     pub(crate) phase: Phase,
-    /// By Docker's ID: how many tasks or containers of a member were ready before the move.
+    /// How many tasks or containers of each member were ready before the move, by the member's ID in Docker.
     pub(crate) ready: BTreeMap<String, usize>,
-    /// By Docker's ID: a container's restart policy before the move.
+    /// The restart policy that each container had before the move, by its ID in Docker.
     pub(crate) policies: BTreeMap<String, RestartPolicyConfig>,
-    /// By host: its Unix time after the final copy from Docker, or after the last copy back. Empty during a copy back.
+    /// When each host last finished copying the volumes, by host name, in Unix seconds of that host's clock. The copy
+    /// is the final one from Docker, or the last one back to Docker. The map is empty during a copy back.
     pub(crate) copied_at: BTreeMap<String, f64>,
     /// Why the last move went back. Empty if it did not.
     pub(crate) failure: String,
-    /// The user has moved it back, so it moves again only by name.
+    /// The user has moved the group back to Docker, so `migrate start` moves it again only if `--group` names it.
     pub(crate) is_reverted: bool,
     /// `finish` has begun, so there is no way back.
     pub(crate) is_finished: bool,
@@ -71,7 +72,8 @@ impl Record {
         Self { group, ..record }
     }
 
-    /// Uses a hash, because not every group's name is valid for a config.
+    /// Returns the name of the group's config. It has a hash of the group's name, because not every such name is valid
+    /// for a config.
     fn config_name(&self) -> String {
         let digest = Sha256::digest(&self.group.name);
         format!(
@@ -115,8 +117,8 @@ pub(crate) async fn load(fleet: &Fleet) -> Result<Vec<Record>, Error> {
     let filters = filter("name", [CONFIG_PREFIX]);
     let configs: Vec<Config> = shoal.get("/configs", ACTION).filters(&filters).fetch().await?;
     let mut records = BTreeMap::new();
-    // A user who may only deploy stacks must not be able to forge a record. The name of a stack's config has an
-    // underscore.
+    // A user who may only deploy stacks must not be able to forge a record. The name of a stack's config always has an
+    // underscore and that of a record never does, so names with one are skipped.
     for Config { spec, .. } in configs.iter().filter(|config| !config.spec.name.contains('_')) {
         let Some(text) = spec.labels.get(RECORD_LABEL) else {
             continue;

@@ -4,7 +4,8 @@
 //! `Returning` and `Restoring` to `Docker`. The *goal* is the system in which the group is to serve.
 //!
 //! Only the phase is stored. Every other step can be repeated, so a new run continues from the phase and from what both
-//! systems show. A system is started only after a final copy to it, or if the other has not run since it last did.
+//! systems show. The group never starts on stale data: it is started in a system only after a final copy to that
+//! system, or if it has not run in the other system in the meantime.
 
 use std::fmt;
 
@@ -161,12 +162,14 @@ fn conflict(phase: Phase, goal: System, seen: &Seen) -> Option<Conflict> {
         }
         (Phase::Starting | Phase::Shoal | Phase::Returning, Docker) if seen.is_removed => Some(Conflict::Removed),
         (Phase::Shoal | Phase::Returning, Docker) => stranger(seen),
-        // A removal counts as a change, but refusing would send the group back to a Docker that no longer has it.
+        // Removing a member from Docker also sets `is_changed`. That case is not refused, because the refusal would
+        // send the group back to a Docker that no longer has the member.
         (Phase::Starting, Shoal) if seen.is_changed && !seen.is_removed => Some(Conflict::Changed),
         (Phase::Starting, _) | (Phase::Shoal | Phase::Returning, Shoal) => None,
     }
 }
 
+/// Returns the conflict for the first system in which a container outside the group mounts one of its volumes.
 fn stranger(seen: &Seen) -> Option<Conflict> {
     if seen.docker.has_stranger {
         Some(Conflict::Stranger(System::Docker))
@@ -177,7 +180,7 @@ fn stranger(seen: &Seen) -> Option<Conflict> {
     }
 }
 
-/// Returns `step`, or enters `next_phase` if that step has just been completed.
+/// Returns `step`, or enters `next_phase` if `step` is the one that this run has completed `last`.
 fn once_then_enter(step: Step, next_phase: Phase, last: Option<Step>) -> Step {
     if last == Some(step) {
         Step::Enter(next_phase)

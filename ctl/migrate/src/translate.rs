@@ -69,6 +69,7 @@ impl Translator {
             ids.insert(network.id.clone(), network.name.clone());
         }
         for container in inventory.hosts.iter().flat_map(|host| &host.containers) {
+            // A reference to a container may have its full ID or its short one.
             for id in [&container.id, short_id(&container.id)] {
                 ids.insert(id.to_owned(), container.name.trim_start_matches('/').to_owned());
             }
@@ -164,6 +165,7 @@ impl Translator {
                 config.labels.insert(COMPOSE_IMAGE.to_owned(), image.id.clone());
             }
         }
+        // In these three cases Docker has filled in the host name by itself, so it is cleared for Shoal to do the same.
         let shares_network = container.host_config.network_mode.starts_with("container:");
         let has_hosts_name = container.host_config.uts_mode == "host";
         let has_default_name = config.hostname == short_id(&container.id);
@@ -209,6 +211,7 @@ impl Translator {
             let mut endpoint = endpoint.clone();
             endpoint.network_id.clear();
             if let Some(aliases) = &mut endpoint.aliases {
+                // Docker adds the container's short ID as an alias, and the new container has another ID.
                 aliases.retain(|alias| alias != short_id(&container.id));
             }
             config.endpoints_config.insert(self.in_shoal(name), endpoint);
@@ -217,8 +220,8 @@ impl Translator {
     }
 }
 
-/// Gives each ingress port without a published number the one that Docker has assigned to it. `published` are all ports
-/// of the running service.
+/// Gives each ingress port for which the spec names no published port the number that Docker has assigned, so that
+/// clients still reach it. `published` are all ports of the running service.
 fn keep_assigned_ports(ports: &mut [PortConfig], published: &[PortConfig]) {
     let is_fixed = |port: &PortConfig| port.published_port != 0 && ports.contains(port);
     let mut assigned: Vec<&PortConfig> = published.iter().filter(|port| !is_fixed(port)).collect();
@@ -276,7 +279,8 @@ fn correct_network_mode(config: &mut HostConfig, networking: &NetworkingConfig) 
 /// Returns the ID in a constraint on `node.id`.
 pub(crate) fn constrained_node(constraint: &str) -> Option<&str> {
     let (key, id) = constraint.split_once("==").or_else(|| constraint.split_once("!="))?;
-    key.trim().eq_ignore_ascii_case("node.id").then_some(id.trim())
+    let is_on_node_id = key.trim().eq_ignore_ascii_case("node.id");
+    if is_on_node_id { Some(id.trim()) } else { None }
 }
 
 /// Keeps a job that has completed in Docker from running again, until its task spec changes.
@@ -307,13 +311,15 @@ pub(crate) fn network(network: &NetworkResource) -> Option<NetworkCreateRequest>
         request.driver.clone_from(&network.driver);
         request.scope.clone_from(&network.scope);
     }
+    // Such a network takes its remaining settings from a config-only network.
     if !network.config_from.network.is_empty() {
         request.config_from = Some(network.config_from.clone());
         return Some(request);
     }
     request.internal = network.internal;
     request.enable_ipv6 = Some(network.enable_ipv6);
-    // Before version 28, Docker does not report EnableIPv4.
+    // Before version 28, Docker does not report EnableIPv4. So IPv4 counts as enabled unless the network has only IPv6
+    // subnets.
     let subnets = &network.ipam.config;
     request.enable_ipv4 = Some(subnets.is_empty() || subnets.iter().any(|config| !config.subnet.contains(':')));
     request.options = network.options.clone();

@@ -42,6 +42,7 @@ pub(crate) fn name_volumes(
         .into_iter()
         .map(PathBuf::from)
         .collect();
+    // If the image's paths are unknown, the service keeps the anonymous volumes that it is deployed with.
     add_image_volumes(spec, image_volumes.unwrap_or(&deployed_targets), &skipped);
 
     let service = spec.name.clone();
@@ -69,8 +70,8 @@ pub(crate) fn name_volumes(
     notes
 }
 
-/// Returns the label, if any, by which the service's tasks come and go in any slot and on any node. Such a task cannot
-/// wait for its slot's volume.
+/// Returns the service's label for canaries or autoscaling, if it has one. The tasks of such a service come and go in
+/// any slot and on any node, so they cannot wait for their slot's volume, and their volumes stay anonymous.
 fn label_without_fixed_slots(spec: &ServiceSpec) -> Option<&'static str> {
     [CANARY, AUTOSCALE]
         .into_iter()
@@ -95,6 +96,7 @@ fn add_image_volumes(spec: &mut ServiceSpec, paths: &[String], skipped: &[PathBu
     }
 }
 
+/// Returns whether the mount is an anonymous volume that gets a name: one that is writable and mounted as a whole.
 fn is_nameable(mount: &Mount) -> bool {
     let is_anonymous = mount.kind == Some(MountType::Volume) && mount.source.is_empty();
     let has_subpath = mount
@@ -127,7 +129,8 @@ fn volume_name(
         .map(|record| record.name.as_str())
         .chain(current);
     let latest = known.filter_map(|name| generation_of(name, &stem)).max();
-    // `shoal up` returns to the data that `down` has left, where Compose starts afresh.
+    // After `down`, `shoal up` returns to the data of the latest generation. Compose starts with an empty volume, so
+    // `shoal compose` takes a new generation.
     let wants_new = is_renewed || input.intent.meaning == Meaning::Compose;
     let generation = match latest {
         Some(latest) if wants_new => {
@@ -156,6 +159,7 @@ fn with_generation(stem: &str, generation: u32) -> String {
 fn generation_of(name: &str, stem: &str) -> Option<u32> {
     let suffix = name.strip_prefix(stem)?.strip_prefix('-')?;
     let Some(numbered) = suffix.strip_prefix('g') else {
+        // The name of generation 0 has no `-gGENERATION`.
         return Some(0);
     };
     let (generation, _slot) = numbered.split_once('-')?;

@@ -1,8 +1,9 @@
-//! The volumes that hold copies of a project's paths.
+//! Names and describes the *copies*: the volumes that stand in for a project's paths in the swarm.
 //!
-//! A stack normally has one, whose root stands for the project's directory, and which has only the mounted paths. A path
-//! gets a volume of its own if it is outside that directory, or if its services cannot run where the others do. Releases
-//! before format version 17 gave every path its own, and those volumes stay in use.
+//! A stack normally has one copy, whose root stands for the project's directory, and which has only the mounted paths.
+//! A path gets a volume of its own if it is outside that directory, or if its services cannot run where the other
+//! services do. Shoal versions before format version 17 gave every path its own volume, and those *old* volumes stay in
+//! use.
 //!
 //! A *local path* is a path of the checkout, and an *inner path* is its place in the volume. The volume's *record* says
 //! which files were last sent to it.
@@ -63,6 +64,7 @@ impl NamedPaths {
     /// Compose files can share the volume.
     #[must_use]
     pub fn cover(&self, volume: &str, record: Option<&SentRecord>) -> bool {
+        // A volume's name follows from its root, so look for the root among these paths and the directories above them.
         let roots = self.paths.iter().flat_map(|path| path.ancestors());
         let mut candidates = roots.flat_map(|root| CopyVolume::named_after(&self.directory, root));
         let Some(copy) = candidates.find(|copy| copy.name == volume) else {
@@ -89,7 +91,9 @@ impl CopyVolume {
         }
     }
 
-    /// Returns the volumes that any release would have made for this root.
+    /// Returns the three volumes that may stand for this root: the old one for a file, the old one for a directory, and
+    /// the current one. The texts "file volume" and "volume" enter the digests in the old names, so they must not
+    /// change.
     pub(crate) fn named_after(directory: &Directory, root: &Path) -> [Self; 3] {
         let old = |kind, layout| Self {
             root: root.to_owned(),
@@ -125,8 +129,8 @@ impl CopyVolume {
         normalize(&self.root.join(below_root))
     }
 
-    /// Returns whether the volume can stand for a path that is a file now. Old releases took a missing path for a
-    /// directory, and the root of such a volume cannot become a file.
+    /// Returns whether the volume can stand for `path`, which is a file now. Shoal versions before format version 17
+    /// took a missing path for a directory and made it the volume's root, which cannot become a file.
     pub(crate) fn can_hold_file(&self, path: &Path) -> bool {
         self.layout != Layout::OldDirectory || self.root != path
     }
@@ -191,7 +195,8 @@ impl CopyVolume {
                 let paths = record.paths.iter().filter(|(_, path)| path.is_written);
                 written.extend(paths.map(|(inner, _)| self.local_path(inner)));
             }
-            // Nothing tells which parts of the volume have data.
+            // Without a record, nothing tells which parts of an existing volume have data, so all of it counts as
+            // written.
             None if self.is_old() || self.on_nodes(swarm).next().is_some() => written.push(self.root.clone()),
             None => {}
         }

@@ -33,7 +33,7 @@ impl Directory {
             .unwrap_or(&self.path)
     }
 
-    /// Returns a normalized path as a file would write it: `./data` or `../shared`.
+    /// Returns a normalized path as a Compose file would write it: `./data` or `../shared`.
     #[must_use]
     pub fn relative(&self, path: &Path) -> PathBuf {
         let base = self.base_of(path);
@@ -70,7 +70,8 @@ impl Directory {
 /// The length of the digest that ends a name.
 const DIGEST_BYTES: usize = 5;
 
-/// Returns a name made of the prefix, the readable end of the path, and a digest that makes it unique.
+/// Returns a name made of the prefix, the readable end of the path, and a digest that makes it unique. For example, the
+/// prefix `shop_` and the path `./data/db` give `shop_data-db-DIGEST`.
 pub(crate) fn name_for(prefix: &str, path: &str, kind: &str) -> String {
     const READABLE_LENGTH: usize = 20;
     let words: Vec<&str> = path

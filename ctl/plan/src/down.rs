@@ -15,7 +15,8 @@ use crate::Names;
 /// The label that Docker Compose sets on the volumes that it creates.
 const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 const SLOT_TEMPLATE: &str = "{{.Task.Slot}}";
-/// A slot's number is shorter than the digest that ends the name of a project path's volume.
+/// The most digits that are taken for a slot's number at the end of a volume's name. The name of a project path's
+/// volume ends in a digest instead, which may happen to have only digits, but is longer.
 const SLOT_DIGITS_MAX: usize = 6;
 
 /// A command that removes services.
@@ -75,7 +76,8 @@ pub enum Fate {
     Unrelated,
     Keep(KeepReason),
     Delete,
-    /// Its data is gone, and its record would make the next `up` wait for it.
+    /// Only the managers' record of the volume is removed. The data is already gone, and the record would make the next
+    /// `up` wait for it.
     Forget,
 }
 
@@ -167,7 +169,8 @@ impl Down {
         if kind == Kind::ProjectPath && !self.deletes.project_files {
             return Fate::Keep(KeepReason::ProjectPath);
         }
-        // A stopped service has no task that a record could name, so the specs count too.
+        // A stopped service has no task that would mark a record as in use, so the remaining services' specs are
+        // checked too.
         let is_used_by_task = volume.records.iter().any(|record| record.in_use);
         if is_used_by_task || remaining.iter().any(|service| mounts(service, volume)) {
             return Fate::Keep(KeepReason::InUse);
@@ -201,11 +204,14 @@ impl Down {
         !volume.unlisted && kind_by_labels(&volume.labels) == Kind::ProjectPath && self.owns(volume, Kind::ProjectPath)
     }
 
+    /// Returns what the volume is for. A volume is *unlisted* if no node lists it, and only the managers' records know
+    /// it.
     fn kind(&self, volume: &NodeVolume, removed: &[Service]) -> Kind {
         if !volume.unlisted {
             return kind_by_labels(&volume.labels);
         }
-        // The volume is only a record, and its labels are gone with its data. Its mounts or its name must tell.
+        // An unlisted volume has lost its labels with its data. Its kind is inferred from the removed services' mounts,
+        // from the files, or else from its name.
         let mut known = removed
             .iter()
             .flat_map(volume_mounts)
@@ -273,6 +279,8 @@ impl Down {
         }
     }
 
+    /// Returns `None` if the anonymous volume is deleted. That is so if a removed service of the files mounts it now,
+    /// or if one of the command's services had it earlier and the command deletes earlier volumes too.
     fn reason_to_keep_anonymous(&self, volume: &NodeVolume, removed: &[Service]) -> Option<KeepReason> {
         // As in Compose, an orphan's volumes stay even if the orphan goes.
         let is_mounted_now = removed
@@ -286,7 +294,8 @@ impl Down {
             Target::Project { named, .. } if named.is_empty() => self.is_selected(service),
             Target::Project { named, .. } | Target::Services(named) => named.contains(service),
         };
-        // Without a record, the service is unknown, so only a command for every service may delete the volume.
+        // Without a record, the service is unknown, so only a command for every service may delete the volume. No
+        // service has an empty name, so `is_of_target` accepts it only for such a command.
         let unknown_service = String::new();
         let was_of_target = match volume.records.iter().find(|record| !record.service.is_empty()) {
             Some(record) => is_of_target(&record.service),
@@ -332,11 +341,10 @@ fn refers_to(spec: &ServiceSpec, id: &str, name: &str) -> bool {
         references.extend(container.configs.iter().map(|used| used.config_name.as_str()));
     }
     // A label may omit the stack's prefix.
-    let prefix = spec
-        .labels
-        .get(STACK_LABEL)
-        .map(|stack| format!("{stack}_"))
-        .unwrap_or_default();
+    let prefix = match spec.labels.get(STACK_LABEL) {
+        Some(stack) => format!("{stack}_"),
+        None => String::new(),
+    };
     let short_name = name.strip_prefix(&prefix).unwrap_or(name);
     let is_in_label = spec.labels.iter().any(|(key, value)| {
         let names_an_object = matches!(
@@ -389,7 +397,8 @@ pub fn mounts(service: &Service, volume: &NodeVolume) -> bool {
     })
 }
 
-/// Returns whether a name, which may be a template, can expand to `name`.
+/// Returns whether a volume's name in a spec, which may be a template such as `data-{{.Task.Slot}}`, can expand to
+/// `name`. Only the text before the first action and after the last one is compared.
 fn fits(template: &str, name: &str) -> bool {
     let Some((start, _)) = template.split_once("{{") else {
         return template == name;
@@ -400,7 +409,8 @@ fn fits(template: &str, name: &str) -> bool {
     let Some(expansion) = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end)) else {
         return false;
     };
-    // A slot is a number or a node's ID. Anything longer is the name of another volume that begins alike.
+    // A slot expands to a number or a node's ID, which have only letters and digits. With any other character, the name
+    // is that of another volume that begins alike.
     let is_only_slot = template == format!("{start}{SLOT_TEMPLATE}{end}");
     !is_only_slot || expansion.chars().all(|character| character.is_ascii_alphanumeric())
 }

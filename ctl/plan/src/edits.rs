@@ -42,7 +42,8 @@ const ALL_EXECUTE: u32 = 0o111;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalFile {
     pub state: FileState,
-    /// See [`Version::stamp`]. Empty if a further edit might not change it.
+    /// See [`Version::stamp`]. It is empty if a further edit might leave the stamp unchanged, and the file must then be
+    /// read.
     pub stamp: String,
     /// When it last changed in any way, in nanoseconds since 1970. No program can set this time.
     pub changed_at: i128,
@@ -63,7 +64,7 @@ pub struct Outcome {
     /// The files that this checkout lacks, and that are not deleted because it may never have had them, or because they
     /// have a service's data.
     pub kept: Vec<String>,
-    /// The files that this checkout has in an earlier version, which another has replaced since.
+    /// The files that this checkout has in an earlier version, which another checkout has since replaced in the copy.
     pub overridden: Vec<String>,
 }
 
@@ -133,7 +134,7 @@ impl<'a> Comparison<'a> {
             .filter(|parent| self.update.paths.contains_key(*parent))
     }
 
-    /// Returns whether the path is one of the update's own, and not merely below one.
+    /// Returns whether the path is itself one of the update's paths, and not merely below one.
     #[must_use]
     pub fn is_named(&self, path: &str) -> bool {
         self.update.paths.contains_key(&self.update.volume.local_path(path))
@@ -151,7 +152,8 @@ impl<'a> Comparison<'a> {
         self.record.files.get(path)?.sent.as_ref()
     }
 
-    /// Returns the version that this checkout's file is derived from.
+    /// Returns the version that this checkout's file is derived from: its own if it has fetched the file, and otherwise
+    /// the sent one. Returns `None` if there is no such version, or if the checkout has fetched the file's deletion.
     fn base(&self, path: &str) -> Option<&'a Version> {
         match self.record.files.get(path)?.own.get(&self.update.checkout) {
             Some(own) => own.as_ref(),
@@ -169,7 +171,8 @@ impl<'a> Comparison<'a> {
             .get(path)
             .and_then(|record| record.own_versions().next());
         let fetched = fetched.map(|version| &version.state);
-        let FileState { uid, gid, .. } = *found.or(fetched).unwrap_or(state);
+        let owner_source = found.or(fetched).unwrap_or(state);
+        let FileState { uid, gid, .. } = *owner_source;
         FileState {
             uid,
             gid,
@@ -226,6 +229,7 @@ impl Outcome {
     /// Puts the deletions first, and those of a directory's entries before its own.
     fn in_order(mut self) -> Self {
         let (mut deletions, mut others): (Vec<_>, Vec<_>) = self.edits.into_iter().partition(|edit| edit.new.is_none());
+        // The deletions were added in the order of their paths, which has a directory before its entries.
         deletions.reverse();
         others.sort_by(|left, right| left.path.cmp(&right.path));
         deletions.append(&mut others);

@@ -82,6 +82,7 @@ impl SwarmFacts {
                 old.push(&description.hostname);
             }
         }
+        // If no listed node is too old, the daemon that the client talks to may still be.
         if old.is_empty() && self.daemon_format < version {
             old.push(&self.daemon_name);
         }
@@ -157,7 +158,8 @@ pub struct CopyOnNode {
     pub recovered_at: Option<Timestamp>,
     /// `None` if no release since format version 17 has sent files to it, or if the node could not be asked.
     pub record: Option<SentRecord>,
-    /// The record's file. A change of the copy is conditional on it, so that two clients cannot interleave.
+    /// The state of the file that holds the record. The node applies a change of the copy only if that file is still in
+    /// this state, so that two clients cannot interleave their changes.
     pub record_file: Option<FileState>,
 }
 
@@ -177,7 +179,8 @@ pub enum Found {
 }
 
 impl Found {
-    /// Returns whether this is how a checkout looks where version control ignores the data.
+    /// Returns whether the path is missing or has no visible content, as a data directory does in a fresh checkout when
+    /// version control ignores it.
     pub(crate) fn is_lacking(self) -> bool {
         matches!(self, Self::Nothing | Self::EmptyDirectory | Self::HiddenFiles)
     }

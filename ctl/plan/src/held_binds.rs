@@ -1,4 +1,4 @@
-//! The bind mounts in which earlier releases keep data, and the checkout that they came from.
+//! Finds the bind mounts in which the stack's earlier releases keep data, and the checkout that they came from.
 //!
 //! A bind is *held* if a deployed service mounts it, or if the managers remember it with a service's home, the node
 //! that has the service's state. A new release must find that data, even if it comes from another directory.
@@ -15,6 +15,9 @@ use crate::directory::{Directory, normalize};
 use crate::facts::SwarmFacts;
 use crate::spec::{binds, found_paths, has_home, refuses_home, source_path};
 
+/// The [`HeldBind::age`] of a bind that a deployed service mounts now.
+const AGE_OF_MOUNTED: usize = 0;
+
 /// A path on a node that an earlier release of the stack has bound.
 #[derive(Debug)]
 pub(crate) struct HeldBind {
@@ -29,14 +32,15 @@ pub(crate) struct HeldBind {
     pub(crate) is_left_on_node: bool,
     /// It may be a path of some checkout, and is not known to be a host path.
     may_be_of_project: bool,
-    /// Zero if a service mounts it. Otherwise its place in a home's record, which has the latest paths first.
+    /// How long ago the bind was used, as a rank: [`AGE_OF_MOUNTED`] if a service mounts it now. Otherwise it is the
+    /// bind's position, from 1, in a home's record, which has the latest paths first.
     age: usize,
 }
 
 impl HeldBind {
     /// Returns whether a deployed service mounts it now.
     pub(crate) fn is_mounted(&self) -> bool {
-        self.age == 0
+        self.age == AGE_OF_MOUNTED
     }
 }
 
@@ -70,7 +74,7 @@ impl HeldBinds {
                 is_writable: !mount.read_only,
                 is_left_on_node: spec.labels.contains_key(HOME_PATHS_ON),
                 may_be_of_project: may_be_of_project(spec, &source_path(mount)),
-                age: 0,
+                age: AGE_OF_MOUNTED,
             }));
         }
         for home in &swarm.homes {
@@ -119,7 +123,8 @@ impl HeldBinds {
         for relative in &relative_paths {
             candidates.extend(unexplained.keys().filter_map(|bound| directory_of(bound, relative)));
         }
-        // The last maximum wins, so the reverse order prefers a directory to those below it.
+        // Of equal scores, `max_by_key` returns the last. Reversing the sorted candidates therefore prefers a directory
+        // to those below it.
         let best = candidates
             .into_iter()
             .rev()
@@ -178,7 +183,10 @@ impl HeldBinds {
     /// Returns the path as a deployed service spells it, because another spelling would replace the service's tasks.
     pub(crate) fn spelling(&self, path: &Path) -> String {
         let held = self.binds.iter().find(|bind| bind.path == path);
-        held.map_or_else(|| path.display().to_string(), |bind| bind.source.clone())
+        match held {
+            Some(bind) => bind.source.clone(),
+            None => path.display().to_string(),
+        }
     }
 }
 
@@ -196,7 +204,9 @@ impl Score {
         let mut ages = Vec::new();
         for relative in relative_paths {
             let place = normalize(&directory.join(relative));
-            ages.extend(bind_ages.get(place.as_path()).copied());
+            if let Some(age) = bind_ages.get(place.as_path()) {
+                ages.push(*age);
+            }
         }
         Self {
             latest: ages.iter().copied().min().map(Reverse),
@@ -205,7 +215,8 @@ impl Score {
     }
 }
 
-/// Returns the project directory in which the `relative` path would be the absolute path `bound`.
+/// Returns the project directory in which the `relative` path would be the absolute path `bound`. For example,
+/// `/srv/shop/data` and `./data` give `/srv/shop`, and `/srv/shared` and `../shared` give `/srv/_`.
 fn directory_of(bound: &Path, relative: &Path) -> Option<PathBuf> {
     let tail: PathBuf = relative
         .components()
@@ -214,7 +225,7 @@ fn directory_of(bound: &Path, relative: &Path) -> Option<PathBuf> {
     if !bound.ends_with(&tail) {
         return None;
     }
-    // The names that `..` climbs out of are unknown, and do not matter.
+    // The names of the directories that `..` climbs out of are unknown and do not matter, so `_` stands for each.
     let unknown: PathBuf = relative
         .components()
         .filter(|part| *part == Component::ParentDir)

@@ -60,6 +60,7 @@ pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, bound: BoundP
     // For a volume or a shared namespace, any node will do, as long as it stays the same.
     let needs_home =
         needs_host || mounts(spec).any(ties::is_shared_local_volume) || ties::shares_namespace(spec, input.stack);
+    // If the file sets the label itself, to either value, that choice stays.
     let is_undecided = !spec.labels.contains_key(HOME);
     if needs_home && is_undecided {
         if is_spread(spec) {
@@ -116,7 +117,8 @@ fn earlier_location(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<Location> 
     Some(Location { node, paths })
 }
 
-/// Returns the node that becomes the home if no node has the service's data.
+/// Returns the node that becomes the home if no node has the service's data. `needs_host` says that the service needs a
+/// particular host, and not merely the same node each time.
 fn preferred_node(spec: &ServiceSpec, input: Input<'_>, needs_host: bool) -> Option<String> {
     let swarm = input.swarm;
     if let Some(deployed) = swarm.deployed(&spec.name) {
@@ -124,7 +126,8 @@ fn preferred_node(spec: &ServiceSpec, input: Input<'_>, needs_host: bool) -> Opt
         if has_home(deployed) {
             return deployed.labels.get(HOME_PREFER).cloned();
         }
-        // A service that was placed without a home stays on the host that it already uses.
+        // A deployed service without a home may already use some host. It then gets no preference, which could move it
+        // away.
         if ties::uses_host(deployed, input) {
             return None;
         }

@@ -110,7 +110,8 @@ pub(crate) fn lacking_services(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> 
         .collect()
 }
 
-/// Fails for each path in which the stack has written data on the client's node, and that is gone.
+/// Returns a refusal for each host path to which the stack has written data on the client's node, and that no longer
+/// exists.
 pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<Refusal> {
     let client_node = &input.swarm.client_node;
     if client_node.is_none() || input.intent.uses_checkout {
@@ -139,11 +140,14 @@ impl NewHostPath<'_> {
             return Ok(None);
         }
         let holders = self.holders(answers);
+        // If no node has reported the path, any node may create it, unless the data may be on one that has not
+        // answered.
         if holders.is_empty() {
             self.check_silent_nodes(input, chosen)?;
             return Ok(None);
         }
         let is_holder = |node: &str| holders.iter().any(|holder| holder.node_id == node);
+        // If the service's node is already decided, the only problem can be that the path's data is on other nodes.
         if let Some(node) = chosen {
             if !is_holder(node) {
                 self.refuse_unless_empty(input, &holders, chosen)?;
@@ -156,8 +160,10 @@ impl NewHostPath<'_> {
         if let [only] = holders[..] {
             return Ok(Some(only.node_id.clone()));
         }
-        // Several nodes have the path. As in Compose, that of the client's own machine is meant, and the service prefers
-        // that node anyway. A task that only reads is rejected by a node without the path, and tries another.
+        // Several nodes have the path. If the client's node is among them, its path is the one that is meant, as in
+        // Compose, and the service prefers that node anyway. A service that only reads needs no choice either: a node
+        // without the path rejects its task, which then tries another node. Any other service is refused if the path
+        // has data.
         let is_on_client_node = input.swarm.usable_client_node().is_some_and(is_holder);
         if self.is_writable && !is_on_client_node {
             self.refuse_unless_empty(input, &holders, None)?;
@@ -195,7 +201,8 @@ impl NewHostPath<'_> {
         self.path.display().to_string()
     }
 
-    /// Fails if the path may be on a node that has not answered. A new directory on another node would hide that data.
+    /// Fails if the path may have data on a *silent* node, one that has not answered. A new directory on another node
+    /// would hide that data.
     fn check_silent_nodes(&self, input: Input<'_>, chosen: Option<&str>) -> Result<(), Refusal> {
         let Some(silent) = input.swarm.host_paths.iter().find(|node| !node.error.is_empty()) else {
             return Ok(());

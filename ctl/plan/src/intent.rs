@@ -1,11 +1,11 @@
-//! What a command asks of a release, beside what the files say.
+//! Describes what a command's flags ask of a release, in addition to what the Compose files say.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Full names of services, such as `shop_db`.
 pub type Names = BTreeSet<String>;
 
-/// Whose behaviour a command promises.
+/// Whether a command follows the semantics of a swarm or those of Docker Compose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Meaning {
     /// `shoal up`: services have a swarm's life cycle, and a failed release is reverted.
@@ -57,7 +57,8 @@ pub struct Intent {
     pub meaning: Meaning,
     /// The services to release, with their dependencies. The others are neither changed nor pruned. `None` selects all.
     pub selected: Option<Names>,
-    /// The services that the command starts by other means than this release. They get the edits even if they have exited.
+    /// The services that the command starts by other means than this release. They get the checkout's edits of their
+    /// files even if they have exited.
     pub started: Names,
     /// For `compose run`: the selected service that only lends its settings to a one-off task. See [`crate::one_off`].
     pub one_off: Option<String>,

@@ -71,7 +71,8 @@ pub(crate) fn keeps_definition(input: Input<'_>, service: &str) -> bool {
     let Some(deployed) = input.swarm.deployed(service) else {
         return false;
     };
-    // Without an identity, nothing tells whether it has changed, and `run` must not restart a database needlessly.
+    // `compose run` keeps a deployed dependency that lacks a container identity. Nothing tells whether its definition
+    // has changed, and a database must not be restarted needlessly.
     let is_unknown_dependency = input.intent.one_off.is_some() && ContainerIdentity::of(deployed).is_none();
     input.intent.recreate == Recreate::Never || is_unknown_dependency
 }
@@ -92,7 +93,9 @@ pub(crate) fn has_exited(service: &Service, swarm: &SwarmFacts) -> bool {
 fn newest_tasks<'a>(service: &Service, swarm: &'a SwarmFacts) -> impl Iterator<Item = &'a Task> {
     let mut by_slot_and_node: BTreeMap<(u64, &str), &Task> = BTreeMap::new();
     for task in swarm.tasks.iter().filter(|task| task.service_id == service.id) {
-        let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
+        // A slot may change nodes, so the node is part of the key only for a global service, whose slots are all 0.
+        let is_global = task.slot == 0;
+        let node = if is_global { task.node_id.as_str() } else { "" };
         let newest = by_slot_and_node.entry((task.slot, node)).or_insert(task);
         if task.created_at > newest.created_at {
             *newest = task;
@@ -110,9 +113,11 @@ fn is_stopped(spec: &ServiceSpec) -> bool {
     spec.labels.get(STOPPED).is_some_and(|value| value == "true")
 }
 
-/// Keeps the mode of a deployed service, which cannot change, if the files differ only in whether another service waits
-/// for it to complete.
+/// Keeps the mode of a deployed service, because the managers do not let a mode change. A service becomes a job if
+/// another service waits for it to complete, so the files can imply another mode without any change to the service
+/// itself.
 pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &ServiceSpec, stack: &Stack) {
+    // The files may now imply a job, although the service is deployed as a replicated one.
     if written.is_implied_job && deployed.mode.replicated.is_some() {
         let replicas = spec.mode.replicated_job.as_ref().and_then(|job| job.total_completions);
         spec.mode = ServiceMode {
@@ -120,6 +125,7 @@ pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &Serv
             ..ServiceMode::default()
         };
     }
+    // Or the service is deployed as a job, and the service that waits for it may only be in an inactive profile.
     let was_job = deployed.mode.replicated_job.is_some() && spec.mode.replicated.is_some();
     let may_have_inactive_dependent = stack.dialect == Dialect::Project && !stack.inactive_services.is_empty();
     if was_job && may_have_inactive_dependent {
@@ -165,6 +171,7 @@ fn next_identity(spec: &ServiceSpec, written: &StackService, input: Input<'_>) -
     if is_unchanged && !must_recreate {
         return earlier;
     }
+    // Only `shoal compose` creates a new identity, and only if every node supports Compose's life cycle.
     if input.intent.meaning == Meaning::Swarm || !input.swarm.is_current() {
         return None;
     }
@@ -193,6 +200,7 @@ pub(crate) fn warn_of_move(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<Str
 fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
     let mut task = spec.task_template.clone();
     // Without `restart`, the policy follows from a dependent's `depends_on`, and would change with the active profiles.
+    // So it is left out of the digest.
     if written.lacks_restart {
         task.restart_policy = None;
     }
@@ -203,7 +211,8 @@ fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
     for mount in mounts.filter(|mount| is_bind(mount)) {
         mount.source = source_path(mount).display().to_string();
     }
-    // The platforms follow from the image, but not every way of pinning it reports the same ones.
+    // The platforms are left out too. They follow from the image, but not every way of pinning it reports the same
+    // ones.
     task.placement.get_or_insert_default().platforms.clear();
     short_digest(&serde_json::json!([task, spec.endpoint_spec]).to_string())
 }
@@ -215,6 +224,7 @@ pub fn let_complete(spec: &mut ServiceSpec, written: &StackService, deployed: Op
         None => meaning == Meaning::Compose,
         Some(deployed) => match &deployed.task_template.restart_policy {
             Some(policy) => {
+                // A deployed policy of on-failure may be one that this function has set earlier, so it is kept.
                 let is_of_compose = meaning == Meaning::Compose || ContainerIdentity::of(deployed).is_some();
                 is_of_compose || policy.condition == RestartCondition::OnFailure
             }

@@ -111,12 +111,10 @@ impl Mounter<'_> {
 
     fn volume_mount(&self, volume: &CopyVolume, path: &Path, bind: &Mount) -> Mount {
         let mut labels = StringMap::from([(STACK_LABEL.to_owned(), self.input.stack.name.clone())]);
-        // The deployed services keep their image, because another would replace their tasks.
-        let image = self
-            .images
-            .fills
-            .get(&volume.name)
-            .or(volume.fill_image(self.input.swarm));
+        // The label names the image from which a node fills the volume. Unless this release needs a new fill, it keeps
+        // the deployed services' image, because another one would replace their tasks.
+        let new_image = self.images.fills.get(&volume.name);
+        let image = new_image.or(volume.fill_image(self.input.swarm));
         if let Some(image) = image {
             labels.insert(FILL_FROM.to_owned(), image.clone());
         }
@@ -135,8 +133,9 @@ impl Mounter<'_> {
         }
     }
 
-    /// Returns mounts of the paths that are below a mounted directory but live apart from it. Without them, a service
-    /// that backs up `./data` would not see what a database writes to `./data/db`.
+    /// Returns extra mounts for the paths that are below a mounted directory but are stored apart from it, each with
+    /// its project path. Without them, a service that backs up `./data` would not see what a database writes to
+    /// `./data/db`.
     fn nested_state(&self, spec: &ServiceSpec, is_chosen: &dyn Fn(&Mount) -> bool) -> Vec<(&PathBuf, Mount)> {
         let mut taken_targets = targets(spec);
         let mut nested = Vec::new();
@@ -156,6 +155,7 @@ impl Mounter<'_> {
                     continue;
                 }
                 let target = outer_target.join(below);
+                // The path is skipped if the service already has a more specific mount at or above its target.
                 let has_other_mount = taken_targets.iter().any(|taken| {
                     let is_below_outer = *taken != outer_target && taken.starts_with(&outer_target);
                     is_below_outer && target.starts_with(taken)
@@ -185,7 +185,7 @@ impl Mounter<'_> {
             }
             let mut deployed_binds = deployed.into_iter().flat_map(binds);
             match deployed_binds.find(|deployed| deployed.source == mount.source) {
-                // A change of the option would replace the tasks.
+                // A deployed mount keeps its option, because changing it would replace the tasks.
                 Some(deployed) => creates_source(deployed),
                 None => creates_source(mount) && self.may_create(mount, held, runs_on_client_node),
             }
@@ -206,6 +206,7 @@ impl Mounter<'_> {
         if !may_hold_data(&path, disk) && !is_of_project {
             return true;
         }
+        // If the path exists now, it must not be replaced by an empty directory should it vanish later.
         let exists = runs_on_client_node && disk.find(&path) != Found::Nothing;
         if exists {
             return false;

@@ -13,8 +13,8 @@ use crate::facts::{Found, Input};
 use crate::transfers::CopyUpdate;
 use crate::uses::Uses;
 
-/// Refuses a path that the stack has no data for yet, if a path in one of its copies, `volumes`, has vanished from the
-/// checkout.
+/// Refuses the path `new`, for which the stack has no data yet, if it may be the result of a rename: one of the stack's
+/// copies, `volumes`, has data for a path that has vanished from the checkout.
 pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], new: &Path) -> Option<Refusal> {
     // A path that does not exist cannot be the result of a rename.
     if input.intent.uses_checkout || input.disk.find(new) == Found::Nothing {
@@ -57,7 +57,9 @@ pub(crate) fn check_restored(input: Input<'_>, update: &CopyUpdate) -> Option<Re
         let mut writable = volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
         writable.any(|mount| volume.mounted_path(mount) == path)
     };
-    // After `down`, no service shows what was mounted. A path is then new only if a command has succeeded without it.
+    // After `down`, no deployed service shows whether a path was mounted before the restore. So any written path with
+    // local files is suspect, until a command has succeeded since the restore, which the record shows as a
+    // reconciliation.
     let is_first_command = record.reconciled.iter().all(|entry| entry.recovered_at != recovered_at);
     let has_files = |path: &Path| !matches!(input.disk.find(path), Found::Nothing | Found::EmptyDirectory);
     let (lacking, _) = update.paths.iter().find(|(path, mounted)| {

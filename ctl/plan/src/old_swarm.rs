@@ -12,7 +12,7 @@ use crate::facts::{HOMES_VERSION, SwarmFacts};
 use crate::mounts::set_creation;
 use crate::spec::{binds, container, mounts, node_constraints};
 
-/// Returns the warnings to print.
+/// Checks a project against a swarm with nodes older than [`HOMES_VERSION`], and returns the warnings to print.
 ///
 /// # Errors
 /// Fails if a service would lose its data, or mounts a path that its node may not have.
@@ -49,7 +49,8 @@ pub fn forbid_creation(spec: &mut ServiceSpec) {
 
 /// Names something in the spec that an older node would ignore.
 fn new_feature(spec: &ServiceSpec) -> Option<String> {
-    // Static addresses are dropped with a warning instead.
+    // The label for static addresses does not count: on such a swarm, it is dropped with a warning instead of being
+    // refused.
     let keys = label_keys(spec).into_iter().filter(|key| *key != label::VIRTUAL_IPS);
     for row in keys.filter_map(|key| label::find(key)) {
         let needed_version = row.manager_format.max(row.worker_format);
@@ -77,12 +78,14 @@ fn label_keys(spec: &ServiceSpec) -> Vec<&String> {
     keys
 }
 
-/// The project's files are only on this machine. Mounting them is refused unless the task may well run here.
+/// Checks the bind mounts of the project's files, which only this machine has. Such a mount gets a warning if its task
+/// may well run here, because it has a constraint or the swarm has one node. Any other is refused.
 fn check_bind_mounts(stack: &Stack, swarm: &SwarmFacts) -> Result<Vec<String>, Vec<Refusal>> {
     const ADVICE: &str = "copy code into the image, and use configs for files and a named volume for data";
     let mut warnings = Vec::new();
     if stack.directory.parent().is_none() {
-        // Every path is below a project in the root directory.
+        // If the project is in the root directory, every host path would look like one of its files, so nothing is
+        // checked.
         return Ok(warnings);
     }
     let mut refusals = Vec::new();

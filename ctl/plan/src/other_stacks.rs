@@ -36,7 +36,8 @@ pub struct OtherCopies {
     pub unreachable: Vec<UnreachableCopy>,
 }
 
-/// Checks a release that starts with new data for a path, which may be in the unreachable copy. Returns a warning.
+/// Checks a release that starts a path from the local files, although another stack's unreachable copy may have its
+/// data. Refuses if that stack may be this project under an earlier name, and otherwise returns a warning.
 pub(crate) fn check_unreachable(input: Input<'_>, copy: &UnreachableCopy) -> Result<String, Refusal> {
     let UnreachableCopy {
         stack,
@@ -66,14 +67,16 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
     let directory = Directory::of(input.stack);
     let relative = directory.relative(path).display().to_string();
     let problem = format!("stack {other} has its own copy of {relative}, and its services may have written to it");
-    // One checkout may serve for staging and production, to which `shoal up` has always given separate data.
+    // `shoal up` only warns, because one checkout may serve for both staging and production, which are meant to have
+    // separate data.
     if input.intent.meaning == Meaning::Swarm && path.starts_with(&directory.path) {
         return Ok(Some(format!(
             "WARNING: {problem}; stack {} starts with the files here",
             directory.stack
         )));
     }
-    // The other project may be in another directory.
+    // The other project may be in another directory, so the suggested command names a path outside this project
+    // absolutely.
     let fetched = if path.starts_with(&directory.path) {
         relative
     } else {
@@ -90,7 +93,8 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
 
 /// Finds a copy that was made from the local path, and to which services could write.
 fn find_written_copy<'a>(input: Input<'_>, path: &Path, copies: &'a [OtherCopy]) -> Option<&'a OtherCopy> {
-    // The other project's directory is unknown, so its record may name the path relative to any directory above it.
+    // A record names the local path that it was copied from, its *origin*, relative to a directory above that path. The
+    // other project's directory is unknown, so every directory above the path is tried.
     let own_origins: Vec<String> = path
         .ancestors()
         .filter_map(|base| origin_below(input, base, path))

@@ -36,6 +36,8 @@ const SYSTEM_PATHS: &[&str] = &[
     "/dev/kmsg",
 ];
 
+/// Returns whether every host has the path. `/` and `/dev/shm` count only by themselves, because the paths below them
+/// may be a user's.
 pub(crate) fn is_system_path(path: &Path) -> bool {
     path == Path::new("/")
         || path == Path::new("/dev/shm")

@@ -77,10 +77,10 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
         decisions: Decisions::new(),
     };
     let mut problems = Vec::new();
-    let mut immutable = Vec::new();
+    let mut immutable_paths = Vec::new();
     for path in uses.paths() {
         match decider.choose(path) {
-            Ok(Storage::Immutable { reason, .. }) => immutable.push((path, reason)),
+            Ok(Storage::Immutable { reason, .. }) => immutable_paths.push((path, reason)),
             Ok(storage) => {
                 decider.decisions.insert(path.to_owned(), storage);
             }
@@ -88,7 +88,7 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
         }
     }
     // The immutable paths come last, because they leave out the paths below them that live elsewhere.
-    for (path, reason) in immutable {
+    for (path, reason) in immutable_paths {
         match decider.complete_immutable(path, reason) {
             Ok(storage) => {
                 decider.decisions.insert(path.to_owned(), storage);
@@ -157,7 +157,8 @@ impl Decider<'_> {
     /// above the path, and then where its services can run.
     fn choose_for_written(&self, path: &Path) -> Result<Storage, Refusal> {
         let copy = self.held_copy(path);
-        // A bind that only a home's record remembers is older than the copy.
+        // If both a bind and a copy have data, the bind wins only while a service mounts it. A bind that only a home's
+        // record remembers is older than the copy.
         if let Some(holder) = self.written_bind(path)
             && (holder.bind.is_mounted() || copy.is_none())
         {
@@ -177,7 +178,8 @@ impl Decider<'_> {
         if placement.fits_client_node() {
             return self.bind_here(path);
         }
-        // A text file is usually a configuration whose mount merely lacks `:ro`. Edits matter more to it than writes.
+        // A text file is usually a configuration whose mount merely lacks `:ro`. If its services cannot share a copy,
+        // it is sent read-only with each release, because getting the user's edits matters more than being writable.
         if self.input.disk.find(path) == Found::TextFile && !placement.can_share_copy() {
             return Ok(immutable(ImmutableReason::CannotBeShared));
         }
@@ -222,6 +224,8 @@ impl Decider<'_> {
             return Ok(immutable(ImmutableReason::NobodyWrites));
         }
         let placement = self.placement(path);
+        // The path is outside the project, or a service writes to a part of it. If a part already lives elsewhere, the
+        // rest is sent without it. Otherwise, its services share one directory if they can.
         if self.has_part_elsewhere(path) {
             Ok(immutable(ImmutableReason::NobodyWrites))
         } else if placement.fits_client_node() || self.is_bound_here(path) {
@@ -363,8 +367,9 @@ impl Decider<'_> {
         for used in &self.uses.all {
             if let Some(Storage::Copy(chosen)) = self.decisions.get(&used.path)
                 && chosen == volume
+                && let Some(spec) = used.spec
             {
-                specs.extend(used.spec);
+                specs.push(spec);
             }
         }
         specs
@@ -410,6 +415,7 @@ impl Decider<'_> {
     }
 }
 
+/// Returns an immutable storage whose `left_out` is yet to be filled in by [`Decider::complete_immutable`].
 fn immutable(reason: ImmutableReason) -> Storage {
     Storage::Immutable {
         left_out: Vec::new(),

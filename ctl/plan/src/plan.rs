@@ -81,12 +81,17 @@ impl<'a> Plan<'a> {
         refusals.extend(one_off::check_dependencies(input, &self.uses, &self.decisions));
         refusals.extend(self.check_copies_are_reachable());
         for update in &self.transfers.copies {
-            refusals.extend(moved_paths::check_restored(input, update));
+            if let Some(refusal) = moved_paths::check_restored(input, update) {
+                refusals.push(refusal);
+            }
         }
         let copies = existing_copies(input, &self.uses);
         for path in self.new_paths() {
-            if self.uses.is_written(path) {
-                refusals.extend(moved_paths::check(input, &self.uses, &copies, path));
+            if !self.uses.is_written(path) {
+                continue;
+            }
+            if let Some(refusal) = moved_paths::check(input, &self.uses, &copies, path) {
+                refusals.push(refusal);
             }
         }
         refusals
@@ -109,6 +114,8 @@ impl<'a> Plan<'a> {
             if update.volume.on_nodes(swarm).any(|copy| copy.error.is_none()) {
                 continue;
             }
+            // No node has answered. The refusal names the first needed path, and the error of the first node that was
+            // asked.
             if let Some(path) = update.paths.keys().find(|path| self.is_needed(path))
                 && let Some(copy) = update.volume.on_nodes(swarm).next()
                 && let Some(error) = &copy.error
@@ -171,7 +178,8 @@ impl<'a> Plan<'a> {
         let mut refusals = Vec::new();
         for path in self.new_paths() {
             match other_stacks::check(self.input, path, &others.readable) {
-                Ok(warning) => warnings.extend(warning),
+                Ok(Some(warning)) => warnings.push(warning),
+                Ok(None) => {}
                 Err(refusal) => refusals.push(refusal),
             }
         }

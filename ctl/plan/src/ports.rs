@@ -1,4 +1,5 @@
-//! The ports that are published on one address: which node has the address, and how to reach them.
+//! Handles the ports that are published on a single address: finds the node that has the address, and tells the user
+//! where those ports and the services' state are.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

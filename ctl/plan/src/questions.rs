@@ -41,7 +41,8 @@ impl Questions {
     }
 }
 
-/// Returns the volumes that may have data for the paths, or for others in the project's directory.
+/// Returns the existing volumes that may have data for the mounted paths: those whose root is such a path, a directory
+/// above one, or the project's directory.
 pub(crate) fn existing_copies(input: Input<'_>, uses: &Uses<'_>) -> Vec<CopyVolume> {
     let directory = Directory::of(input.stack);
     let mut roots: BTreeSet<_> = uses.paths().into_iter().flat_map(|path| path.ancestors()).collect();

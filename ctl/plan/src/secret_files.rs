@@ -1,7 +1,8 @@
-//! Tracks the files from which a service's secrets and configs were read, so that their edits are sent like those of
-//! mounted files. Compose mounts them.
+//! Tracks the files from which a service's secrets and configs were read. Docker Compose mounts those files, so their
+//! edits are sent like the edits of any mounted file.
 //!
-//! They are entries of the label `shoal.sent-paths`, under `secret:NAME` or `config:NAME` in place of a mount's target.
+//! Each such file has an *entry* in the service's label `shoal.sent-paths`, whose key is `secret:NAME` or `config:NAME`
+//! in place of a mount's target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -73,7 +74,8 @@ impl SecretName {
         read_label(deployed)?.remove(&self.label_key())
     }
 
-    /// Returns the recorded file if it is the one that the command's files name, in the same checkout.
+    /// Returns the recorded file if this checkout has sent it, and the command's Compose files still declare the same
+    /// file.
     fn own_file(&self, input: Input<'_>, deployed: &ServiceSpec) -> Option<SentPath> {
         let sent = self.recorded_file(deployed)?;
         let is_declared = Some(sent.local_path(input)) == self.declared_file(input.stack);
@@ -147,6 +149,7 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName,
         let is_active = stack.services.iter().any(|service| service.spec.name == deployed.name);
         let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
         let is_redefined = is_active && input.is_selected(&deployed.name) && !keeps_definition(input, &deployed.name);
+        // A service gets edits if it has a label that tracks its files, or bind mounts in the Compose files.
         let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
         for name in SecretName::used_by(deployed) {
             let is_declared = name.source(stack).is_some();

@@ -1,4 +1,6 @@
 //! Selects some of a project's services by their names in the files, with their dependencies.
+//!
+//! A service's *key* is its name in the Compose files, such as `db`. Its *full name* has the stack's prefix: `shop_db`.
 
 use shoal_api::types::{Service, ServiceSpec};
 use shoal_compose::{Stack, StackService, service_name};
@@ -37,7 +39,8 @@ pub fn resolve(stack: &str, keys: &[String], known: &Names) -> Result<Names, Ref
     Ok(if keys.is_empty() { known.clone() } else { names })
 }
 
-/// Like [`resolve`], among the services of the files.
+/// Like [`resolve`], among the services of the files. A service of an inactive profile is selected only if a key names
+/// it.
 pub fn named(stack: &Stack, keys: &[String]) -> Result<Names, Refusal> {
     let mut known: Names = stack.services.iter().map(|service| service.spec.name.clone()).collect();
     if !keys.is_empty() {
@@ -65,13 +68,13 @@ fn dependency(stack: &str, entry: &str) -> String {
     format!("{stack}_{}", key(stack, entry.split(':').next().unwrap_or(entry)))
 }
 
-/// Adds the services that these need, directly or not.
+/// Adds to `names` the services that they need, directly or not. `needs` returns the direct needs of one service.
 pub fn extend(names: &mut Names, needs: &dyn Fn(&str) -> Vec<String>) {
-    let mut open: Vec<String> = names.iter().cloned().collect();
-    while let Some(name) = open.pop() {
+    let mut unvisited: Vec<String> = names.iter().cloned().collect();
+    while let Some(name) = unvisited.pop() {
         for needed in needs(&name) {
             if names.insert(needed.clone()) {
-                open.push(needed);
+                unvisited.push(needed);
             }
         }
     }
@@ -139,8 +142,8 @@ pub fn drop_absent_dependencies(part: &mut Stack, whole: &Stack, deployed: &[Ser
     }
 }
 
-/// Removes the secrets and configs that no service uses. One of a build or of an inactive profile must not be stored in
-/// the swarm, and need not exist.
+/// Removes the secrets and configs that no service uses. Those that only a build or an inactive profile uses must not
+/// be stored in the swarm, and their files need not exist.
 fn remove_unused_data(stack: &mut Stack) {
     let mut secrets = Vec::new();
     let mut configs = Vec::new();
@@ -149,7 +152,7 @@ fn remove_unused_data(stack: &mut Stack) {
             secrets.extend(container.secrets.iter().map(|used| used.secret_name.clone()));
             configs.extend(container.configs.iter().map(|used| used.config_name.clone()));
         }
-        // A label may omit the stack's prefix.
+        // A label may name a secret or a config with or without the stack's prefix, so both names count as used.
         for (key, name) in &spec.labels {
             let used = match label::find(key).map(|row| &row.value) {
                 Some(Value::Secret(_)) => &mut secrets,

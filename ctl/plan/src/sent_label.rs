@@ -49,6 +49,7 @@ pub(crate) fn read_label(spec: &ServiceSpec) -> Option<SentPaths> {
         .map(|label| serde_json::from_str(label).unwrap_or_default())
 }
 
+/// Records the `sent` paths and this checkout's ID in the service's labels. Removes both labels if no path was sent.
 pub(crate) fn set_labels(spec: &mut ServiceSpec, input: Input<'_>, sent: &SentPaths) {
     spec.labels.remove(SENT_PATHS);
     spec.labels.remove(CHECKOUT);

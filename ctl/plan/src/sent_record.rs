@@ -1,5 +1,5 @@
-//! The record of what was last sent to a copy. It is a file in the copy's volume, so it moves and is backed up with the
-//! data.
+//! Defines the record of which files were last sent to a *copy*, the volume that stands in for a checkout's paths. The
+//! record is a file in that volume, so it moves and is backed up with the data.
 //!
 //! Its JSON form is stored data: later releases must read it.
 
@@ -59,8 +59,8 @@ pub struct FileRecord {
     /// By checkout: the version that it fetched or restored, with its later edits. `None` if it fetched a deletion.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub own: BTreeMap<String, Option<Version>>,
-    /// The first two checkouts that have had one of those versions without fetching it. Two show that the file is under
-    /// version control.
+    /// The first two checkouts that have had one of the versions in `own` without fetching it. Two are enough to show
+    /// that the file is under version control.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub also_in: Vec<String>,
 }
@@ -134,7 +134,8 @@ impl SentRecord {
         self.files.retain(|_, file| file.sent.is_some() || !file.own.is_empty());
     }
 
-    /// Returns the state of a local file that still has a recorded stamp.
+    /// Returns the recorded state of a local file whose stamp has not changed, so that the file need not be read. An
+    /// empty stamp means that the file has no reliable one, and matches nothing.
     #[must_use]
     pub fn state_with_stamp(&self, path: &str, stamp: &str) -> Option<&FileState> {
         let record = self.files.get(path)?;

@@ -86,7 +86,8 @@ pub(crate) fn refuses_home(spec: &ServiceSpec) -> bool {
     spec.labels.contains_key(HOME) && !has_home(spec)
 }
 
-/// Returns the most tasks that run at once, or `None` for a global service.
+/// Returns the most tasks that run at once, or `None` for a global service. An autoscaled service counts as unbounded,
+/// with `u64::MAX`.
 pub(crate) fn most_tasks(spec: &ServiceSpec) -> Option<u64> {
     match (&spec.mode.replicated, &spec.mode.replicated_job) {
         (Some(_), _) if spec.labels.contains_key(AUTOSCALE) => Some(u64::MAX),
@@ -107,7 +108,8 @@ pub(crate) fn is_spread(spec: &ServiceSpec) -> bool {
         .map_or(0, |placement| placement.max_replicas);
     let mut ports = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
     let has_host_port = ports.any(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
-    let exceeds_node_limit = per_node != 0 && replicas > per_node;
+    let has_node_limit = per_node != 0;
+    let exceeds_node_limit = has_node_limit && replicas > per_node;
     let ports_would_collide = replicas > 1 && has_host_port;
     !has_home(spec) && (exceeds_node_limit || ports_would_collide)
 }

@@ -58,7 +58,8 @@ pub struct InlineFile {
 }
 
 impl InlineFile {
-    /// The API shows a config's content, so a file that others may not read is a secret.
+    /// Returns whether the file travels as a secret. The API shows a config's content, so a file that others may not
+    /// read cannot be a config.
     #[must_use]
     pub fn is_secret(&self) -> bool {
         self.info.mode & OTHERS_READ == 0
@@ -169,7 +170,9 @@ impl Transfers {
             }
         }
         for volume in volumes {
-            transfers.copies.extend(copy_update(input, uses, decisions, volume));
+            if let Some(update) = copy_update(input, uses, decisions, volume) {
+                transfers.copies.push(update);
+            }
         }
         transfers
     }
@@ -227,7 +230,8 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     }
     let needs_fill = !released.is_empty() && may_be_missing(input, uses, volume);
 
-    // A new volume must also have the paths that only the deployed services mount.
+    // A path that no released service mounts is included too if a deployed service mounts it, and either the volume is
+    // yet to be filled or the path gets edits without a release.
     let mut included = released;
     for path in &unreleased {
         let is_deployed = volume
@@ -274,12 +278,13 @@ pub(crate) fn is_of_other_checkout(input: Input<'_>, volume: &CopyVolume, path: 
     latest.is_some_and(|latest| Some(latest) != origin(input, path).as_ref())
 }
 
-/// Returns whether a task may find that its node lacks the volume, and has no image that is good enough to fill it.
+/// Returns whether the release needs a new fill image, because a task may start on a node that lacks the volume.
 fn may_be_missing(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> bool {
     let swarm = input.swarm;
     let lacks_image = volume.fill_image(swarm).is_none();
     if !swarm.is_current() {
-        // The nodes cannot be asked, and a record does not prove that its node has created the volume.
+        // The nodes cannot be asked, and the managers' record does not prove that a node has created the volume. So the
+        // services always need some image.
         return lacks_image;
     }
     let mut users = uses.at_or_below(&volume.root).filter_map(|used| used.spec);

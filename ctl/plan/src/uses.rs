@@ -38,7 +38,7 @@ pub(crate) struct Uses<'a> {
     pub(crate) host_paths: Vec<PathBuf>,
     /// The project's path for each normalized source that names one.
     paths: BTreeMap<PathBuf, PathBuf>,
-    /// The paths that some service can write to, with their symlinks followed and not.
+    /// The paths that some service can write to. Each is listed both as it is spelled and with its symlinks followed.
     written: BTreeSet<PathBuf>,
 }
 
@@ -140,18 +140,11 @@ impl<'a> Uses<'a> {
 
 /// Returns the bind mounts of the `defined` services, of the `refreshed` ones, and of those in inactive profiles.
 fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a [Refreshed]) -> Vec<Candidate<'a>> {
-    // A mount that the files have made writable stays read-only until its service is released. Moving the path to a
-    // volume before that could move the service away from its container's files.
-    let stays_read_only = |service: &str, target: &str, source: &Path| {
-        refreshed
-            .iter()
-            .any(|deployed| deployed.spec.name == service && deployed.is_read_only(input, target, &normalize(source)))
-    };
     let mut found = Vec::new();
     for spec in defined {
         let is_released = input.is_selected(&spec.name) && !keeps_definition(input, &spec.name);
         for mount in binds(spec) {
-            if is_released || !stays_read_only(&spec.name, &mount.target, Path::new(&mount.source)) {
+            if is_released || !stays_read_only(input, refreshed, &spec.name, &mount.target, Path::new(&mount.source)) {
                 found.push(Candidate::of(mount, spec, is_released));
             }
         }
@@ -161,7 +154,7 @@ fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a 
     }
     let is_active = |service: &str| defined.iter().any(|spec| spec.name == service);
     for bind in input.stack.binds.iter().filter(|bind| !is_active(&bind.service)) {
-        if stays_read_only(&bind.service, &bind.target, &bind.source) {
+        if stays_read_only(input, refreshed, &bind.service, &bind.target, &bind.source) {
             continue;
         }
         found.push(Candidate {
@@ -173,6 +166,15 @@ fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a 
         });
     }
     found
+}
+
+/// Returns whether a deployed service that only gets edits has this mount read-only. If the files have since made the
+/// mount writable, that counts only once the service is released. Moving the path to a volume before then could move
+/// the service away from its container's files.
+fn stays_read_only(input: Input<'_>, refreshed: &[Refreshed], service: &str, target: &str, source: &Path) -> bool {
+    refreshed
+        .iter()
+        .any(|deployed| deployed.spec.name == service && deployed.is_read_only(input, target, &normalize(source)))
 }
 
 /// Returns the paths on the client's node that can be written through a volume, or by a service that the command leaves
@@ -242,8 +244,9 @@ impl<'a> Resolver<'a> {
         path.starts_with(&self.directory.path)
     }
 
+    /// Returns `false` for a source that is a host path even if it is below the project's directory.
     fn may_be_of_project(&self, source: &Path) -> bool {
-        // Every path is below a project in the root directory.
+        // If the project is in the root directory, every path is below it, so none is taken for the project's.
         let has_own_directory = self.directory.path.parent().is_some();
         // Only a node can expand a template.
         let is_template = source.to_string_lossy().contains("{{");

@@ -56,7 +56,8 @@ fn find_backend(router: &Definition, config: &Config, routes: &[Route]) -> Resul
         if !name.ends_with("@internal") {
             return config.find("http.services", name, router.owner);
         }
-        // A router that only redirects often names `noop@internal`, which no request reaches.
+        // A router that only redirects often names `noop@internal`, which no request reaches. Its routes still need a
+        // service, so it is treated as if it named none.
         let only_redirects = routes
             .iter()
             .all(|route| route.options.contains_key(label::ROUTE_REDIRECT_TO));
@@ -64,6 +65,8 @@ fn find_backend(router: &Definition, config: &Config, routes: &[Route]) -> Resul
             return Err(Obstacle(format!("{name} is a part of Traefik, and goes with it")));
         }
     }
+    // Look for the backends that are defined by the same service's labels as the router. If there is none, that service
+    // itself is the backend, with default settings.
     let mut siblings = Vec::new();
     for (id, definition) in &config.definitions {
         if id.kind == "http.services" && definition.owner == router.owner {
@@ -80,7 +83,8 @@ fn find_backend(router: &Definition, config: &Config, routes: &[Route]) -> Resul
     }
 }
 
-/// `transport` has the settings for the connections from Traefik to the tasks.
+/// Adds the options and notes for a backend's load balancer to a route. `transport` has the settings for the
+/// connections from Traefik to the tasks.
 fn apply_balancer(route: &mut Route, balancer: &Settings, transport: &Settings) -> Result<(), Obstacle> {
     match balancer.get("server.scheme").map_or("http", String::as_str) {
         "http" => {}
@@ -108,6 +112,7 @@ fn apply_balancer(route: &mut Route, balancer: &Settings, transport: &Settings) 
     Ok(())
 }
 
+/// Returns the port that the load balancer names, or else the only port of the service.
 fn port(balancer: &Settings, service: &Service) -> Result<u16, Obstacle> {
     let text = balancer.get("server.port").or_else(|| service.only_port());
     match text.and_then(|text| text.parse().ok()) {

@@ -15,7 +15,8 @@ use crate::settings::{Settings, add, flatten, is_true, section};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Definition {
     pub(crate) settings: Settings,
-    /// The index of the service whose labels define it.
+    /// The index in [`Config::services`] of the service whose labels define it, or `None` if one of Traefik's files
+    /// does.
     pub(crate) owner: Option<usize>,
 }
 
@@ -45,7 +46,7 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// Adds one of Traefik's own files.
+    /// Adds one of Traefik's own files. It is taken for the static configuration if it has entry points.
     pub(crate) fn add_file(&mut self, document: &Value) -> FileKind {
         let mut settings = Settings::new();
         flatten("", document, &mut settings);
@@ -80,12 +81,13 @@ impl Config {
                 None => is_exposed_by_default,
             };
             let mut settings = section(&service.labels, "traefik.");
-            let has = |part: &str| settings.keys().any(|key| key.contains(part));
-            let has_routers = has(".routers.");
-            let is_for_version_1 = has("frontend.rule") && !has_routers;
-            let wants_a_router = has("enable") || has("http.services.");
-            let has_default_router = wants_a_router && !has_routers && !has(".middlewares.");
-            // A router that Traefik creates by itself is defined with an empty rule, so that it is reported.
+            let has_key_with = |part: &str| settings.keys().any(|key| key.contains(part));
+            let has_routers = has_key_with(".routers.");
+            let is_for_version_1 = has_key_with("frontend.rule") && !has_routers;
+            let wants_a_router = has_key_with("enable") || has_key_with("http.services.");
+            let has_default_router = wants_a_router && !has_routers && !has_key_with(".middlewares.");
+            // The labels of Traefik 1, and the default router that Traefik creates by itself, cannot be converted. Each
+            // gets a placeholder router with an empty rule, which `router` reports as left out.
             if is_for_version_1 {
                 settings.insert(format!("v1.routers.{}.rule", service.key), String::new());
             } else if !is_enabled {
@@ -167,7 +169,8 @@ impl Config {
         }
     }
 
-    /// Returns the service that Traefik reaches at a host name. Of several, it returns the converted stack's own.
+    /// Returns the service that Traefik reaches at a host name. If several have that name, it returns the one in the
+    /// converted stack, or `None` if that leaves no single service.
     pub(crate) fn service_named(&self, host: &str) -> Option<&Service> {
         let host = host.strip_prefix("tasks.").unwrap_or(host);
         let mut found: Vec<&Service> = self.services.iter().filter(|service| service.is_named(host)).collect();
@@ -178,7 +181,8 @@ impl Config {
     }
 }
 
-/// Marks a definition that another one contradicts. No key from the input has capitals.
+/// The key of a setting that marks a definition as contradicted by another one. It cannot collide with a real key,
+/// because those are in lower case.
 const CONFLICT: &str = "CONFLICT";
 
 /// Adds the setting `rule.constraints` to each router, which keeps it from being converted.

@@ -39,7 +39,7 @@ impl EntryPoints {
         self.on_port("443").is_some()
     }
 
-    /// Returns whether the configuration gives the address of each.
+    /// Returns whether the static configuration gives the address of every one of these entry points.
     pub(crate) fn are_all_known(&self) -> bool {
         self.settings.iter().all(|entry| entry.contains_key("address"))
     }
@@ -49,7 +49,8 @@ impl EntryPoints {
         let has_tls = |entry: &Settings| self.router_has_tls || is_present(entry, "http.tls");
         let http = self.on_port("80");
         if let Some(settings) = self.on_port("443") {
-            // The TLS settings of an entry point from `--entrypoint` are unknown, so the router's choice implies them.
+            // The TLS settings of an entry point from `--entrypoint` are unknown. A router that names port 443 and not
+            // port 80 is therefore taken to use TLS.
             let names_only_https_port = self.are_named && http.is_none();
             if has_tls(settings) || names_only_https_port {
                 return Ok(EntryPoint { settings, is_tls: true });
@@ -69,7 +70,7 @@ impl EntryPoints {
         )))
     }
 
-    /// Returns the first that listens on this TCP port of all addresses.
+    /// Returns the settings of the first entry point that listens on this TCP port of all addresses.
     fn on_port(&self, port: &str) -> Option<&Settings> {
         self.settings.iter().find(|entry| {
             let address = entry.get("address").map_or("", String::as_str);

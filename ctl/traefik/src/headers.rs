@@ -102,7 +102,8 @@ pub(crate) fn apply(route: &mut Route, mut settings: Settings) -> Result<(), Obs
         }
     }
 
-    // The first middleware is the last to see a response, so an earlier value stays.
+    // Middlewares are applied here in the order in which they see a request, and they see a response in reverse. So for
+    // a response header, the earlier middleware's value wins, and for a request header, the later one's.
     for (name, value) in response {
         let key = format!("{ROUTE_OPTION_PREFIX}response-header.{name}");
         route.options.entry(key).or_insert(value);
@@ -111,7 +112,8 @@ pub(crate) fn apply(route: &mut Route, mut settings: Settings) -> Result<(), Obs
         let key = format!("{ROUTE_OPTION_PREFIX}request-header.{name}");
         route.options.insert(key, value);
     }
-    // An HTTPS route redirects HTTP anyway.
+    // An HTTPS route redirects HTTP anyway, so `sslredirect` needs no option there. On an HTTP route, it is refused
+    // below.
     if route.is_tls {
         settings.remove("sslredirect");
     }

@@ -53,8 +53,10 @@ fn labels(routes: &ServiceRoutes<'_>) -> Settings {
         let scheme = if route.is_tls { "" } else { "http://" };
         addresses.push(format!("{scheme}{}:{port}", selector.trim_end_matches('/')));
         for (key, value) in &route.options {
-            let all = routes.values().map(|other| other.route);
-            let differing: Vec<&Route> = all.filter(|other| other.options.get(key) != Some(value)).collect();
+            let all_routes = routes.values().map(|other| other.route);
+            let differing: Vec<&Route> = all_routes
+                .filter(|other| other.options.get(key) != Some(value))
+                .collect();
             let key = if differing.is_empty() {
                 key.clone()
             } else if differing.iter().any(|other| other.term.host == route.term.host) {

@@ -62,6 +62,7 @@ impl Middleware {
         }
     }
 
+    /// Returns the middleware's kind, such as `stripprefix`, which is the first part of each of its keys.
     fn kind(&self) -> &str {
         let first_key = self.settings.keys().next().map_or("", String::as_str);
         first_key.split('.').next().unwrap_or_default()
@@ -89,6 +90,8 @@ fn strip_prefix(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> 
             continue;
         };
         route.prefix = rest;
+        // Shoal's option strips exactly the route's path. For any other prefix, `router` writes the changed path as a
+        // replacement, and only the header that Traefik would add is set here.
         if prefix == route.term.path {
             return route.set(label::ROUTE_STRIP_PREFIX, "true");
         }
@@ -114,8 +117,11 @@ fn path_after(route: &Route, prefix: &str) -> Result<Option<String>, Obstacle> {
     let prefix = prefix.trim_end_matches('/');
     let is_below_route = prefix.starts_with(&format!("{}/", route.prefix));
     match route.prefix.strip_prefix(prefix) {
+        // The route `/api/v1` with the prefix `/api`: every request has the prefix, and `/v1` follows it.
         Some(rest) if rest.is_empty() || rest.starts_with('/') => Ok(Some(rest.to_owned())),
+        // The route `/api` with the prefix `/web`: no request has it.
         None if !is_below_route => Ok(None),
+        // The route `/api` with the prefix `/api/v1`, or with `/ap`.
         _ => Err(Obstacle(format!(
             "{prefix} is not the router's path: give it a router with that PathPrefix"
         ))),
@@ -213,6 +219,7 @@ fn compress(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
 fn rate_limit(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
     check_known(settings, "average period burst")?;
     let nonzero = |key: &str| settings.get(key).map(String::as_str).filter(|value| *value != "0");
+    // An average of 0, which is the default, means that Traefik applies no limit.
     let Some(average) = nonzero("average") else {
         return Ok(());
     };
@@ -225,7 +232,8 @@ fn rate_limit(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
     route.set(label::ROUTE_RATE_BURST, nonzero("burst").unwrap_or("1"))
 }
 
-/// Converts a pattern that redirects all of the route's URLs. One that matches none of them is ignored.
+/// Converts `redirectregex` if its pattern matches all of the route's URLs, and ignores it if the pattern matches none.
+/// Fails if it matches only some.
 fn redirect(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> {
     check_known(settings, "regex replacement permanent")?;
     let regex = settings.get("regex").ok_or(UNSUPPORTED_PATTERN)?;

@@ -1,4 +1,4 @@
-//! Why a router is left out.
+//! Defines the error that says why one of Traefik's routers is left out of the conversion.
 
 /// What keeps a router from being converted, worded for the user, and if possible with the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

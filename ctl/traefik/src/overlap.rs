@@ -1,7 +1,9 @@
 //! Leaves out the routers whose routes would get requests that Traefik gives to another router.
 //!
-//! Traefik chooses by priority, and Shoal by the most specific host and then the longest path. A router that is left out
-//! may have guarded a part of another's path, so that one is left out too.
+//! Traefik chooses by priority, and Shoal by the most specific host and then the longest path. A router's *rival* is
+//! another router that Traefik may prefer for a request that both match. A rival that is left out may have guarded a
+//! part of the router's path, for example with a password. The router would then serve that part unguarded, so it is
+//! left out too.
 
 use shoal_syntax::label::{ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_FORWARD_AUTH};
 
@@ -48,6 +50,8 @@ fn first_obstacle(routers: &[Router]) -> Option<(usize, Obstacle)> {
     None
 }
 
+/// Fails if the router must be left out: one of its routes would take a rival's requests, or it only redirects to an
+/// HTTPS route that does not exist.
 fn check(router: &Router, converted: &Converted, all: &[Router]) -> Result<(), Obstacle> {
     let only_redirects = converted.routes.is_empty();
     if only_redirects && !has_https_route(router, all) {
@@ -79,6 +83,8 @@ fn has_https_route(router: &Router, all: &[Router]) -> bool {
 
 /// Returns whether Traefik may prefer `other` for a request that both routers match.
 fn is_rival(other: &Router, router: &Router) -> bool {
+    // A plain HTTP router does not compete with an HTTPS router. But one that was left out and listens on port 443 may
+    // have had TLS after all, so it still counts.
     let is_left_out_on_https_port = other.is_on_https_port && other.outcome.is_err();
     let may_guard_https = !other.is_plain || is_left_out_on_https_port;
     let may_share_scheme = router.is_plain || may_guard_https;
@@ -101,8 +107,8 @@ fn takes_requests(own: &Term, rival: &Term, all: &[Router]) -> bool {
     !(is_more_specific && has_route)
 }
 
-/// Traefik's `PathPrefix(/admin)` also matches `/admin.php`. In Shoal such a request goes to the route of a parent
-/// path, so this warns if that route lacks a guard.
+/// Warns of each guard that covers fewer paths than it did in Traefik. Traefik's `PathPrefix(/admin)` also matches
+/// `/admin.php`. In Shoal such a request goes to the route of a parent path, which may lack the guard.
 fn narrowed_guard_warnings(routers: &[Router]) -> Vec<String> {
     let mut warnings = Vec::new();
     for (_, route) in routes(routers) {

@@ -14,7 +14,8 @@ pub(crate) struct PrefixExchange {
 }
 
 impl PrefixExchange {
-    /// `regex` is without its leading `^`.
+    /// Extracts the two prefixes. `regex` is without its leading `^`. Fails unless both are literal text, and either
+    /// both or neither end with a slash.
     pub(crate) fn parse(regex: &str, replacement: &str) -> Result<Self, Obstacle> {
         let escaped = regex
             .trim_end_matches('$')

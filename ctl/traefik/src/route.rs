@@ -1,4 +1,4 @@
-//! One of Shoal's routes, while the conversion collects its options.
+//! Holds one of Shoal's routes while the conversion collects its options and notes.
 
 use crate::obstacle::Obstacle;
 use crate::rule::Term;
@@ -8,11 +8,12 @@ use crate::settings::Settings;
 pub(crate) struct Route {
     pub(crate) term: Term,
     pub(crate) is_tls: bool,
-    /// What the middlewares so far have made of the route's path.
+    /// The path prefix that the tasks would see. It starts as the term's path, and each middleware that rewrites paths
+    /// changes it.
     pub(crate) prefix: String,
-    /// By label, without a selector.
+    /// The values of the route's options, by their labels, without a selector such as `@HOST`.
     pub(crate) options: Settings,
-    /// Where the meaning differs, and what the user must do.
+    /// Notes for the user: where the route behaves differently from Traefik's router, and what the user must do.
     pub(crate) notes: Vec<String>,
 }
 

@@ -23,7 +23,8 @@ pub(crate) struct Router {
     pub(crate) terms: Vec<Term>,
     /// Whether it gets only HTTP requests.
     pub(crate) is_plain: bool,
-    /// Whether it has the entry point of port 443. The TLS of one that `--entrypoint` names is not known.
+    /// Whether one of its entry points listens on port 443. This is separate from `is_plain`, because it is unknown
+    /// whether an entry point from `--entrypoint` has TLS.
     pub(crate) is_on_https_port: bool,
     pub(crate) priority: i64,
     pub(crate) outcome: Result<Converted, Obstacle>,
@@ -72,6 +73,8 @@ impl Router {
         let entry_points = EntryPoints::of_router(settings, config);
         let entry = entry_points.choose();
         self.is_on_https_port = entry_points.has_https_port();
+        // The terms are recorded before any failure, because `overlap` needs them for a router that is left out too.
+        // Only a router that is known to listen on other ports takes no requests from the routes.
         let is_on_other_ports = entry.is_err() && !self.is_on_https_port && entry_points.are_all_known();
         if !is_on_other_ports {
             self.terms = rule::parse(rule);
@@ -92,7 +95,8 @@ impl Router {
             let options = settings.get("tls.options").or(entry.settings.get("http.tls.options"));
             check_tls_options(options, config)?;
         } else if entry.redirects() || middlewares.iter().any(Middleware::is_https_redirect) {
-            // The host's HTTPS routes redirect HTTP by themselves.
+            // This router only redirects to HTTPS. It needs no routes, because the host's HTTPS routes redirect HTTP by
+            // themselves.
             return Ok(Converted::default());
         }
         let mut routes = Vec::new();
@@ -107,6 +111,8 @@ impl Router {
     }
 }
 
+/// Fails if the router has a setting that cannot be converted. `config` adds the key `rule.constraints` to a router
+/// whose service may not meet the provider's constraints.
 fn check_settings(router: &Settings) -> Result<(), Obstacle> {
     if let Some(constraints) = router.get("rule.constraints") {
         return Err(Obstacle(format!(
@@ -126,8 +132,8 @@ fn check_settings(router: &Settings) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// Appends the named middlewares, and after each chain its members. The chains count towards the limit, which ends a
-/// cycle.
+/// Appends the middlewares in the comma-separated `names` to `all`, and after each chain its members. The chains
+/// themselves are appended too, so that a cycle of chains reaches [`ITEMS_MAX`] and fails.
 fn expand(
     names: Option<&String>,
     owner: Option<usize>,
@@ -191,7 +197,8 @@ fn apply_middlewares(route: &mut Route, middlewares: &[Middleware], config: &Con
             return Err(Obstacle(format!("middleware {}: {obstacle}", middleware.name)));
         }
     }
-    // One option expresses all changes to the path that the other options do not imply.
+    // Tasks see the route's own path, or no prefix if it is stripped. If the middlewares have produced any other
+    // prefix, one option replaces it.
     let is_stripped = route.options.contains_key(label::ROUTE_STRIP_PREFIX);
     let implied_prefix = if is_stripped { "" } else { &route.term.path };
     if route.prefix != implied_prefix {

@@ -1,7 +1,7 @@
-//! Parses a router's rule into alternatives, each a host and a path prefix.
+//! Parses a router's rule into its alternatives, called *terms*, each of which is a host and a path prefix.
 //!
-//! A matcher that Shoal lacks is read as matching more than it does. The alternatives therefore cover every request
-//! that the router can get, also when it cannot be converted.
+//! A matcher that Shoal lacks gives a term that matches more requests than the matcher does, and that has a `problem`.
+//! The terms therefore cover every request that the router can get, also when it cannot be converted.
 
 use shoal_compose::STACK_DEPTH_MAX;
 
@@ -14,7 +14,8 @@ pub(crate) struct Term {
     pub(crate) host: String,
     /// Without a final slash.
     pub(crate) path: String,
-    /// Why the router matches less than the host and the path say.
+    /// Why the term cannot become a route, usually because the router matches fewer requests than the host and the path
+    /// say. `None` if it can.
     pub(crate) problem: Option<String>,
 }
 
@@ -30,6 +31,8 @@ impl Term {
 
     /// Reads one argument of a matcher, such as the name in ``Host(`example.org`)``.
     fn of(matcher: &str, value: &str) -> Self {
+        // The term starts as one that matches everything and cannot be converted. A known matcher narrows it, and
+        // clears the problem only if a route matches the same requests.
         let mut term = Self::any(Some(format!("Shoal has no equivalent of {matcher}(`{value}`)")));
         match matcher.to_ascii_lowercase().as_str() {
             "host" | "hostheader" if !value.contains("{{") => {
@@ -75,7 +78,8 @@ impl Term {
         term
     }
 
-    /// Returns whether the names that `host` stands for may match this term's host. A pattern need not be anchored.
+    /// Returns whether this term may match `host`. If the term's host is a wildcard, its text may appear anywhere in
+    /// `host`, because Traefik's patterns need not be anchored.
     pub(crate) fn covers(&self, host: &str) -> bool {
         match self.host.strip_prefix('*') {
             Some(part) => host.contains(part),
@@ -175,7 +179,7 @@ fn operand(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
         matcher(rest)?
     };
     let is_closed = skip(rest, ")");
-    is_closed.then_some(terms)
+    if is_closed { Some(terms) } else { None }
 }
 
 /// Parses a matcher up to its closing parenthesis. Each of its arguments is an alternative.

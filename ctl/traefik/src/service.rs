@@ -1,4 +1,4 @@
-//! What the conversion needs to know of a service, from a Compose file or from a running swarm.
+//! Reads what the conversion needs to know of a service, from a Compose file or from a running swarm.
 
 use std::collections::BTreeSet;
 
@@ -44,13 +44,15 @@ struct PublishedPort {
 impl Service {
     /// Reads a service of a Compose file.
     pub(crate) fn from_file(key: &str, service: &Value) -> Self {
-        let list = |key: &str| service[key].as_array().into_iter().flatten();
         let text = |key: &str| service[key].as_str().unwrap_or_default().to_owned();
-        let entries = |value: &Value| texts(&map_to_list(value.clone()));
         let networks = service["networks"].as_object().into_iter().flatten();
         let mut aliases: Vec<String> = networks.flat_map(|(_, network)| texts(&network["aliases"])).collect();
         aliases.extend(texts(&service["container_name"]));
-        let labels = [entries(&service["labels"]), entries(&service["deploy"]["labels"])].concat();
+        let labels = [
+            key_value_entries(&service["labels"]),
+            key_value_entries(&service["deploy"]["labels"]),
+        ]
+        .concat();
         Self {
             key: key.to_owned(),
             name: key.to_owned(),
@@ -58,15 +60,18 @@ impl Service {
             labels: lower_keys(labels.iter().map(|entry| split_entry(entry))),
             image: text("image"),
             arguments: [texts(&service["entrypoint"]), texts(&service["command"])].concat(),
-            environment: entries(&service["environment"]),
+            environment: key_value_entries(&service["environment"]),
             aliases,
             network_mode: text("network_mode"),
-            published: list("ports").map(PublishedPort::from_file).collect(),
-            exposed: list("expose")
+            published: items(&service["ports"]).map(PublishedPort::from_file).collect(),
+            exposed: items(&service["expose"])
                 .flat_map(texts)
                 .map(|entry| container_port(&entry))
                 .collect(),
-            mounted_paths: list("volumes").chain(list("configs")).flat_map(mounted_paths).collect(),
+            mounted_paths: items(&service["volumes"])
+                .chain(items(&service["configs"]))
+                .flat_map(mounted_paths)
+                .collect(),
         }
     }
 
@@ -186,6 +191,7 @@ impl Service {
 impl PublishedPort {
     /// Reads an entry of `ports`, in either syntax.
     fn from_file(entry: &Value) -> Self {
+        // The short syntax is `[[ADDRESS:]PUBLISHED:]TARGET`, and the long syntax is a map.
         let address = match entry.as_str() {
             Some(text) => text.rsplitn(3, ':').nth(2),
             None => entry["host_ip"].as_str(),
@@ -196,6 +202,16 @@ impl PublishedPort {
             target: container_port(&target),
         }
     }
+}
+
+/// Returns the items of a list in a Compose file. A missing list has none.
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Returns labels or variables as `KEY=VALUE`, whether the file writes them as a map or as a list.
+fn key_value_entries(value: &Value) -> Vec<String> {
+    texts(&map_to_list(value.clone()))
 }
 
 /// Returns the last part of `[[ADDRESS:]PUBLISHED:]TARGET[/tcp]`.

@@ -1,4 +1,5 @@
-//! Traefik's settings as flat keys in lower case, whether they come from labels, arguments, variables or files.
+//! Represents Traefik's settings as flat keys in lower case, whether they come from labels, arguments, variables or
+//! files.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,8 @@ pub(crate) fn flatten(key: &str, value: &Value, settings: &mut Settings) {
     match value {
         Value::Object(members) if !members.is_empty() => {
             for (name, member) in members {
-                // The third part of a key is an object's name, which can have dots in a file.
+                // The third part of a key is an object's name, as in `http.routers.NAME`. In a file, that name can have
+                // dots, which become spaces so that they do not split the key.
                 let name = if key.matches('.').count() == 1 {
                     name.replace('.', " ")
                 } else {
@@ -33,6 +35,7 @@ pub(crate) fn flatten(key: &str, value: &Value, settings: &mut Settings) {
                 flatten(member_key.trim_start_matches('.'), member, settings);
             }
         }
+        // An empty section, such as `tls: {}`, switches its feature on.
         Value::Object(_) => add(settings, key.to_owned(), "true"),
         other => add(settings, key.to_owned(), &texts(other).join(",")),
     }

@@ -22,7 +22,7 @@ use crate::limits::LINKS_MAX;
 pub(crate) struct Credentials {
     cookie: String,
     key: String,
-    /// For [`Self::fingerprint`].
+    /// The salt of [`Self::fingerprint`].
     salt: String,
     /// The tokens of the unused links, oldest first.
     links: Mutex<VecDeque<String>>,
@@ -63,10 +63,11 @@ impl Credentials {
 
     /// Checks that an API request comes from the page, in a browser that is signed in.
     pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Failure> {
-        if headers
+        // The value "none" means that the user made the request, for example from the address bar.
+        let is_cross_site = headers
             .get("sec-fetch-site")
-            .is_some_and(|site| site != "same-origin" && site != "none")
-        {
+            .is_some_and(|site| site != "same-origin" && site != "none");
+        if is_cross_site {
             return Err(Failure::new(
                 StatusCode::FORBIDDEN,
                 "requests from other sites are not allowed",
@@ -109,6 +110,7 @@ pub(crate) fn check_origin(method: &Method, headers: &HeaderMap) -> Result<(), F
     };
     let is_allowed = match headers.get(ORIGIN) {
         Some(origin) => origin.as_bytes().strip_prefix(b"http://") == Some(host.as_bytes()),
+        // Browsers omit `Origin` only from requests that read, so any other request must have it.
         None => matches!(*method, Method::GET | Method::HEAD),
     };
     if is_allowed {
@@ -142,7 +144,8 @@ fn loopback_host(headers: &HeaderMap) -> Option<(&str, u16)> {
     Some((host, port))
 }
 
-/// The name has the port that the browser sees, so that several dashboards do not overwrite each other's cookie.
+/// Returns the cookie's name, or `None` if `Host` is no loopback name. The name has the port that the browser sees, so
+/// that several dashboards do not overwrite each other's cookie.
 fn cookie_name(headers: &HeaderMap) -> Option<String> {
     loopback_host(headers).map(|(_, port)| format!("shoal_ui_{port}"))
 }

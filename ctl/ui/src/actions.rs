@@ -1,4 +1,5 @@
-//! The dashboard's actions. `plan` previews one, and `apply` performs it if it is still the change that was previewed.
+//! Handles the dashboard's actions. `plan` previews an action and returns a *token*. `apply` takes that token back, and
+//! performs the action only if it is still the change that was previewed.
 //!
 //! Both build the change in the same way, from the object's current spec. The token is a digest of the specs before and
 //! after. It leaves out the object's version, which also changes with the progress of an update, and an autoscaled
@@ -101,12 +102,13 @@ pub(crate) async fn plan(
     if let Change::Stack { preview, .. } = &change {
         return Ok(Json(json!({ "token": change.token(&app), "revision": preview })));
     }
-    // The daemon has no plan for the verdict on a canary.
+    // The daemon cannot plan the promotion or the rollback of a canary, so their preview has only the token.
     if change.decides_on_canary() {
         return Ok(Json(json!({ "token": change.token(&app) })));
     }
     let plan = request_plan(&app.client, &change.plan_request()).await?;
     let mut warnings = Vec::new();
+    // A new image that has no digest could not be looked up in its registry.
     if let (Action::Image { .. }, Change::Service { spec, .. }) = (&action, &change)
         && let Some(container) = &spec.task_template.container_spec
         && !container.image.contains('@')
@@ -192,6 +194,7 @@ impl Change {
                     .clone()
                     .ok_or(Failure::new(StatusCode::BAD_REQUEST, message))?;
             }
+            // These actions have returned above.
             Action::Drain { .. } | Action::StackRollback { .. } | Action::Activate { .. } => {}
         }
         Ok(Self::Service {
@@ -217,7 +220,8 @@ impl Change {
 
     fn token(&self, app: &App) -> String {
         let change = match self {
-            // Any change of the stack raises the next number.
+            // `preview.number` is the revision that the rollback would create. Any change of the stack raises it, and
+            // so changes the token.
             Self::Stack { target, preview } => json!([preview.stack, preview.number, target]),
             Self::Service {
                 current,
@@ -272,7 +276,9 @@ impl Change {
                     keep_secrets: false,
                     credentials: Credentials::FromSpec,
                 };
-                submit(client, current, if *rollback { &current.spec } else { spec }, options).await
+                // For a rollback, the daemon takes the previous spec by itself, so the current one is sent unchanged.
+                let sent_spec: &ServiceSpec = if *rollback { &current.spec } else { spec };
+                submit(client, current, sent_spec, options).await
             }
             Self::Promotion { current } => promote(client, current).await.map(|()| Vec::new()),
             Self::Stack { target, preview } => {
@@ -304,6 +310,7 @@ fn service_change(current: &Service, spec: &ServiceSpec) -> Value {
     json!([current.id, current.canary.is_some(), specs])
 }
 
+/// Rolls the stack back to `revision`, or with `dry_run` only asks what that would do. Returns the resulting revision.
 async fn roll_back_stack(client: &Client, stack: &str, revision: u64, dry_run: bool) -> Result<Revision, Error> {
     let options = ReleaseOptions {
         dry_run,

@@ -1,4 +1,4 @@
-//! The state that the dashboard's handlers share, and the handlers that only read.
+//! Holds the state that the dashboard's handlers share, and the handlers that only read from the swarm.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -31,8 +31,10 @@ pub(crate) struct App {
     pub(crate) client: Client,
     pub(crate) hub: Arc<Hub>,
     pub(crate) credentials: Arc<Credentials>,
+    /// Has a permit for each stream that may still be opened.
     streams: Arc<Semaphore>,
-    /// The lock is held during an analysis, so that concurrent requests share it.
+    /// The cached failure analysis of [`survive`]. The lock is held during an analysis, so that concurrent requests
+    /// share it.
     survival: Mutex<Option<Survival>>,
 }
 
@@ -66,6 +68,7 @@ impl App {
             )
         })?;
         let lines = lines.map(move |line| {
+            // Mentioning the permit moves it into the closure, so that it is released only when the stream is dropped.
             let _held_by_the_stream = &permit;
             Ok::<_, Infallible>(line)
         });
@@ -166,6 +169,7 @@ pub(crate) async fn volumes(
     Ok(json(call.bytes().await.map_err(Error::or_unsupported)?))
 }
 
+/// Lists the HTTP routes. A daemon that is too old to have routes has an empty list.
 pub(crate) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     let call = app.client.get("/shoal/routes", "list the routes").query("nodes", "1");
     match call.bytes().await.map_err(Error::or_unsupported) {
@@ -174,6 +178,7 @@ pub(crate) async fn routes(State(app): State<Arc<App>>) -> Result<Response, Fail
     }
 }
 
+/// Lists the state of the backups. A daemon that is too old to have backups has an empty list.
 pub(crate) async fn backup_statuses(State(app): State<Arc<App>>) -> Result<Response, Failure> {
     let call = app.client.get("/shoal/protection", "read the state of backups");
     match call.bytes().await.map_err(Error::or_unsupported) {

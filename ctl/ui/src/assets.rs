@@ -1,4 +1,4 @@
-//! The page's files, which `build.rs` collects from `ctl/ui/page`.
+//! Serves the page's files, which `build.rs` collects from `ctl/ui/page` and compiles into the program.
 
 use axum::extract::Path;
 use axum::http::header::CONTENT_TYPE;

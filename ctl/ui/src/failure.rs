@@ -1,4 +1,4 @@
-//! The error response of the dashboard's server.
+//! Turns errors into the responses of the dashboard's server: a status, and a JSON body with a `message`.
 
 use std::error::Error as _;
 

@@ -33,7 +33,8 @@ pub(crate) async fn follow(client: Client, hub: Arc<Hub>) -> Infallible {
     loop {
         let started = Instant::now();
         let Err(error) = follow_once(&client, &hub).await;
-        // The daemon ends the stream of a client that lags. That is not worth showing if the next attempt succeeds.
+        // The daemon ends the stream of a client that lags. So a failure after a long connection is not shown to the
+        // user, and is retried soon. Only an attempt that fails quickly is reported.
         if started.elapsed() > RETRY_BACKOFF.longest {
             delays.reset();
         } else {
@@ -61,8 +62,9 @@ async fn follow_once(client: &Client, hub: &Arc<Hub>) -> Result<Infallible, Erro
 
 /// Requests the events after the last one that the model has seen.
 async fn subscribe(client: &Client, hub: &Hub) -> Result<JsonStream, Error> {
-    let last = hub.model().last_event_time;
-    let since = match last.map(|time| time.saturating_add(1)) {
+    let last_event_time = hub.model().last_event_time;
+    // Start one nanosecond after the last event, so that it is not sent again.
+    let since = match last_event_time.map(|time| time.saturating_add(1)) {
         Some(nanos) => format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000),
         None => (OffsetDateTime::now_utc() - EVENT_SEED).unix_timestamp().to_string(),
     };
@@ -114,10 +116,11 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
             Ok(()) => hub.publish(None),
             // The daemon still answers, for example that there is no leader, so keep the event stream.
             Err(Error::Api { status, message, .. }) => {
-                // A 404 means that a service was removed between two requests.
+                // In a refetch, a 404 only means that a service was removed between two requests, so it is not shown.
                 if status != 404 || is_reload {
                     hub.publish(Some(message));
                 }
+                // The list of stale objects has been taken, so only a full reload makes the model current again.
                 next_reload = started;
                 sleep(delays.advance()).await;
                 continue;
@@ -167,7 +170,8 @@ async fn refetch(client: &Client, hub: &Hub, stale: Stale) -> Result<(), Error> 
     }
     if !tasks.ids.is_empty() {
         let listed = match list_tasks(client, &tasks.filters()).await {
-            // One of the services was removed, and its tasks may be left.
+            // One of the services in the filter was removed, which fails the request. Its tasks may be left, so list
+            // them without a filter on services.
             Err(Error::Api { status: 404, .. }) => {
                 tasks.services = Selection::All;
                 list_tasks(client, &tasks.filters()).await?
@@ -228,8 +232,9 @@ async fn patiently<T>(hub: &Hub, requests: impl Future<Output = Result<T, Error>
     if let Ok(result) = timeout(READ_SLOW, &mut requests).await {
         return result;
     }
-    let known = hub.model().error.clone();
-    hub.publish(known.or_else(|| Some(NOT_RESPONDING.to_owned())));
+    // An error that the browsers already show says more, so it stays.
+    let shown_error = hub.model().error.clone();
+    hub.publish(shown_error.or_else(|| Some(NOT_RESPONDING.to_owned())));
     timeout(READ_TIMEOUT, requests)
         .await
         .unwrap_or_else(|_| Err(stream_error(NOT_RESPONDING)))

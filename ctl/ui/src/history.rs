@@ -1,5 +1,6 @@
-//! The recent events that the dashboard shows. Routine ones are dropped, and those of tasks and containers cannot
-//! displace the rarer ones of nodes and services.
+//! Keeps the recent events that the dashboard shows. Routine events are dropped. The frequent events of tasks and
+//! containers have a queue of their own, and a full history drops from the longer queue, so they cannot displace the
+//! rarer events of nodes and services.
 
 use std::collections::VecDeque;
 
@@ -11,6 +12,7 @@ use crate::limits::EVENTS_MAX;
 #[derive(Debug, Serialize)]
 pub(crate) struct Event {
     sequence: u64,
+    /// In milliseconds since 1970.
     time: i64,
     #[serde(rename = "type")]
     kind: String,
@@ -75,16 +77,18 @@ impl History {
     }
 }
 
+/// Returns whether the event is left out of the history.
 fn is_routine(event: &EventMessage) -> bool {
     let action = event.action.as_str();
     let attributes = &event.actor.attributes;
     match event.kind.as_str() {
-        // A task passes through nine states before it runs.
+        // A task passes through nine states before it runs, so only its start and its end are shown.
         "task" => !matches!(
             attributes.get("state.new").map(String::as_str),
             Some("running" | "complete" | "shutdown" | "failed" | "rejected" | "orphaned")
         ),
-        // The events of a task's container repeat the task's, and only for this node. Those of exec contain commands.
+        // The events of a task's container are dropped, because they repeat the task's, and only for this node. Of
+        // other containers, only the life cycle is shown; the events of exec would reveal commands.
         "container" => {
             attributes.contains_key("com.docker.swarm.task.id")
                 || !matches!(

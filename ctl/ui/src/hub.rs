@@ -86,6 +86,7 @@ impl Hub {
 }
 
 impl Subscriber {
+    /// Returns the browser's next line: a snapshot if it needs one, and otherwise the next delta or status.
     async fn next(&mut self) -> Bytes {
         loop {
             if let Some(snapshot) = self.take_snapshot() {
@@ -97,7 +98,8 @@ impl Subscriber {
             };
             match received {
                 Ok(line) if !self.needs_snapshot => return line,
-                // The snapshot of the next round includes this line's changes.
+                // The browser needs a snapshot, which the loop takes next. That includes this line's changes, so the
+                // line is skipped.
                 Ok(_) if self.hub.model().is_loaded => {}
                 // Until the swarm is loaded, there is only the status.
                 Ok(_) => return self.hub.model().status(),
@@ -113,6 +115,7 @@ impl Subscriber {
             return None;
         }
         self.needs_snapshot = false;
+        // Drop the queued lines, whose changes the snapshot includes.
         self.lines = self.lines.resubscribe();
         Some([model.snapshot(&self.hub.session), model.status()].concat().into())
     }

@@ -43,7 +43,7 @@ use view::Session;
 /// How the dashboard is served.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// At 127.0.0.1. `None` takes a free port.
+    /// The port to listen on at 127.0.0.1. `None` takes a free port.
     pub port: Option<u16>,
     /// All actions that change the swarm are refused.
     pub is_read_only: bool,
@@ -59,6 +59,8 @@ pub struct Dashboard {
 }
 
 impl Dashboard {
+    /// Checks the daemon, and binds the loopback port.
+    ///
     /// # Errors
     /// Fails unless the daemon is a manager and the port is free.
     pub async fn open(client: &Client, options: Options) -> Result<Self, Error> {

@@ -41,11 +41,13 @@ pub(crate) const RETRY_BACKOFF: Backoff = Backoff {
 pub(crate) const DELTA_LAG_MAX: usize = 64;
 /// The longest silence on a stream, so that the page notices a dead tunnel.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// The events that the dashboard keeps, which is more than anyone scrolls through, and their age when it starts.
+/// The events that the dashboard keeps, which is more than anyone scrolls through.
 pub(crate) const EVENTS_MAX: usize = 1000;
+/// How far back the dashboard asks for events when it starts, so that its history is not empty.
 pub(crate) const EVENT_SEED: Duration = Duration::from_hours(24);
-/// The past log lines that are requested for a service and for each of its tasks: a few screens.
+/// The past log lines that are requested for a service: a few screens.
 pub(crate) const LOG_LINES: usize = 2000;
+/// The most past log lines that are requested for each of a service's tasks.
 pub(crate) const LOG_LINES_PER_TASK_MAX: usize = 200;
 /// The last lines that a search of logs returns. The page draws all of them.
 pub(crate) const SEARCH_LINES_MAX: usize = 1000;
@@ -55,8 +57,9 @@ pub(crate) const SEARCH_SERVICES_AT_ONCE: usize = 4;
 pub(crate) const TERMINALS_MAX: usize = 3;
 /// The first line of a terminal's output, which is the shell's PID or the reason why it did not start.
 pub(crate) const TERMINAL_GREETING_BYTES_MAX: u64 = 4 << 10;
-/// How long a result of `survive` is reused while no node, service or task changes. It also depends on image copies.
+/// How long a result of `survive`, the failure analysis, is reused while no node, service or task changes. It must
+/// expire, because it also depends on which nodes have which images.
 pub(crate) const SURVIVE_AGE_MAX: Duration = Duration::from_secs(15);
-/// How long it is reused despite changes, as a multiple of its duration. With 1,000 nodes it occupies one of the
-/// leader's two dry runs for 8 seconds.
+/// How long a result of `survive` is reused despite changes, as a multiple of the time that the analysis took. With
+/// 1,000 nodes, an analysis occupies one of the leader's two dry runs for 8 seconds.
 pub(crate) const SURVIVE_REST_FACTOR: u32 = 20;

@@ -105,7 +105,8 @@ async fn read(client: &Client, name: &str, search: &Search, found: &mut SearchRe
         Err(Error::Api { status: 404, .. }) => None,
         result => Some(result?),
     };
-    // Without a pattern, the daemon would apply `tail` before the time range.
+    // Without a pattern, the daemon would apply `tail` before the time range. So an empty search sends `^`, which
+    // matches every line.
     let pattern = if search.grep.is_empty() { "^" } else { &search.grep };
     // One line beyond the limit shows that there are too many.
     let tail = SEARCH_LINES_MAX + 1;
@@ -118,6 +119,7 @@ async fn read(client: &Client, name: &str, search: &Search, found: &mut SearchRe
         .query("grep", pattern)
         .query("tail", tail.to_string());
     let response = call.response().await?;
+    // An older daemon ignores the pattern, and would return lines that do not match.
     if !task_logs::is_filtered(&response) {
         return Err(Error::Unsupported {
             action: "search the logs",

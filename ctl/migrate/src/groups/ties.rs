@@ -12,7 +12,7 @@ use crate::inventory::{DockerHost, DockerService, DockerTask, Inventory, is_anon
 const STACK_LABEL: &str = "com.docker.stack.namespace";
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 
-/// Unrelated members mount paths in these directories, which hold no data of theirs.
+/// A path in these directories is no tie: unrelated members mount such paths, and keep no data there.
 const SYSTEM_DIRECTORIES: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
 
 /// Something that keeps the members who share it in one group.
@@ -85,7 +85,9 @@ impl Candidate {
             for name in named_volumes(task) {
                 candidate.add_volume(host, name);
             }
-            if task.slot > 0 && has_data_on_host(task) {
+            // The tasks of a global service have no slots, which Docker reports as slot 0.
+            let has_slot = task.slot > 0;
+            if has_slot && has_data_on_host(task) {
                 slots.insert(task.slot, task.host.clone());
             }
         }
@@ -118,6 +120,7 @@ impl Candidate {
                 candidate.add_written_path(&mount.source);
             }
         }
+        // A container is also tied to its own name and ID, so that it meets the containers that refer to it by either.
         let own_references = [name, &container.id];
         for reference in referenced_containers(container).into_iter().chain(own_references) {
             candidate.ties.push(Tie::Container {
@@ -208,10 +211,15 @@ fn referenced_containers(container: &ContainerInspect) -> Vec<&str> {
     let config = &container.host_config;
     let mut references = Vec::new();
     for mode in [&config.network_mode, &config.pid_mode, &config.ipc_mode] {
-        references.extend(mode.strip_prefix("container:"));
+        if let Some(owner) = mode.strip_prefix("container:") {
+            references.push(owner);
+        }
     }
+    // A link looks like `/db:/web/alias`, and an entry of `volumes_from` like `db:ro`. Both begin with the container.
     for entry in config.links.iter().chain(&config.volumes_from).flatten() {
-        references.extend(entry.trim_start_matches('/').split(':').next());
+        if let Some(container) = entry.trim_start_matches('/').split(':').next() {
+            references.push(container);
+        }
     }
     references
 }

@@ -57,7 +57,9 @@ async fn copy_on_host(fleet: &Fleet, docker: &DockerHost) -> Result<Vec<(String,
     Ok(container_images)
 }
 
-/// Provides the image of some services. Returns what they must be pinned to, or `None` if they keep their reference.
+/// Gives Shoal the image that services name as `reference`: by a pull if the reference has a digest, and otherwise, or
+/// if the pull fails, by a copy from Docker. Returns the image to which those services must be pinned, or `None` if
+/// they keep their reference.
 async fn copy_for_services(
     fleet: &Fleet,
     inventory: &Inventory,
@@ -69,8 +71,9 @@ async fn copy_for_services(
     };
     let (name, digest) = reference.split_once('@').unwrap_or((reference, ""));
     if !digest.is_empty() {
-        let Err(error) = pull_on_any(fleet, &in_docker, reference).await else {
-            return Ok(None);
+        let error = match pull_on_any(fleet, &in_docker, reference).await {
+            Ok(()) => return Ok(None),
+            Err(error) => error,
         };
         note(&format!(
             "WARNING: copying {name} from Docker, without its digest: {}\nfix: if it is still in its registry, the \
@@ -90,7 +93,7 @@ async fn copy_for_services(
         return Ok(None);
     }
     let copied = distribute(fleet, inventory, &in_docker, newest, &tags).await?;
-    // As in the Docker CLI, 32-bit ARM is not constrained.
+    // An empty architecture lets the service run on any node. The Docker CLI does the same for 32-bit ARM.
     let architecture = if copied.architecture == "arm" {
         String::new()
     } else {
@@ -114,6 +117,7 @@ async fn pull_on_any(fleet: &Fleet, in_docker: &[HostImage<'_>], reference: &str
     if outcomes.iter().any(Result::is_ok) {
         return Ok(());
     }
+    // Every pull has failed, so the last error stands for all of them.
     outcomes.pop().unwrap_or(Ok(()))
 }
 
@@ -132,11 +136,11 @@ async fn distribute(
         let Some(docker) = inventory.host(host.name()) else {
             continue;
         };
-        let own = in_docker.iter().find(|found| found.host.name == host.name());
+        let local_image = in_docker.iter().find(|found| found.host.name == host.name());
         let can_run_it = docker.info.architecture == newest.host.info.architecture;
-        let needs_it = own.is_some() || docker.is_manager();
+        let needs_it = local_image.is_some() || docker.is_manager();
         if can_run_it && needs_it {
-            let has_newest = own.is_some_and(|own| own.image.id == *id);
+            let has_newest = local_image.is_some_and(|local| local.image.id == *id);
             let from = if has_newest { host } else { source };
             copied = transfer(from, host, id, tags).await?;
         }
@@ -158,7 +162,8 @@ async fn inspect(host: &SurveyedHost, name: &str) -> Result<Option<ImageInspect>
     optional(call.fetch().await)
 }
 
-/// Copies an image from one host's Docker to a host's Shoal, unless that has it, and adds the tags that are free.
+/// Copies an image from the Docker of `from` to the Shoal of `to`, unless that Shoal already has it. Then adds those of
+/// the `tags` that name no image there yet.
 async fn transfer(from: &SurveyedHost, to: &SurveyedHost, id: &str, tags: &[String]) -> Result<ImageInspect, Error> {
     let mut image = inspect(to, id).await?;
     if image.is_none() {
@@ -167,7 +172,8 @@ async fn transfer(from: &SurveyedHost, to: &SurveyedHost, id: &str, tags: &[Stri
         let output = save_and_load(from, to, id)
             .await
             .map_err(to.connection.failure(&format!("copy image {name}")))?;
-        // With containerd's image store, Shoal's ID differs from Docker's.
+        // If Docker uses containerd's image store, Shoal's ID differs from Docker's, so the ID is taken from the output
+        // of `load`.
         image = inspect(to, output.split_whitespace().last().unwrap_or(id)).await?;
     }
     let image = image.ok_or_else(|| Error::NotFound {

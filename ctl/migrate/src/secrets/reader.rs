@@ -43,6 +43,8 @@ pub(super) async fn copy(fleet: &Fleet, inventory: &Inventory, secrets: &[&Secre
         host.name()
     ));
 
+    // The guard is a script on the manager that removes the service when its input ends: at `finish` below, or when the
+    // client is killed. It prints a line once the service may be created.
     let manager = &fleet.first_host().connection;
     let failed = manager.failure("remove the temporary service");
     let inputs = [("DOCKER_CLIENT", DOCKER), ("SERVICE", SECRET_READER)];
@@ -54,7 +56,8 @@ pub(super) async fn copy(fleet: &Fleet, inventory: &Inventory, secrets: &[&Secre
     let outcome = read_and_store(fleet, host, node, secrets).await;
     guard.finish().await.map_err(failed)?;
 
-    // This fails if the service's container is still there. The image is empty, so it may stay.
+    // Removing the image fails if the service's container is still there. The failure is ignored, because an empty
+    // image does no harm.
     let removal = host
         .docker()?
         .delete(format!("/images/{SECRET_READER}"), "remove the image");
@@ -77,6 +80,7 @@ fn choose_node(inventory: &Inventory) -> Result<&Node, Error> {
 
 async fn read_and_store(fleet: &Fleet, host: &SurveyedHost, node: &Node, secrets: &[&Secret]) -> Result<(), Error> {
     let pid = start_service(fleet.docker()?, host, node, secrets).await?.to_string();
+    // The secrets are mounted as files named 0, 1 and so on. The script prints each in base64 on a line of its own.
     let last_file = (secrets.len() - 1).to_string();
     let read = script::render(READ_SECRETS, &[("READER_PID", &pid), ("LAST_FILE", &last_file)]);
     let failed = host.connection.failure("read the secrets");
@@ -151,6 +155,7 @@ fn service_spec(image: &ImageInspect, directories: &str, node: &Node, secrets: &
 /// Waits until the service's task runs, and returns its process ID.
 async fn await_task(manager: &Client, service_id: &str) -> Result<i64, Error> {
     let of_service = filter("service", [service_id]);
+    // `wait_until` returns no value, so the check leaves the task's process ID here.
     let pid = Cell::new(0);
     let is_running = async || {
         let tasks: Vec<Task> = manager

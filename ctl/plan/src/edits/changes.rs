@@ -33,7 +33,8 @@ impl<'a> Comparison<'a> {
             return if is_deleted { Change::Deleted } else { Change::Missing };
         };
         let equals_base = self.base(path).is_some_and(|base| self.is_same(file, base));
-        // A checkout that the record does not know may be a duplicate of one that has fetched the file.
+        // A checkout that the record does not know may be a duplicate of one that has fetched the file. If its file
+        // equals a fetched version, it is therefore not an edit.
         let is_known_checkout = has_own_version || was_sent_from_here;
         let is_duplicate = !is_known_checkout && self.equals_fetched_version(path, file);
         if equals_base || is_duplicate {
@@ -74,7 +75,8 @@ impl<'a> Comparison<'a> {
         file.state.has_same_content(&version.state) && mode_matches
     }
 
-    /// Returns whether the user may expect a missing file to be gone from the copy too.
+    /// Returns whether the user may expect a file that is [`Change::Missing`] to be gone from the copy too, and so
+    /// should be told that it was kept.
     pub(super) fn may_expect_deletion(&self, path: &str) -> bool {
         let Some(record) = self.record.files.get(path) else {
             return false;
@@ -82,8 +84,11 @@ impl<'a> Comparison<'a> {
         let checkout = &self.update.checkout;
         let is_file = |version: &Version| *version != Version::unknown() && version.state.kind != FileKind::Directory;
         match record.own.get(checkout) {
+            // This checkout has fetched the file, and has removed it since.
             Some(fetched) => fetched.as_ref().is_some_and(is_file) && self.has_mounted_path_above(path),
+            // This checkout has probably had the file, in a version that another checkout has fetched.
             None if record.was_also_in(checkout) => self.has_mounted_path_above(path),
+            // The file was sent, and no checkout has fetched it.
             None => record.own.is_empty() && record.sent.as_ref().is_some_and(is_file),
         }
     }

@@ -36,8 +36,8 @@ impl Comparison<'_> {
         is_changed_in_copy || is_reverted || undone.contains(path) || self.is_owned_by_other_checkout(path)
     }
 
-    /// Returns whether the checkout has the sent version again, in place of one that it has fetched. Version control
-    /// does that, so it is no request to discard the service's data.
+    /// Returns whether the checkout has gone back from a version that it fetched to the sent version. Version control
+    /// does that when it resets a file, so it is not taken as a request to discard the service's data.
     fn is_reverted(&self, path: &str, local: &FileState) -> bool {
         let equals_sent = self.sent(path).is_some_and(|sent| sent.state.has_same_content(local));
         let equals_base = self.base(path).is_some_and(|base| base.state.has_same_content(local));
@@ -57,6 +57,7 @@ impl Comparison<'_> {
         is_from_other_checkout && !is_released && !self.has_own_version(path)
     }
 
+    /// Words the refusal for conflicts of which some come from a restore or a failover. `paths` must not be empty.
     pub(super) fn conflict_after_recovery(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);
         let first = first.display();
@@ -72,9 +73,12 @@ impl Comparison<'_> {
         )
     }
 
+    /// Words the refusal for files that have changed both in the checkout and in the copy. `paths` must not be empty.
     pub(super) fn conflict(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);
         let first = first.display();
+        // For a volume from before format version 17, the record is only inferred. Without a base, it is unknown
+        // whether a service has changed the file.
         let is_unknown = self.update.volume.is_old() && paths.iter().any(|path| self.base(path).is_none());
         let problem = if is_unknown {
             "changed here, and may have changed in the swarm"

@@ -33,6 +33,7 @@ impl Comparison<'_> {
     #[must_use]
     pub fn fetch(&self, remote: &RemoteFiles) -> Fetch {
         let mut fetch = Fetch::default();
+        // These are the checkout's changes that a restore or a failover may have undone in the copy.
         let undone = self.changes_before_recovery(remote);
         let mut paths = self.known_paths();
         paths.extend(remote.keys().filter(|path| self.covers(path)));
@@ -122,15 +123,17 @@ impl Comparison<'_> {
 
     /// Records that the checkout's `file` now has the content of the copy's, `found`.
     fn record_fetched_file(&self, path: &str, file: &LocalFile, found: &FileState, known: &mut FileRecord) {
-        // Other checkouts of the same commit still have the file that was here, which must not count as their edit.
+        // Other checkouts of the same commit still have the file that the fetch has replaced here. It is recorded as
+        // the sent version, so that it does not count as their edit.
         let is_unrecorded = *known == FileRecord::default();
         if is_unrecorded
-            && let Some(before) = self.local.get(path)
-            && !before.state.has_same_content(&file.state)
+            && let Some(replaced_file) = self.local.get(path)
+            && !replaced_file.state.has_same_content(&file.state)
         {
-            known.sent = Some(self.version(before));
+            known.sent = Some(self.version(replaced_file));
         }
         let checkout = &self.update.checkout;
+        // The checkout needs a version of its own only if the fetched file differs from the sent one.
         if let Some(sent) = &mut known.sent
             && self.is_same(file, sent)
         {
@@ -145,7 +148,8 @@ impl Comparison<'_> {
     fn record_fetched_deletion(&self, known: &mut FileRecord) {
         let checkout = &self.update.checkout;
         known.also_in.clear();
-        // The record keeps the sent version, so that other checkouts do not send it again.
+        // The record keeps the sent version, so that other checkouts do not send it again. An own version of `None`
+        // says that this checkout has fetched the deletion.
         if known.sent.is_some() {
             known.own.insert(checkout.clone(), None);
         } else {

@@ -1,7 +1,9 @@
-//! Works out the record of a volume that a release before format version 17 has filled, and that has none.
+//! Works out the record of sent files for a volume that has none, because Shoal filled it before format version 17. The
+//! *fill* is the first copy of the checkout's files into the volume.
 //!
-//! A local file that has not changed since the fill is the one that was sent. The times of the volume's files prove
-//! nothing, because a service can set them. For any other local file, a difference is therefore a conflict.
+//! A local file that has not changed since the fill is the version that was sent. For any other local file, the sent
+//! version is unknown, and the times of the volume's files prove nothing, because a service can set them. If such a
+//! file differs from the volume's, that is therefore a conflict.
 
 use shoal_api::types::{FileKind, Timestamp};
 
@@ -18,7 +20,8 @@ pub fn infer_record(
     remote: &RemoteFiles,
     created_at: Timestamp,
 ) -> SentRecord {
-    // A volume that was restored may look newer than what its services wrote.
+    // A restore creates the volume again, so its creation time may be long after the fill. The earlier of the two times
+    // is used.
     let Timestamp(filled_at) = match update.first_mounted_at {
         Some(mounted_at) => mounted_at.min(created_at),
         None => created_at,

@@ -9,7 +9,8 @@ use crate::facts::{Input, SwarmFacts};
 use crate::sent_record::MountedPath;
 use crate::transfers::CopyUpdate;
 
-/// Returns the parts of `volumes` that are at or below a local path: one update for each volume that has any.
+/// Returns one update for each of the `volumes` that has mounted paths at, above or below the local `path`. The update
+/// lists the parts of the volume that are at or below `path`.
 #[must_use]
 pub fn parts_of(input: Input<'_>, volumes: &[CopyVolume], path: &Path) -> Vec<CopyUpdate> {
     let mut updates = Vec::new();

@@ -3,6 +3,8 @@
 //! The record of sent files is stored in the copy, so it is restored too. Later fetches, edits and deletions then look like
 //! new edits, and sending them would mix two states of a service's data. Such a change is a conflict until the checkout has
 //! been reconciled with the path: by a `fetch`, a `replace`, or a command that finds no conflict.
+//!
+//! A *recovery* is a restore or a failover.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,7 +39,8 @@ impl<'a> Comparison<'a> {
             let Some(mount) = self.written_mount(path) else {
                 continue;
             };
-            // Many tools reset a file's modification time, so it decides only if nothing else shows an earlier use.
+            // If this checkout used the mounted path before the recovery, any of its changes may have been undone. The
+            // modification time decides only otherwise, because many tools reset it.
             let was_in_use = self.record.fetchers.contains(checkout)
                 || fetched_mounts.contains(mount)
                 || self.sent(mount).is_some_and(|sent| sent.checkout == *checkout);
@@ -74,7 +77,8 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Records that the checkout's further changes of the update's paths are edits.
+    /// Records that the checkout has been reconciled with the update's paths since the last recovery, so that its
+    /// further changes there are ordinary edits. Does nothing if the copy has had no recovery.
     pub(super) fn reconcile(&self, record: &mut SentRecord) {
         let Some(recovered_at) = self.update.recovered_at else {
             return;

@@ -53,7 +53,9 @@ impl Comparison<'_> {
     /// Sends one local file unless the copy has it already, and records its version. `found` is the copy's state of it.
     fn overwrite_file(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
         let new = self.with_owner(path, &file.state, found);
-        // The mode that a service has set stays, unless the user has changed it too, names the file or restricts it further.
+        // A mode that a service has set in the copy normally stays. The local mode replaces it if the user has changed
+        // the mode too. For a regular file, it also does if the command names the file, or if the local mode grants no
+        // permission that the copy's lacks.
         let has_user_changed_mode = self.base(path).is_some_and(|base| base.state.mode != new.mode);
         let grants_no_more = found.is_some_and(|found| new.mode & !found.mode == 0);
         let is_chosen_file_mode = new.kind == FileKind::File && (self.is_named(path) || grants_no_more);

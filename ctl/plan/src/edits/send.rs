@@ -70,12 +70,14 @@ impl Comparison<'_> {
         let Some(known) = record.files.get_mut(path) else {
             return;
         };
+        // If the file equals the sent version, this checkout becomes the last one that had it.
         if let Some(sent) = &mut known.sent
             && self.is_same(file, sent)
         {
             *sent = self.version(file);
             return;
         }
+        // Otherwise the file equals a fetched version. If another checkout has fetched that, note that it is here too.
         let is_of_other_checkout = file.state.kind != FileKind::Directory && !self.has_own_version(path);
         if is_of_other_checkout && !known.was_also_in(&self.update.checkout) {
             known.also_in.push(self.update.checkout.clone());
@@ -102,9 +104,10 @@ impl Comparison<'_> {
         known.supersede(&new);
     }
 
-    /// Applies the bits that the user has changed to the copy's mode. The others stay as a service has set them, as
-    /// PostgreSQL needs for its directory.
+    /// Returns the copy's mode with the bits that the user has changed in the checkout. The other bits stay as a
+    /// service has set them: PostgreSQL, for example, restricts the mode of its directory and depends on that.
     fn merge_modes(&self, path: &str, local: u32, in_copy: u32) -> u32 {
+        // Without a known base, it is unknown which bits the user has changed, so the copy's mode stays.
         let Some(base) = self.base(path).filter(|base| **base != Version::unknown()) else {
             return in_copy;
         };

@@ -1,4 +1,7 @@
 //! Keeps a project on one node if a service reads Docker's socket, which lists only its own node's containers.
+//!
+//! The *reader* is the first such service that is free to run on any one node. The project's other services join it in
+//! a group, which the managers keep on one node.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +27,8 @@ impl SocketGroup {
     pub(crate) fn new(input: Input<'_>) -> Self {
         let swarm = input.swarm;
         let specs = || input.stack.services.iter().map(|service| &service.spec);
-        // A reader that says where it runs was written for a swarm, and asks for services instead of containers.
+        // A service that reads the socket but says where it runs was written for a swarm. It asks for services instead
+        // of containers, so it needs no group.
         let Some(reader) = specs().find(|spec| reads_socket(spec) && can_follow(spec)) else {
             return Self::default();
         };

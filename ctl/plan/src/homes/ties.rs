@@ -26,7 +26,8 @@ pub(super) fn uses_host(spec: &ServiceSpec, input: Input<'_>) -> bool {
         mounts(spec).any(|mount| is_shared_local_volume(mount) && volume_device(mount).is_some());
     let has_devices = container(spec).is_some_and(|container| container.labels.contains_key(DEVICES));
     let has_port_on_address = bound_ports(spec).next().is_some();
-    // Several replicas in the host's namespaces are meant to run on several hosts.
+    // A host namespace ties only a single task to its host. Several replicas in host namespaces are meant to run on
+    // several hosts.
     let is_single_in_host = is_single && joins_host_namespace(spec);
     binds_state || reads_known_host || binds_through_volume || has_devices || has_port_on_address || is_single_in_host
 }
@@ -40,7 +41,7 @@ fn binds_host_state(mount: &Mount, input: Input<'_>) -> bool {
     !mount.read_only || is_socket_or_device(&path, input.disk) || is_written(&path, input.stack)
 }
 
-/// Returns whether "the host" means a certain node: the client's, or the service's home.
+/// Returns whether it is known on which node the service's host paths are meant to be: its home, or the client's node.
 fn knows_host(spec: &ServiceSpec, swarm: &SwarmFacts) -> bool {
     let had_home = swarm.deployed(&spec.name).is_some_and(has_home) || swarm.home_of(&spec.name).is_some();
     had_home || swarm.usable_client_node().is_some()

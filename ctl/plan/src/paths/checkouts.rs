@@ -33,7 +33,8 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
         return Ok(Verdict::ThisCheckout);
     }
     let here = input.disk.find(path);
-    // If only a directory above the path was mounted, the path may be new, and may well be missing.
+    // The earlier place is known to have existed only if it, or a path below it, was mounted. If only a directory above
+    // it was, the path may be new, and may well be missing.
     let had_data = holder.bind.path.starts_with(&holder.place);
     if is_same_directory(input, path, holder) {
         return if had_data && here == Found::Nothing {
@@ -42,7 +43,7 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
             Ok(Verdict::ThisCheckout)
         };
     }
-    // A fresh checkout for each deploy lacks the data, and `shoal up` has always left it where it is.
+    // A fresh checkout for each deploy lacks the data, so `shoal up` goes on using the earlier place.
     if here.is_lacking() && input.intent.meaning == Meaning::Swarm {
         return Ok(Verdict::EarlierPlace);
     }
@@ -58,22 +59,24 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
 
 /// Judges a path that no service writes to now.
 pub(super) fn judge_read_only(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Verdict {
-    // A checkout lacks what version control ignores.
+    // A path that is missing or empty here is probably data that version control ignores, and that only the earlier
+    // place has.
     let is_lacking = input.disk.find(path).is_lacking();
-    let stays = if is_on_client_node(input, holder) {
+    let stays_in_earlier_place = if is_on_client_node(input, holder) {
         let is_other_checkout = !is_same_directory(input, path, holder);
         is_other_checkout && is_lacking && input.intent.meaning == Meaning::Swarm && !input.intent.uses_checkout
     } else {
         let belongs_to_node = holder.bind.is_writable || holder.bind.is_left_on_node;
         belongs_to_node || is_lacking || input.disk.obstacle(path, &[]).is_some()
     };
-    if stays {
+    if stays_in_earlier_place {
         Verdict::EarlierPlace
     } else {
         Verdict::ThisCheckout
     }
 }
 
+/// Returns whether the client's node has the earlier place. A bind without a node counts as being on every node.
 fn is_on_client_node(input: Input<'_>, holder: &Holder<'_>) -> bool {
     let Some(client_node) = &input.swarm.client_node else {
         return false;

@@ -30,6 +30,7 @@ impl<'a> Placement<'a> {
         let mut constraints = self.constraints();
         constraints.retain(|list| !list.is_empty());
         let needs_several_nodes = self.specs.iter().any(|spec| is_spread(spec) || refuses_home(spec));
+        // The constraints are not evaluated here, so two different lists are assumed to need different nodes.
         let can_meet = !needs_several_nodes && self.homes().len() <= 1 && constraints.len() <= 1;
         let fit_one_node = can_meet || self.swarm.nodes.len() == 1;
         self.swarm.is_current() && fit_one_node
@@ -44,7 +45,8 @@ impl<'a> Placement<'a> {
         self.specs.extend(members);
         let mut nodes = self.homes();
         nodes.extend(volume.nodes(self.swarm));
-        // Only the managers can evaluate a constraint, and one that the others lack may rule their node out.
+        // Only the managers can evaluate a constraint. So once a node is fixed, all services must have the same
+        // constraints: one that only some of them have might rule that node out.
         let is_node_acceptable = nodes.is_empty() || self.constraints().len() <= 1 || self.swarm.nodes.len() == 1;
         self.can_share_copy() && nodes.len() <= 1 && is_node_acceptable
     }

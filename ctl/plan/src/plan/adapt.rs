@@ -38,7 +38,9 @@ impl Plan<'_> {
         notes.extend(life_cycle::restart_dependents(request, input));
         self.add_refreshed(request, &mounter, &mut notes);
         for service in &request.services {
-            notes.extend(life_cycle::warn_of_move(&service.spec, input.swarm));
+            if let Some(warning) = life_cycle::warn_of_move(&service.spec, input.swarm) {
+                notes.push(warning);
+            }
         }
         notes
     }
@@ -82,7 +84,8 @@ impl Plan<'_> {
                 continue;
             }
             let mut spec = self.refresh(service, mounter, notes);
-            // A new spec would run an exited service once more, before the command starts it by itself.
+            // A new spec would run an exited service once more, before the command starts it by itself. So such a
+            // service is released as stopped.
             let has_exited = swarm
                 .service(name)
                 .is_some_and(|deployed| life_cycle::has_exited(deployed, swarm));
@@ -96,8 +99,8 @@ impl Plan<'_> {
         }
     }
 
-    /// Replaces the tasks that mount an edited file of the volume, because `shoal up` does that wherever a file lives.
-    /// Compose leaves them running. Call it after [`Self::adapt`].
+    /// Under `shoal up`, replaces the tasks that mount one of the volume's edited files directly, as it does for a file
+    /// that is sent with the release. Under `shoal compose`, they keep running. Call it after [`Self::adapt`].
     pub fn restart_for_edits(&self, request: &mut ReleaseRequest, volume: &CopyVolume, edits: &[FileEdit]) {
         if self.input.intent.meaning == Meaning::Compose {
             return;
@@ -108,8 +111,8 @@ impl Plan<'_> {
             .map(|edit| volume.local_path(&edit.path))
             .collect();
         for ReleaseService { spec, .. } in &request.services {
-            let mut own = mounts(spec).filter(|mount| mount.source == volume.name);
-            let mounts_edited_file = own.any(|mount| edited_files.contains(&volume.mounted_path(mount)));
+            let mut volume_mounts = mounts(spec).filter(|mount| mount.source == volume.name);
+            let mounts_edited_file = volume_mounts.any(|mount| edited_files.contains(&volume.mounted_path(mount)));
             let is_deployed = self.input.swarm.deployed(&spec.name).is_some();
             if mounts_edited_file && is_deployed && !request.options.recreate.contains(&spec.name) {
                 request.options.recreate.push(spec.name.clone());
@@ -121,7 +124,7 @@ impl Plan<'_> {
     fn define(&self, spec: &mut ServiceSpec, written: &StackService, mounter: &Mounter<'_>, notes: &mut Vec<String>) {
         let input = self.input;
         life_cycle::define(spec, written, input);
-        // The anonymous volumes of a one-off task go with it.
+        // The anonymous volumes of a one-off task are deleted with it, so they get no names.
         let is_one_off = input.intent.one_off.as_ref() == Some(&spec.name);
         if !is_one_off {
             notes.extend(anonymous::name_volumes(
@@ -144,7 +147,9 @@ impl Plan<'_> {
             lacks_host_path: self.lacking_host_path.contains(&spec.name),
             held: &self.held,
         };
-        notes.extend(homes::set_labels(spec, input, bound));
+        if let Some(warning) = homes::set_labels(spec, input, bound) {
+            notes.push(warning);
+        }
         notes.extend(homes::warn_of_uncopied(spec, input));
         mounter.allow_creation(spec, &self.held);
     }
@@ -179,7 +184,8 @@ impl Plan<'_> {
             sent.extend(mounted.immutable.clone());
             sent_label::set_labels(&mut spec, self.input, &sent);
         }
-        // A path that another service has begun to write to now ties this one to a node.
+        // If fewer paths are immutable than before, another service has begun to write to one of them. This service now
+        // shares that path, and so needs a home.
         let has_new_shared_path = mounted.immutable.len() < service.sent.len();
         if has_new_shared_path {
             let bound = BoundPaths {
@@ -188,7 +194,9 @@ impl Plan<'_> {
                 lacks_host_path: false,
                 held: &self.held,
             };
-            notes.extend(homes::set_labels(&mut spec, self.input, bound));
+            if let Some(warning) = homes::set_labels(&mut spec, self.input, bound) {
+                notes.push(warning);
+            }
             mounter.allow_creation(&mut spec, &self.held);
         }
         spec

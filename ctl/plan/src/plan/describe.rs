@@ -25,7 +25,9 @@ impl Plan<'_> {
         }
         lines.extend(self.warn_of_one_off_output());
         lines.extend(self.warn_of_other_checkout());
-        lines.extend(self.socket_group.warning.clone());
+        if let Some(warning) = &self.socket_group.warning {
+            lines.push(warning.clone());
+        }
         if quiet {
             lines.retain(|line| line.starts_with(WARNING));
         }
