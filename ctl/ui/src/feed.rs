@@ -1,7 +1,10 @@
 //! Keeps the dashboard's model current: follows the daemon's events and refetches the objects that they name.
 //!
-//! It subscribes before it lists, so no change falls between the two. An occasional full reload repairs what no event
-//! reported. Requests are made one at a time, so that they share one ssh connection.
+//! It subscribes before it lists, so no change falls between the two. An event marks objects as *stale*, which means
+//! that they must be refetched. Some objects change without an event, so while a browser is connected, a *poll* marks
+//! them as stale every `POLL_INTERVAL`. An occasional full *reload* repairs whatever both have missed.
+//!
+//! Requests are made one at a time, so that they share one ssh connection.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -99,21 +102,12 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
         let started = Instant::now();
         if started >= next_poll {
             next_poll = started + POLL_INTERVAL;
-            if hub.has_subscribers() {
-                hub.model().mark_polled();
-            }
+            poll(hub);
         }
         let stale = std::mem::take(&mut hub.model().stale);
         let is_reload = started >= next_reload;
-        let requests = async {
-            if is_reload {
-                reload(client, hub).await
-            } else {
-                refetch(client, hub, stale).await
-            }
-        };
-        match patiently(hub, requests).await {
-            Ok(()) => hub.publish(None),
+        match patiently(hub, update_model(client, hub, stale, is_reload)).await {
+            Ok(()) => hub.publish_current(),
             // The daemon still answers, for example that there is no leader, so keep the event stream.
             Err(Error::Api { status, message, .. }) => {
                 // In a refetch, a 404 only means that a service was removed between two requests, so it is not shown.
@@ -133,12 +127,34 @@ async fn keep_current(client: &Client, hub: &Hub, wake: &Notify) -> Result<Infal
         if is_reload {
             next_reload = finished + RELOAD_INTERVAL_MIN.max(duration * RELOAD_REST_FACTOR);
         }
-        tokio::select! {
-            () = wake.notified() => sleep(COALESCE).await,
-            () = sleep_until(next_poll) => {}
-        }
+        wait_for_event_or_poll(wake, next_poll).await;
         // Rest as long as the requests took, so that a busy swarm's leader does not spend all its time on them.
         sleep_until(finished + duration.min(REST_MAX)).await;
+    }
+}
+
+/// Marks the objects that change without an event as stale, unless no browser is connected.
+fn poll(hub: &Hub) {
+    if hub.has_subscribers() {
+        hub.model().mark_polled_objects_stale();
+    }
+}
+
+/// Reloads the whole swarm if `is_reload`, and otherwise refetches only the `stale` objects.
+async fn update_model(client: &Client, hub: &Hub, stale: Stale, is_reload: bool) -> Result<(), Error> {
+    if is_reload {
+        reload(client, hub).await
+    } else {
+        refetch(client, hub, stale).await
+    }
+}
+
+/// Waits for an event or for the next poll. After an event it waits a little longer, so that a burst of events causes
+/// only one refetch.
+async fn wait_for_event_or_poll(wake: &Notify, next_poll: Instant) {
+    tokio::select! {
+        () = wake.notified() => sleep(COALESCE).await,
+        () = sleep_until(next_poll) => {}
     }
 }
 
@@ -156,33 +172,37 @@ async fn reload(client: &Client, hub: &Hub) -> Result<(), Error> {
     refetch(client, hub, Stale::ALL).await
 }
 
+/// Lists the objects that `stale` selects, and replaces that part of the model with the result.
 async fn refetch(client: &Client, hub: &Hub, stale: Stale) -> Result<(), Error> {
     let Stale {
-        nodes,
-        mut services,
-        mut tasks,
+        nodes: stale_nodes,
+        services: mut stale_services,
+        tasks: mut stale_tasks,
     } = stale;
-    if !nodes.is_empty() {
-        let call = client.get("/nodes", "list the nodes").filters(&nodes.filter("id"));
+    if !stale_nodes.is_empty() {
+        let call = client
+            .get("/nodes", "list the nodes")
+            .filters(&stale_nodes.filter("id"));
         let listed: Vec<types::Node> = call.fetch().await?;
         hub.model()
-            .set_nodes(&nodes, listed.into_iter().map(Node::from).collect());
+            .set_nodes(&stale_nodes, listed.into_iter().map(Node::from).collect());
     }
-    if !tasks.ids.is_empty() {
-        let listed = match list_tasks(client, &tasks.filters()).await {
+    if !stale_tasks.ids.is_empty() {
+        let listed = match list_tasks(client, &stale_tasks.filters()).await {
             // One of the services in the filter was removed, which fails the request. Its tasks may be left, so list
             // them without a filter on services.
             Err(Error::Api { status: 404, .. }) => {
-                tasks.services = Selection::All;
-                list_tasks(client, &tasks.filters()).await?
+                stale_tasks.services = Selection::All;
+                list_tasks(client, &stale_tasks.filters()).await?
             }
             result => result?,
         };
-        hub.model().set_tasks(&tasks, listed, &mut services);
+        // This adds the services of changed tasks to `stale_services`, so that their counts are refetched below.
+        hub.model().set_tasks(&stale_tasks, listed, &mut stale_services);
     }
-    if !services.is_empty() {
-        let listed = list_services(client, &services).await?;
-        hub.model().set_services(&services, listed);
+    if !stale_services.is_empty() {
+        let listed = list_services(client, &stale_services).await?;
+        hub.model().set_services(&stale_services, listed);
     }
     Ok(())
 }

@@ -47,6 +47,11 @@ impl Hub {
         self.lines.receiver_count() > 0
     }
 
+    /// Sends the model's changes to the browsers, and tells them that the model is current, which clears any error.
+    pub(crate) fn publish_current(&self) {
+        self.publish(None);
+    }
+
     /// Sends the model's changes to the browsers. `error` is the reason why the model is not current.
     pub(crate) fn publish(&self, error: Option<String>) {
         let mut model = self.model();

@@ -124,7 +124,7 @@ impl Model {
     /// Marks the objects that can change without an event, and must therefore be polled: the managers, for their
     /// reachability; services with a canary, for its status; and the newest tasks that are not running yet, for their
     /// error and readiness.
-    pub(crate) fn mark_polled(&mut self) {
+    pub(crate) fn mark_polled_objects_stale(&mut self) {
         let managers: Vec<&Node> = self
             .nodes
             .objects

@@ -258,7 +258,7 @@ impl LeaderState {
         members: &MembersView,
     ) -> Result<Vec<Output>, LeadershipLost> {
         self.read_index.start_check(raft_node);
-        self.run_passes(raft_node)?;
+        self.reconcile_pass(raft_node)?;
         self.advance_problems(raft_node, members)?;
         self.propose(raft_node)?;
         let mut outputs = self.step_membership(raft_node, members)?;

@@ -47,7 +47,7 @@ pub(crate) trait ReconcileTarget {
     fn perform(&mut self, plan: Plan) -> Result<(), Self::Stop>;
 
     /// Accounts for work, in tasks examined. Returns false if the rest must wait for the next round.
-    fn spend(&mut self, work: usize) -> bool;
+    fn spend_and_may_continue(&mut self, work: usize) -> bool;
 
     /// Reconciles a service now, or sets a timer for it if it is throttled. Returns false if work remains for the next
     /// round.
@@ -70,10 +70,11 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
     let mut unfinished = BTreeSet::new();
     while let Some(service) = dirty.take_service() {
         changed.insert(service);
-        if !target.reconcile_throttled(service, orchestrate)? {
+        let is_complete = target.reconcile_throttled(service, orchestrate)?;
+        if !is_complete {
             unfinished.insert(service);
         }
-        if !target.spend(1) {
+        if !target.spend_and_may_continue(1) {
             break;
         }
     }
@@ -333,7 +334,7 @@ fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> 
         let Some(node) = target.tables().node(id) else { continue };
         let plan = constraint_enforcer::decide(target.tables(), node);
         target.perform(plan)?;
-        if !target.spend(1 + target.tables().node_task_count(id)) {
+        if !target.spend_and_may_continue(1 + target.tables().node_task_count(id)) {
             break;
         }
     }
@@ -348,7 +349,7 @@ fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut BTreeSet<SlotKey>) -> Re
             plan.steps.extend(changes::for_slot(target.tables(), slot));
         }
         target.perform(plan)?;
-        if !target.spend(1) {
+        if !target.spend_and_may_continue(1) {
             break;
         }
     }

@@ -147,8 +147,10 @@ pub struct NodeCertificate {
     pub issuer: String,
     /// The root against which the node verifies its peers.
     pub trusted: String,
-    /// The start of the certificate's validity, as seen by the manager to which it was presented. An older certificate
-    /// of this node is never accepted once it has expired.
+    /// The start of the certificate's validity, as seen by the manager to which it was presented.
+    ///
+    /// Managers accept an expired certificate for two purposes: to renew it, and for Raft between managers. That
+    /// exception does not apply to a certificate that starts before this time, because the node has since replaced it.
     pub since: Timestamp,
 }
 
@@ -229,8 +231,10 @@ pub struct NodeStatus {
     #[serde(default)]
     #[serde(rename = "shortage")]
     pub pressure: NodePressure,
-    /// Why the node has said that it will stop sending heartbeats. `Shutdown` becomes `Restart` when the heartbeats
-    /// time out. A new session clears it.
+    /// Why the node has said that it will stop sending heartbeats. A new session clears it.
+    ///
+    /// When the heartbeats time out, a shutdown has finished, so `Shutdown` is replaced by `Restart`. The node then no
+    /// longer counts as [shutting down](Self::is_shutting_down), and `Restart` stands for any announced absence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub departure: Option<Departure>,
 }

@@ -28,6 +28,9 @@ use super::netlink::{
 use super::plan::{NetworkPlan, Step, StepScope};
 use super::{LinkSharing, MacAddress, NetworkConfig, NetworkError, NetworkScope};
 
+/// The plan position given for a step that is queued on its own. Only a rejection reports it, and it is not used then.
+const LONE_STEP_POSITION: usize = 0;
+
 /// The netlink sockets and the helper threads that apply plans.
 #[derive(Debug)]
 pub(super) struct Executor {
@@ -57,12 +60,12 @@ impl Executor {
     /// Executes a plan. The error names the step that failed.
     pub(super) fn perform(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
         tracing::trace!(%plan, "executing plan");
-        let mut inside = None;
-        let Err(failure) = self.perform_steps(plan, &mut inside) else {
+        let mut container_namespace = None;
+        let Err(failure) = self.perform_steps(plan, &mut container_namespace) else {
             return Ok(());
         };
         self.routes.reset();
-        if let Some(namespace) = &mut inside {
+        if let Some(namespace) = &mut container_namespace {
             remove_subinterfaces(namespace, plan);
         }
         Err(self.explain_failure(plan, failure))
@@ -125,7 +128,7 @@ impl Executor {
                 name: name.to_owned(),
                 mac,
             },
-            0,
+            LONE_STEP_POSITION,
             None,
         );
         addressed
@@ -140,12 +143,12 @@ impl Executor {
     /// Checks that a macvlan or ipvlan interface can be created on `parent`. Tests this in a throwaway namespace.
     pub(super) fn test_parent(&mut self, parent: &str, sharing: LinkSharing, mtu: u32) -> io::Result<()> {
         let mut scratch = self.spares.take()?;
-        let inside = "try".to_owned();
+        let link_name = "try".to_owned();
         let parent = parent.to_owned();
         let step = Step::Subinterface {
             parent,
             sharing,
-            inside: inside.clone(),
+            inside: link_name.clone(),
             // In an empty namespace, the first free index follows that of the loopback interface.
             index: 2,
             mac: None,
@@ -153,14 +156,14 @@ impl Executor {
         };
         let result = self
             .routes
-            .queue(&step, 0, Some(&scratch.handle))
+            .queue(&step, LONE_STEP_POSITION, Some(&scratch.handle))
             .and_then(|()| self.routes.flush());
         result.map_err(|failure| {
             self.routes.reset();
             failure.error
         })?;
         // Delete it immediately, because an interface that uses the parent exclusively would block others.
-        remove_link(&mut scratch, &inside)
+        remove_link(&mut scratch, &link_name)
     }
 
     /// Waits until retired links are deleted.
@@ -274,29 +277,35 @@ impl Executor {
         &mut self.firewall
     }
 
-    /// Queues or performs each step. `inside` is the container namespace that the plan has created or entered so far.
+    /// Queues or performs each step. `container_namespace` is the one that the plan has created or entered so far.
     ///
     /// Netlink steps are queued, separately for the host and for the container. A step that needs their effects flushes
     /// the queues first.
-    fn perform_steps(&mut self, plan: &NetworkPlan, inside: &mut Option<Namespace>) -> Result<(), Rejection> {
+    fn perform_steps(
+        &mut self,
+        plan: &NetworkPlan,
+        container_namespace: &mut Option<Namespace>,
+    ) -> Result<(), Rejection> {
         for (position, (step_scope, step)) in plan.steps.iter().enumerate() {
             let at_step = |error: io::Error| Rejection {
                 position: Some(position),
                 error,
             };
-            match (step, step_scope, &mut *inside) {
+            match (step, step_scope, &mut *container_namespace) {
                 (Step::Setting { path, value }, ..) => {
                     self.routes.flush()?;
                     write_setting(path, value).map_err(at_step)?;
                 }
                 (Step::EnableIpv6Forwarding, ..) => enable_ipv6_forwarding().map_err(at_step)?,
-                (Step::Namespace, ..) => *inside = Some(self.spares.take().map_err(at_step)?),
+                (Step::Namespace, ..) => *container_namespace = Some(self.spares.take().map_err(at_step)?),
                 (Step::NamespaceMounted { path }, _, Some(namespace)) => {
                     self.routes.flush()?;
                     namespace.routes.flush()?;
                     mount_namespace(namespace, path).map_err(at_step)?;
                 }
-                (Step::EnterNamespace { path }, ..) => *inside = Some(Namespace::open(path).map_err(at_step)?),
+                (Step::EnterNamespace { path }, ..) => {
+                    *container_namespace = Some(Namespace::open(path).map_err(at_step)?)
+                }
                 (Step::NamespaceRemoved { path }, ..) => {
                     self.routes.flush()?;
                     unmount_namespace(path).map_err(at_step)?;
@@ -311,7 +320,7 @@ impl Executor {
                 }
                 (Step::AwaitPort { name }, ..) => {
                     self.routes.flush()?;
-                    if let Some(namespace) = inside.as_mut() {
+                    if let Some(namespace) = container_namespace.as_mut() {
                         namespace.routes.flush()?;
                     }
                     await_port(&mut self.routes, name).map_err(at_step)?;
@@ -325,9 +334,13 @@ impl Executor {
                     self.routes.flush()?;
                     attach_inside(namespace, link).map_err(at_step)?;
                 }
-                (Step::SubinterfaceRemoved { namespace, inside }, ..) => {
-                    delete_inside(namespace, inside).map_err(at_step)?
-                }
+                (
+                    Step::SubinterfaceRemoved {
+                        namespace,
+                        inside: link_name,
+                    },
+                    ..,
+                ) => delete_inside(namespace, link_name).map_err(at_step)?,
                 (
                     Step::Veth {
                         inside: name, index, ..
@@ -360,7 +373,7 @@ impl Executor {
         {
             self.reaper.wake()?;
         }
-        if let Some(namespace) = inside.as_mut() {
+        if let Some(namespace) = container_namespace.as_mut() {
             namespace.routes.flush()?;
         }
         Ok(())
@@ -369,26 +382,32 @@ impl Executor {
 
 /// Returns the first way of readdressing replies that works in the empty namespace `scratch`.
 pub(super) fn test_reply_hooks(scratch: &mut Namespace, use_egress_hook: bool) -> io::Result<ReplyHook> {
-    let mut accepts = |hook| {
-        let tables = container_rules("lo", std::iter::empty(), hook);
-        match tables.iter().try_for_each(|table| commit(&mut scratch.firewall, table)) {
-            Ok(()) => Ok(true),
-            Err(failure) if matches!(failure.error.raw_os_error(), Some(EOPNOTSUPP | ENOENT | EINVAL)) => Ok(false),
-            // Newer kernels forbid rules that rewrite packets in a namespace that a user namespace owns.
-            Err(failure) if hook == ReplyHook::Nftables && failure.error.kind() == ErrorKind::PermissionDenied => {
-                Ok(false)
-            }
-            Err(failure) => Err(failure.error),
-        }
-    };
-    if use_egress_hook && accepts(ReplyHook::Nftables)? {
+    if use_egress_hook && kernel_accepts_rules(scratch, ReplyHook::Nftables)? {
         return Ok(ReplyHook::Nftables);
     }
-    let works = accepts(ReplyHook::Ebpf)?
+    // The eBPF program only acts on a packet mark, which nftables rules set, so the rules must load too.
+    let ebpf_works = kernel_accepts_rules(scratch, ReplyHook::Ebpf)?
         && attach_inside(scratch, "lo")
             .inspect_err(|error| tracing::debug!(%error, "tc programs are unavailable"))
             .is_ok();
-    Ok(if works { ReplyHook::Ebpf } else { ReplyHook::Missing })
+    Ok(if ebpf_works {
+        ReplyHook::Ebpf
+    } else {
+        ReplyHook::Missing
+    })
+}
+
+/// Commits in `scratch` the nftables rules that a container needs with `hook`. Returns false if the kernel does not
+/// support or allow them.
+fn kernel_accepts_rules(scratch: &mut Namespace, hook: ReplyHook) -> io::Result<bool> {
+    let tables = container_rules("lo", std::iter::empty(), hook);
+    match tables.iter().try_for_each(|table| commit(&mut scratch.firewall, table)) {
+        Ok(()) => Ok(true),
+        Err(failure) if matches!(failure.error.raw_os_error(), Some(EOPNOTSUPP | ENOENT | EINVAL)) => Ok(false),
+        // Newer kernels forbid rules that rewrite packets in a namespace that a user namespace owns.
+        Err(failure) if hook == ReplyHook::Nftables && failure.error.kind() == ErrorKind::PermissionDenied => Ok(false),
+        Err(failure) => Err(failure.error),
+    }
 }
 
 fn attach_inside(namespace: &Namespace, link: &str) -> io::Result<()> {
@@ -403,8 +422,8 @@ fn remove_subinterfaces(namespace: &mut Namespace, plan: &NetworkPlan) {
     }
     namespace.routes.reset();
     for (_, step) in &plan.steps {
-        if let Step::Subinterface { inside, .. } = step {
-            let _deleted_later = remove_link(namespace, inside);
+        if let Step::Subinterface { inside: link_name, .. } = step {
+            let _deleted_later = remove_link(namespace, link_name);
         }
     }
 }
@@ -412,7 +431,7 @@ fn remove_subinterfaces(namespace: &mut Namespace, plan: &NetworkPlan) {
 fn remove_link(namespace: &mut Namespace, name: &str) -> io::Result<()> {
     let removed = namespace
         .routes
-        .queue(&Step::LinkRemoved { name: name.to_owned() }, 0, None);
+        .queue(&Step::LinkRemoved { name: name.to_owned() }, LONE_STEP_POSITION, None);
     removed
         .and_then(|()| namespace.routes.flush())
         .map_err(|failure| failure.error)
@@ -420,11 +439,11 @@ fn remove_link(namespace: &mut Namespace, name: &str) -> io::Result<()> {
 
 /// Deletes an interface in the namespace mounted at `namespace`. Does nothing if the namespace is gone, as after a
 /// reboot.
-fn delete_inside(namespace: &Path, inside: &str) -> io::Result<()> {
+fn delete_inside(namespace: &Path, link_name: &str) -> io::Result<()> {
     if !is_namespace(namespace) {
         return Ok(());
     }
-    remove_link(&mut Namespace::open(namespace)?, inside)
+    remove_link(&mut Namespace::open(namespace)?, link_name)
 }
 
 /// Returns whether a namespace is bind-mounted at `path`.
@@ -471,13 +490,17 @@ fn enable_ipv6_forwarding() -> io::Result<()> {
     fs::write(Path::new(IPV6_SETTINGS).join("all/forwarding"), "1")
 }
 
-/// Returns whether IPv6 forwarding is enabled. Also true if the host has no IPv6.
+/// Returns whether IPv6 forwarding is enabled. Also true if the host has no IPv6, because there is nothing to enable.
 pub(super) fn ipv6_forwarding_enabled() -> bool {
-    !ipv6_available() || !has_setting("ipv6/conf/all/forwarding", "0")
+    if !ipv6_available() {
+        return true;
+    }
+    let is_disabled = setting_is_absent_or_equals("ipv6/conf/all/forwarding", "0");
+    !is_disabled
 }
 
 /// Returns whether a sysctl in this thread's namespace has the given value, or does not exist.
-pub(super) fn has_setting(path: &str, value: &str) -> bool {
+pub(super) fn setting_is_absent_or_equals(path: &str, value: &str) -> bool {
     match fs::read_to_string(Path::new("/proc/sys/net").join(path)) {
         Ok(current) => current.trim() == value,
         Err(error) => error.kind() == ErrorKind::NotFound,

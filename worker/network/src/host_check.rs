@@ -10,7 +10,7 @@ use shoal_proto::model::PortProtocol;
 
 use crate::ebpf::attach_reply_program;
 use crate::error::protocol_name;
-use crate::executor::{has_setting, ipv6_available, test_reply_hooks};
+use crate::executor::{ipv6_available, setting_is_absent_or_equals, test_reply_hooks};
 use crate::firewall::{
     BRIDGE_GROUP, FoundRule, FoundTable, FoundVerdict, HostRules, IpFamily, PortKey, ReplyHook, Transaction,
     isolation_rules, probe_reply_rules, verdicts,
@@ -135,7 +135,7 @@ fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
         .iter()
         .find(|chain| chain.drops_forwarded && !chain.table.starts_with("shoal"))?;
     let mut affected = Vec::new();
-    if !has_setting("bridge/bridge-nf-call-iptables", "0") {
+    if !setting_is_absent_or_equals("bridge/bridge-nf-call-iptables", "0") {
         affected.push("between containers on one network, because br_netfilter is loaded");
     }
     if is_kernel_older_than([6, 7]) {

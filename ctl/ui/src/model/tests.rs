@@ -163,13 +163,13 @@ fn a_change_of_node_state_marks_all_counts_and_the_global_tasks() {
 fn polls_cover_other_managers_and_waiting_tasks() {
     let mut model = loaded(vec![running("r", "web")]);
     model.set_nodes(&Selection::All, vec![node("one", "manager"), node("two", "worker")]);
-    model.mark_polled();
+    model.mark_polled_objects_stale();
     assert_eq!(model.stale, Stale::default());
 
     model.set_nodes(&ids(&["three"]), vec![node("three", "manager")]);
     let pending = task("p", "web", TaskState::Pending, TaskState::Running);
     model.set_tasks(&TaskSelection::default(), vec![pending], &mut Selection::All);
-    model.mark_polled();
+    model.mark_polled_objects_stale();
     assert_eq!(
         (model.stale.nodes, model.stale.tasks.ids),
         (ids(&["one", "three"]), ids(&["p"]))
@@ -195,6 +195,6 @@ fn polls_cover_services_with_a_canary() {
     let mut web = service("web", "Replicated");
     web.canary = Some(types::CanaryStatus::default());
     model.set_services(&ids(&["web"]), vec![web]);
-    model.mark_polled();
+    model.mark_polled_objects_stale();
     assert_eq!(model.stale.services, ids(&["web"]));
 }

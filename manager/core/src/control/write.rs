@@ -30,13 +30,14 @@ pub(crate) fn write(
     reports: &ReportedVolumes,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
-    let in_use = in_use(pending_state.tables());
-    let required = required::for_request(pending_state.tables(), &request);
-    check_managers(pending_state.tables(), in_use, required)?;
+    let format_in_use = in_use(pending_state.tables());
+    let required_format = required::for_request(pending_state.tables(), &request);
+    check_managers(pending_state.tables(), format_in_use, required_format)?;
     let reply = apply(pending_state, random, members, reports, request)?;
-    // Keep older nodes from becoming managers, even if they could decode what the request wrote.
-    if required > in_use {
-        pending_state.change_cluster(|cluster| cluster.format_version = required);
+    // Record the newer format in the cluster object. `check_new_manager` then refuses to make a manager of any node
+    // that does not support that format, even if the node could decode what this request wrote.
+    if required_format > format_in_use {
+        pending_state.change_cluster(|cluster| cluster.format_version = required_format);
     }
     Ok(reply)
 }
@@ -123,8 +124,10 @@ fn apply(
         }
         ControlRequest::StartTask { reference } => start_task(pending_state, &reference),
         ControlRequest::PauseHost { host, pause } => route_pauses::set(pending_state, host, pause),
-        read => {
-            assert!(!super::is_read(&read), "write received a read request");
+        // The leader answers all other requests before it calls `write`: reads, dry runs and queries such as
+        // `VerifyNetworks`. None of them changes the store. A read that arrives here is a bug in that routing.
+        unhandled => {
+            assert!(!super::is_read(&unhandled), "write received a read request");
             Ok(ControlReply::Done)
         }
     }
@@ -188,6 +191,8 @@ fn update_cluster(
     cluster.unlock_key = match (cluster.spec.autolock_managers, rotation.unlock_key) {
         (false, _) => None,
         (true, Some(fresh)) => Some(fresh),
+        // The sender supplies no key if it has read a swarm that already has a key. Another update has disabled
+        // autolock since that read, which deleted the key, so this update would enable autolock without any key.
         (true, None) if cluster.unlock_key.is_none() => {
             let text = "autolock has since been disabled: read the swarm again and repeat the update";
             return Err(ControlError::new(ControlErrorKind::OutOfSequence, text));

@@ -101,7 +101,7 @@ impl ReconcileTarget for SandboxTarget<'_> {
         Ok(())
     }
 
-    fn spend(&mut self, _: usize) -> bool {
+    fn spend_and_may_continue(&mut self, _: usize) -> bool {
         // The budget is checked between passes.
         true
     }

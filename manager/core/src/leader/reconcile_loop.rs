@@ -1,4 +1,10 @@
 //! The leader's reconcile loop. It reconciles what changed, then what that changed in turn, until nothing is dirty.
+//!
+//! - An *iteration* is one call into the leader. Its work is counted in `effort`, and limited by `ITERATION_WORK`.
+//! - A *pass* is the reconciliation that an iteration does. It consists of at most `PASS_ROUNDS` rounds.
+//! - A *round* runs each reconciler on what is dirty. Its changes make objects dirty for the next round.
+//! - A *sweep*, also called a full resync, recovers from missed changes. It starts every `FULL_PASS_PERIOD` and marks
+//!   every object as dirty, one batch per tick, so it can span many passes.
 
 use shoal_proto::model::{NodeId, ServiceId, Task, TaskState, Timestamp};
 
@@ -67,11 +73,14 @@ impl ReconcileTarget for ReconcileCtx<'_> {
         self.leader.perform(self.raft, plan)
     }
 
-    fn spend(&mut self, work: usize) -> bool {
+    /// Adds to the effort of this iteration. Returns whether the effort is still below the limit.
+    fn spend_and_may_continue(&mut self, work: usize) -> bool {
         self.leader.effort += work;
         self.leader.effort < ITERATION_WORK
     }
 
+    /// Returns false if the service has work left and must stay dirty for the next round. For a service that the
+    /// throttle has paused, it returns true, because a timer makes the service dirty again when the pause ends.
     fn reconcile_throttled(
         &mut self,
         service: ServiceId,
@@ -92,6 +101,7 @@ impl ReconcileTarget for ReconcileCtx<'_> {
         Ok(is_complete)
     }
 
+    /// Sets the service's timer to `at`, unless it is already set to an earlier time. `None` cancels the timer.
     fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>) {
         let timers = &mut self.leader.timers;
         match at {
@@ -107,19 +117,31 @@ impl ReconcileTarget for ReconcileCtx<'_> {
 }
 
 impl LeaderState {
-    /// Runs reconcile rounds until nothing is dirty, the log is too far behind, or this iteration's work limit is
-    /// reached.
-    pub(super) fn run_passes(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
+    /// Runs one pass: starts the work that is due, and then reconciles what is dirty.
+    pub(super) fn reconcile_pass(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
         self.wake();
+        self.advance_controllers();
+        self.run_rounds(raft_node)
+    }
+
+    /// Advances the controllers that run once per pass: those of releases, traffic and backups.
+    fn advance_controllers(&mut self) {
         self.advance_releases();
+        // The traffic and backup controllers learn of changes only when those are absorbed.
         self.absorb_changes();
         self.traffic.advance(&mut self.pending_state, &mut self.random);
         let wall = self.wall_clock();
         self.backups.advance(&mut self.pending_state, &mut self.random, wall);
+    }
+
+    /// Runs reconcile rounds until nothing is dirty, the log is too far behind, or this iteration's work limit is
+    /// reached. Before each round, woken releases and floating addresses react to the latest changes.
+    fn run_rounds(&mut self, raft_node: &mut RaftNode) -> Result<(), LeadershipLost> {
         for _ in 0..PASS_ROUNDS {
+            // Mark as dirty whatever the controllers or the previous round have changed.
             self.absorb_changes();
             self.advance_woken_releases();
-            // A lost holder is replaced even while the log is behind.
+            // This precedes the check below, so that a floating address gets a new holder even while the log is behind.
             self.advance_floating();
             let behind = raft_node.next_index().saturating_sub(raft_node.applied()) > PROPOSALS_IN_FLIGHT;
             let is_idle = self.dirty.is_empty() && self.woken_releases.is_empty();
@@ -137,6 +159,7 @@ impl LeaderState {
                 },
                 &mut dirty,
             )?;
+            // The round has left its unfinished work in `dirty`. Put that back for a later round.
             self.dirty = dirty;
             // Propose only between rounds, so that a round's successive changes to one object enter the log together.
             if self.pending_state.weight() >= PLAN_STEPS {
@@ -188,6 +211,7 @@ impl LeaderState {
             self.prepare_command();
             advance_woken_release(&mut self.pending_state, &mut self.random, revision);
         }
+        // Mark what the releases have changed as dirty, so that the coming round reconciles it.
         self.absorb_changes();
     }
 
@@ -213,7 +237,7 @@ impl LeaderState {
         }
     }
 
-    /// Starts a full resync.
+    /// Starts a sweep.
     pub(super) fn begin_sweep(&mut self) {
         self.dirty.allocate = true;
         self.dirty.schedule = true;
@@ -223,7 +247,7 @@ impl LeaderState {
         self.sweep_due = true;
     }
 
-    /// Updates the caches and the dirty set from the latest changes.
+    /// Takes the changes made since the last call, and passes them to the caches, the controllers and the dirty set.
     fn absorb_changes(&mut self) {
         for change in self.pending_state.take_changes() {
             match &change {

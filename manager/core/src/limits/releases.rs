@@ -13,10 +13,11 @@ pub(crate) const REVISION_BYTES: usize = 2 << 20;
 /// `docker stack deploy` do.
 pub(crate) const DIRECT_CHANGE_GAP: Duration = Duration::from_secs(10);
 
-/// How often a release or a waiting service looks at its services. Polling keeps the work linear in their number.
+/// The base interval at which a release checks the progress of its services, and at which a held service checks whether
+/// its dependencies are ready. Checking on a timer, not after every change, keeps the work linear in their number.
 pub(crate) const RELEASE_POLL: Duration = Duration::from_millis(200);
 
-/// The polling interval grows by `RELEASE_POLL` for this many tasks.
+/// A release with many tasks is polled less often: every `RELEASE_POLL * (1 + tasks / RELEASE_POLL_TASKS)`.
 pub(crate) const RELEASE_POLL_TASKS: usize = 2000;
 
 /// How long a revert waits for the earlier specs to run. They stay in place afterwards.
@@ -31,15 +32,16 @@ pub(crate) const ONE_OFF_START_WAIT: Duration = Duration::from_secs(1800);
 /// The maximum changes of single services that share one revision: see `DIRECT_CHANGE_GAP`.
 pub(crate) const DIRECT_CHANGES_MAX: usize = 256;
 
-/// A release that has made no progress for this long is polled ten times less often.
+/// A release that has made no progress for this long is polled less often: the 1 in the formula at
+/// `RELEASE_POLL_TASKS` becomes 10.
 pub(crate) const RELEASE_STALLED_AFTER: Duration = Duration::from_secs(300);
 
 /// The minimum task history of a slot during an atomic release, which must be able to see a task that failed.
 pub(crate) const WATCHED_HISTORY: usize = 3;
 
-/// How long a running task without a health check is assumed to need before it listens. An atomic release accepts the
-/// exits of other services for as long, because they may be waiting for it. The first start of MySQL, which creates its
-/// files, takes up to a minute on a slow disk.
+/// How long a running task without a health check is assumed to need before it listens. Other services of the stack may
+/// exit because they cannot reach that task yet, so their exits during this time do not fail an atomic release. The
+/// first start of MySQL, which creates its files, takes up to a minute on a slow disk.
 pub(crate) const UNCHECKED_START: Duration = Duration::from_secs(90);
 
 /// How long a release of Compose waits for a node to take a task. Compose fails at once if a port is taken, but in a swarm

@@ -108,12 +108,12 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
 /// Makes a task wait while a task of a service that it replaces still writes to the same data. Returns whether it
 /// waits.
 fn awaits_handover(former_writers: &FormerWriters<'_>, task: &Task, plan: &mut Plan) -> bool {
-    let Some(earlier) = former_writers.before(task) else {
+    let Some(writer) = former_writers.blocking_task(task) else {
         return false;
     };
     let error = format!(
         "waiting for task {} to stop, because it writes to the same data",
-        earlier.id
+        writer.id
     );
     set_error(task, TaskReason::LocalVolume, &error, plan);
     true

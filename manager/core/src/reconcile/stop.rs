@@ -17,12 +17,14 @@ pub(crate) fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan
         if plan.is_full() {
             break;
         }
-        let has_failed = tasks
+        let newest_has_completed = tasks
             .last()
-            .is_some_and(|task| task.status.state != TaskState::Complete);
-        if !is_job && has_failed && is_finished(service, &tasks) {
-            // The slot has failed and will not be restarted. Remove its tasks, or it would stay empty when the service
-            // starts again.
+            .is_some_and(|task| task.status.state == TaskState::Complete);
+        // `is_finished` means that the newest task has exited on its own, and the restart policy forbids a replacement.
+        let has_failed_for_good = !is_job && !newest_has_completed && is_finished(service, &tasks);
+        if has_failed_for_good {
+            // While the failed tasks are on record, the slot gets no new task, even when the service starts again.
+            // Removing them gives the slot a fresh start.
             remove_all(&tasks, &mut plan);
             continue;
         }

@@ -1,5 +1,7 @@
 //! The source's steps of a move: describe what moves, and fence it so that no request can start, change or remove it.
 //! In the end, either release it to stay on this host, or drop it because the target has taken over.
+//!
+//! The caller may copy the files to the target several times, to catch up with changes. Each such copy is a *pass*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -136,29 +138,44 @@ impl Moves {
     ///
     /// If the start fails, the fence is lifted but the move does not end, so that the caller tries again.
     pub async fn release_move(self: &Arc<Self>, id: MoveId, restart: bool) -> Result<(), ContainerError> {
+        // This finds the move's container while the fence is in force, whether or not it was running before the move.
         if let Some(container) = self.fences.fenced_by(id) {
-            // An earlier daemon may have sent the stop signal without seeing the exit, so finish the stop.
-            if self.containers.has_process(&container) {
-                self.stop_fenced(&container).await?;
-            }
+            self.finish_stop(&container).await?;
             let _lock = self.containers.lock(&container).await;
             if !restart {
+                // Parking keeps the restart policy and auto-removal from acting on the stopped container.
                 self.lifecycle.park(&container).await?;
             }
         }
+        // This finds the container only if it was running before the move, even if a failed start has lifted the fence.
         if restart && let Some(container) = self.fences.stopped_by(id) {
-            let resumed = self.resume(id).await;
-            // The failure does not matter if a user has removed the container after an earlier attempt.
-            if let (Err(error), Some(view)) = (resumed, self.containers.get(&container)) {
-                let name = &view.record.name;
-                return Err(ContainerError::Failed(format!(
-                    "failed to restart container {name} on the source, which keeps trying until you run `shoal stop \
-                     {name}` there: {}",
-                    shoal_fs::chain(&error)
-                )));
-            }
+            self.restart_on_source(id, &container).await?;
         }
         self.threads.run(self, move |this| this.end_move(id)).await
+    }
+
+    /// Stops a fenced container that still has a process. An earlier daemon may have sent the stop signal without
+    /// seeing the exit.
+    async fn finish_stop(&self, container: &str) -> Result<(), ContainerError> {
+        if self.containers.has_process(container) {
+            self.stop_fenced(container).await?;
+        }
+        Ok(())
+    }
+
+    /// Lifts the fence, and starts the container that the move has stopped.
+    async fn restart_on_source(&self, id: MoveId, container: &str) -> Result<(), ContainerError> {
+        let resumed = self.resume(id).await;
+        // The failure does not matter if a user has removed the container after an earlier attempt.
+        if let (Err(error), Some(view)) = (resumed, self.containers.get(container)) {
+            let name = &view.record.name;
+            return Err(ContainerError::Failed(format!(
+                "failed to restart container {name} on the source, which keeps trying until you run `shoal stop \
+                 {name}` there: {}",
+                shoal_fs::chain(&error)
+            )));
+        }
+        Ok(())
     }
 
     /// Ends a committed move: removes the container and the volumes that were copied.
@@ -194,12 +211,12 @@ impl Moves {
         }
         let _lock = self.containers.lock(id).await;
         self.files.close_files(id).await?;
-        // Leave the networks, because the target may need the container's static addresses.
         if self.containers.has_process(id) {
-            Ok(())
-        } else {
-            self.networking.leave_networks(id).await
+            // A container keeps its network endpoints for as long as it has a process.
+            return Ok(());
         }
+        // Leave the networks, because the target may need the container's static addresses.
+        self.networking.leave_networks(id).await
     }
 
     /// Applies and saves the fence, unless the move already has one. If a container moves, the caller must hold its
@@ -285,7 +302,7 @@ impl Moves {
             .all()
             .into_iter()
             .filter(|view| !content.users().contains(&view.record.id));
-        for other in others.filter(|view| view.record.owner != Owner::Client || !view.state.is_finished()) {
+        for other in others.filter(|view| !is_finished_task(&view.record, &view.state)) {
             let mut used = other.record.mounts.iter().filter_map(MountPoint::volume);
             if let Some(volume) = used.find(|name| manifest.copied_volumes().any(|copied| copied == *name)) {
                 let name = &other.record.name;
@@ -302,6 +319,11 @@ impl Moves {
         }
         Ok(())
     }
+}
+
+/// Returns whether the container belongs to a task and has finished. The engine's client owns the containers of tasks.
+fn is_finished_task(record: &ContainerRecord, state: &RunState) -> bool {
+    record.owner == Owner::Client && state.is_finished()
 }
 
 /// Makes `links` hold a hard link to each file of a container's log, and nothing else.

@@ -27,7 +27,7 @@ pub fn changes(upper: &Path, merged: &Root, lower: &Root) -> Result<BTreeMap<Pat
         merged,
         lower,
         changes: BTreeMap::new(),
-        new_directory: None,
+        added_subtree: None,
     };
     comparison
         .add_deleted(Path::new("/"))
@@ -45,19 +45,21 @@ struct Comparison<'a> {
     merged: &'a Root,
     lower: &'a Root,
     changes: BTreeMap<PathBuf, Change>,
-    /// The last path that is not a directory in both trees. Everything below it is new.
-    new_directory: Option<PathBuf>,
+    /// The most recently visited path that is not a directory in both trees. The lower layers have nothing below it, so
+    /// all its descendants count as added. One path is enough, because the walk is depth-first: it visits a directory
+    /// and then all its descendants before any other path.
+    added_subtree: Option<PathBuf>,
 }
 
 impl Comparison<'_> {
     /// Records how an entry of the upper directory differs from the same path in the lower layers.
     fn compare(&mut self, new: &Entry) -> io::Result<()> {
         let path = Path::new("/").join(new.as_path());
-        let is_below_new_directory = self
-            .new_directory
+        let is_in_added_subtree = self
+            .added_subtree
             .as_ref()
             .is_some_and(|directory| path.starts_with(directory));
-        if is_below_new_directory {
+        if is_in_added_subtree {
             self.add(&path, Change::Added);
             return Ok(());
         }
@@ -74,7 +76,7 @@ impl Comparison<'_> {
         if new.kind == EntryKind::Directory && old.is_some_and(|old| old.kind == EntryKind::Directory) {
             return self.add_deleted(&path);
         }
-        self.new_directory = Some(path);
+        self.added_subtree = Some(path);
         Ok(())
     }
 
@@ -104,19 +106,31 @@ impl Comparison<'_> {
     }
 }
 
-/// Compares the metadata of two entries, except for their paths.
+/// Returns whether the metadata of two entries differs. Their paths are not compared.
 fn differs(old: &Entry, new: &Entry) -> bool {
-    // Copying a file up changes the time of its directory, so a directory's time is left out of the comparison.
-    let mtime = if new.kind == EntryKind::Directory {
-        new.mtime
-    } else {
-        old.mtime
-    };
-    *new != Entry {
-        path: new.path.clone(),
+    let Entry {
+        kind,
+        path: _,
+        link,
+        mode,
+        uid,
+        gid,
+        size,
         mtime,
-        ..old.clone()
-    }
+        device,
+        xattrs,
+    } = new;
+    // Copying a file up changes the time of its directory, so a directory's time is left out of the comparison.
+    let time_differs = *kind != EntryKind::Directory && *mtime != old.mtime;
+    time_differs
+        || *kind != old.kind
+        || *link != old.link
+        || *mode != old.mode
+        || *uid != old.uid
+        || *gid != old.gid
+        || *size != old.size
+        || *device != old.device
+        || *xattrs != old.xattrs
 }
 
 fn if_exists<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use super::Actor;
 use crate::error::kernel;
-use crate::executor::has_setting;
+use crate::executor::setting_is_absent_or_equals;
 use crate::plan::{NetworkPlan, OverlayRecord, PeerTable, Step, Underlay, network_plan, peer_plan};
 use crate::{AttachmentNetwork, LocalMedium, MacAddress, NetworkError};
 
@@ -24,7 +24,7 @@ impl Actor {
         let mut missing = NetworkPlan::default();
         for (step_scope, step) in self.desired_plan(&actual.links)?.steps {
             let is_present = match &step {
-                Step::Setting { path, value } => has_setting(path, value),
+                Step::Setting { path, value } => setting_is_absent_or_equals(path, value),
                 Step::Route(route) => self
                     .executor
                     .routes

@@ -11,7 +11,7 @@ use std::fs::File;
 
 use super::host_links::link_names;
 use crate::error::kernel;
-use crate::executor::{Executor, has_setting, ipv6_forwarding_enabled};
+use crate::executor::{Executor, ipv6_forwarding_enabled, setting_is_absent_or_equals};
 use crate::firewall::{FORWARD_CHAIN, IpFamily, forwarding_rules, forwarding_table_removal};
 use crate::netlink::find_chain;
 use crate::plan::{NetworkPlan, Step};
@@ -103,7 +103,7 @@ fn enabling_step(family: IpFamily) -> Step {
 /// enable.
 fn is_forwarding(family: IpFamily) -> bool {
     match family {
-        IpFamily::V4 => !has_setting(IPV4_FORWARDING, "0"),
+        IpFamily::V4 => !setting_is_absent_or_equals(IPV4_FORWARDING, "0"),
         IpFamily::V6 => ipv6_forwarding_enabled(),
     }
 }

@@ -41,7 +41,7 @@ impl<'a> FormerWriters<'a> {
     }
 
     /// Returns a former writer that must stop before `task` is assigned.
-    pub(super) fn before(&self, task: &Task) -> Option<&'a Arc<Task>> {
+    pub(super) fn blocking_task(&self, task: &Task) -> Option<&'a Arc<Task>> {
         if !writes_data(&task.spec) {
             return None;
         }
