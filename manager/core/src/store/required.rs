@@ -217,7 +217,7 @@ fn for_release(release: &Release) -> FormatVersion {
 /// from the newest version to the oldest.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
-        Write::Service { object, .. } if object.skips_tasks() => V13,
+        Write::Service { object, .. } if object.skips_tasks() => for_service(&object.spec).max(V13),
         Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => {
             for_service(&object.spec).max(V11)
         }
@@ -246,7 +246,9 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::BackupRecord { object, .. } => for_backup_record(object),
         Write::StackRevision { object, .. } => for_policy(&object.policy),
         Write::RevisionEntry { object, .. } if object.hooks.iter().any(|step| step.fresh_volumes) => V17,
-        Write::RevisionEntry { object, .. } if object.fails_fast || object.is_kept => V13,
+        Write::RevisionEntry { object, .. } if object.fails_fast || object.is_kept => {
+            object.specs().map(for_service).fold(V13, Ord::max)
+        }
         Write::RevisionEntry { object, .. } => object.specs().map(for_service).fold(V7, Ord::max),
         Write::Service { object, .. } if object.is_held => for_service(&object.spec).max(V7),
         Write::Cluster { object, .. } => for_cluster(&object.spec),
