@@ -316,12 +316,17 @@ pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
     for_task_fields(spec).max(for_labels(&spec.container))
 }
 
-/// The version that a worker needs to run a task and to create its networks.
-pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
-    let spec = &task.spec;
+/// The version that a worker needs to run a task and to act on all its labels.
+pub(crate) fn for_labelled_task(task: &Task) -> FormatVersion {
     let for_service = for_rows(&task.service_labels, Object::Service, |row| row.worker_format);
-    let for_container = for_rows(&spec.container.labels, Object::Container, |row| row.worker_format);
-    let mut networks = spec
+    let for_container = for_rows(&task.spec.container.labels, Object::Container, |row| row.worker_format);
+    for_task(&task.spec).max(for_service).max(for_container)
+}
+
+/// The version that a worker needs to run a task, to act on its labels, and to create its networks.
+pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
+    let mut networks = task
+        .spec
         .networks
         .iter()
         .filter_map(|attachment| tables.resolve_network(&attachment.target));
@@ -330,7 +335,7 @@ pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
     } else {
         V1
     };
-    for_task(spec).max(for_service).max(for_container).max(for_networks)
+    for_labelled_task(task).max(for_networks)
 }
 
 fn for_task_fields(spec: &TaskSpec) -> FormatVersion {

@@ -248,6 +248,31 @@ fn tasks_of_version_4_are_not_placed_on_older_workers() {
 }
 
 #[test]
+fn a_task_that_an_older_worker_cannot_run_keeps_no_other_task_from_it() {
+    let labelled = with_container_label("shoal.compose.container", "0a");
+    let mut plain = web(1);
+    plain.name = "plain".to_owned();
+    for specs in [[labelled.clone(), plain.clone()], [plain, labelled]] {
+        let mut host = TestHost::swarm();
+        host.open_with(described("one", FormatVersion::V17));
+        for mut spec in specs {
+            spec.task.placement.constraints.push("node.role==worker".to_owned());
+            host.request(ControlRequest::CreateService { spec: Box::new(spec) })
+                .unwrap();
+        }
+        let worker = connect_second(&mut host, Role::Worker, FormatVersion::V16);
+        host.advance(Duration::from_millis(100));
+
+        let tables = host.plane.tables();
+        assert_eq!(tables.tasks().count(), 2);
+        for task in tables.tasks() {
+            let is_plain = task.spec.container.labels.is_empty();
+            assert_eq!(task.node, is_plain.then_some(worker), "{task:?}");
+        }
+    }
+}
+
+#[test]
 fn labels_that_an_older_release_stored_do_not_block_the_leader() {
     let mut host = TestHost::swarm();
     host.request(create_web()).unwrap();

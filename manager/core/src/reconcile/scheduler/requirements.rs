@@ -71,7 +71,7 @@ impl<'a> Requirements<'a> {
             is_bridged: is_bridged(task),
             unique_task: task.has_cluster_volumes().then_some(task.id),
             log_driver: task.spec.log_driver.as_ref().map(|driver| driver.name.as_str()),
-            format_version: required::for_task(&task.spec),
+            format_version: required::for_labelled_task(task),
         }
     }
 }
