@@ -48,7 +48,7 @@ fn task(key: &str, state: &str) -> Value {
 }
 
 /// Runs a command against a swarm that has `web` and `db`. `special` answers first.
-fn run(arguments: &str, special: fn(&RecordedRequest) -> Option<FakeResponse>) -> Outcome {
+fn run(arguments: &str, special: impl Fn(&RecordedRequest) -> Option<FakeResponse> + Send + Sync + 'static) -> Outcome {
     let directory = tempfile::TempDir::new().unwrap();
     std::fs::write(directory.path().join("compose.yaml"), FILE).unwrap();
     std::fs::write(directory.path().join("tag.env"), "TAG=1").unwrap();
@@ -283,9 +283,21 @@ fn ps_shows_the_states_of_compose() {
 
 #[test]
 fn run_uses_the_current_image_and_variables_of_the_files() {
-    let refuse = |request: &RecordedRequest| request.path().ends_with("/run").then(|| error_response(400, "enough"));
-    let sent = run("compose --env-file tag.env run --rm -e C=1 web migrate -v", refuse);
+    // `web` has changed since it was deployed, but its dependency is as the files define it.
+    let release = run("up --env-file tag.env -d db", plain).release();
+    let db = json!({"ID": "shop_db", "Spec": release["Services"][0]["Spec"]});
+    let refuse = move |request: &RecordedRequest| match request.path() {
+        "/services" => Some(ok(json!([service("web"), db]))),
+        "/services/shop_db" => Some(ok(db.clone())),
+        path if path.ends_with("/run") => Some(error_response(400, "enough")),
+        _ => None,
+    };
+    let sent = run(
+        "compose --env-file tag.env run --rm -e C=1 web migrate -v",
+        refuse.clone(),
+    );
     assert_eq!(sent.code, 125);
+    assert!(sent.stderr.contains("enough"), "{}", sent.stderr);
     assert!(sent.bodies("/revisions").is_empty());
     let spec = &sent.bodies("/shop_web/run")[0];
     assert_eq!(

@@ -140,6 +140,8 @@ impl Swarm {
             ("GET", ["secrets" | "configs"] | ["shoal", "volume-records"] | [.., "homes"]) => json!([]),
             ("GET", ["shoal", "volumes"]) => volumes(),
             ("GET", ["distribution", ..]) => json!({"Descriptor": {"digest": "sha256:new"}}),
+            // The image of `db` has the health check that `web` waits for.
+            ("GET", ["containers", "c-db", "json"]) => json!({"State": {"Health": {"Status": "healthy"}}}),
             ("GET", ["containers", _, "top"]) => json!({"Titles": ["PID", "CMD"], "Processes": [["7", "serve"]]}),
             ("GET", ["containers", id, "logs"]) => {
                 let line = format!("hello from {id}\n");

@@ -237,7 +237,7 @@ fn a_built_image_stays_where_compose_would_keep_it() {
     let version_after = |command: &str| {
         project
             .shell(&format!(
-                "{command} >/dev/null && shoal compose exec web sh -c 'echo $A'"
+                "({command}) >/dev/null && shoal compose exec web sh -c 'echo $A'"
             ))
             .ok()
             .to_owned()
@@ -246,7 +246,7 @@ fn a_built_image_stays_where_compose_would_keep_it() {
     project.shoal("compose build --push").ok();
     write_version("built");
     assert_eq!(
-        version_after("shoal compose build >/dev/null && shoal compose up -d --no-build"),
+        version_after("shoal compose build && shoal compose up -d --no-build"),
         "built"
     );
 
@@ -256,7 +256,7 @@ fn a_built_image_stays_where_compose_would_keep_it() {
     assert_eq!(project.shoal("compose run web sh -c 'echo $A'").ok(), "unfinished");
     assert_eq!(version_after("shoal compose up -d --no-build"), "built");
     assert_eq!(
-        version_after("shoal compose down -t 0 >/dev/null && shoal compose run tool true"),
+        version_after("shoal compose down -t 0 && shoal compose run tool true"),
         "built"
     );
 
