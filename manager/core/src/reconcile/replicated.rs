@@ -85,28 +85,10 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
         return plan;
     }
     let desired = initial_desired_state(service, TaskState::Running);
-    let taken_from = |number| {
-        tables
-            .slots_from((service.id, Slot::Number(number)))
-            .map(|(_, slot)| slot)
-            .filter(|slot| !dead.contains(slot))
-    };
-    // If no slot number exceeds the slot count, there are no gaps to search for.
-    let first_candidate = if taken_from(kept as u64 + 1).next().is_none() {
-        kept as u64 + 1
-    } else {
-        1
-    };
-    // Both sequences are in ascending order, so one pass over the taken slots yields the free numbers.
-    let mut taken = taken_from(first_candidate).peekable();
-    let free = (first_candidate..).map(Slot::Number).filter(|slot| {
-        while taken.next_if(|taken| taken < slot).is_some() {}
-        taken.next_if_eq(slot).is_none()
-    });
     // Fill the slots that have data or a container first, so that a service that starts again finds them.
     let mut resumed = slots_with_data(tables, service, &dead, kept);
     resumed.extend(resumable);
-    let other_free_slots = free.filter(|slot| !resumed.contains(slot));
+    let other_free_slots = free_slots(tables, service, &dead, kept).filter(|slot| !resumed.contains(slot));
     for slot in resumed
         .iter()
         .copied()
@@ -127,6 +109,28 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
         });
     }
     plan
+}
+
+/// Returns the slots that are unused or `dead`, in ascending order and without end. The service has `kept` other slots.
+fn free_slots(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, kept: usize) -> impl Iterator<Item = Slot> {
+    let taken_from = move |number| {
+        tables
+            .slots_from((service.id, Slot::Number(number)))
+            .map(|(_, slot)| slot)
+            .filter(move |slot| !dead.contains(slot))
+    };
+    // If no slot number exceeds the slot count, there are no gaps to search for.
+    let first_candidate = if taken_from(kept as u64 + 1).next().is_none() {
+        kept as u64 + 1
+    } else {
+        1
+    };
+    // Both sequences are in ascending order, so one pass over the taken slots yields the free numbers.
+    let mut taken = taken_from(first_candidate).peekable();
+    (first_candidate..).map(Slot::Number).filter(move |slot| {
+        while taken.next_if(|taken| taken < slot).is_some() {}
+        taken.next_if_eq(slot).is_none()
+    })
 }
 
 /// Returns the empty slots in which the service was stopped or went to sleep. They need not have the lowest numbers.
