@@ -144,15 +144,16 @@ fn target_with_other_data<'a>(
     uses: &Uses<'_>,
     decisions: &Decisions,
 ) -> Option<&'a str> {
-    // An immutable copy is replaced with the files' path anyway.
-    let is_live = |mount: &&Mount| !mount.source.is_empty() && mount.kind != Some(MountType::Image);
-    for used in mounts(deployed).filter(is_live).filter(|mount| mount.read_only) {
+    if let Some(named) = mounts(written).find(|named| replaces_fixed_content(named, deployed)) {
+        return Some(&named.target);
+    }
+    for used in mounts(deployed).filter(|mount| is_live(mount) && mount.read_only) {
         let named = mounts(written).find(|named| has_same_target(named, used));
         if named.is_some_and(|named| !names_same_data(named, used, uses, decisions)) {
             return Some(&used.target);
         }
     }
-    for used in mounts(deployed).filter(is_live).filter(|mount| !mount.read_only) {
+    for used in mounts(deployed).filter(|mount| is_live(mount) && !mount.read_only) {
         let is_named = match mounts(written).find(|named| has_same_target(named, used)) {
             Some(named) => !named.read_only && names_same_data(named, used, uses, decisions),
             // `up` adds mounts for an image's volumes, and for the parts of a bind mount that live apart from it.
@@ -174,6 +175,27 @@ fn target_with_other_data<'a>(
         }
     }
     None
+}
+
+/// Returns whether the mount has data that outlives a task, and that can change without a release.
+fn is_live(mount: &Mount) -> bool {
+    !mount.source.is_empty() && mount.kind != Some(MountType::Image)
+}
+
+/// Returns whether the files mount something else where the deployed service has no live data, but an immutable copy, a
+/// config, an image or scratch space.
+fn replaces_fixed_content(named: &Mount, deployed: &ServiceSpec) -> bool {
+    // The immutable copy of a bind mount is replaced with the files' path anyway.
+    match mounts(deployed).find(|used| has_same_target(named, used)) {
+        Some(used) if is_live(used) => false,
+        Some(used) if is_bind(named) => used.kind != Some(MountType::Image),
+        Some(used) => used.kind != named.kind || without_digest(&used.source) != without_digest(&named.source),
+        None => !is_bind(named) && targets(deployed).contains(&target_path(named)),
+    }
+}
+
+fn without_digest(image: &str) -> &str {
+    image.split_once('@').map_or(image, |(name, _digest)| name)
 }
 
 fn is_copy(mount: &Mount, decisions: &Decisions) -> bool {

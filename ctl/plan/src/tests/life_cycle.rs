@@ -510,6 +510,25 @@ fn a_run_refuses_a_dependency_of_shoal_up_that_reads_other_live_data() {
 }
 
 #[test]
+fn a_run_refuses_a_dependency_of_shoal_up_whose_sent_path_the_files_replace_with_a_volume() {
+    let services = "app: {depends_on: [api]}
+        api: {volumes: [./conf:/c:ro, ./app.conf:/f:ro, {type: tmpfs, target: /t}]}";
+    let mut world = World::elsewhere();
+    world.intent.meaning = Meaning::Swarm;
+    world.up(services);
+    assert_eq!(run(&mut world, services), "shop_app false");
+    for (old, new, target) in [
+        ("./conf:/c:ro", "scratch:/c:ro", "/c"),
+        ("./conf:/c:ro", "/c", "/c"),
+        ("./app.conf:/f:ro", "scratch:/f", "/f"),
+        ("{type: tmpfs, target: /t}", "named:/t", "/t"),
+    ] {
+        let refusal = format!("service api has other data at {target} than these files name");
+        assert_eq!(run(&mut world, &services.replace(old, new)), refusal);
+    }
+}
+
+#[test]
 fn only_shoal_up_restarts_a_service_for_an_edit_of_its_mounted_file() {
     let services = "app: {volumes: [./app.conf:/a]}\ndb: {volumes: [./data:/d]}";
     for (meaning, expected) in [(Meaning::Swarm, &["shop_app"][..]), (Meaning::Compose, &[])] {
