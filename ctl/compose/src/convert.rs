@@ -124,6 +124,7 @@ impl ServiceConverter<'_> {
         self.used_networks.extend(service_file.networks.names());
         let depends_on = &late_keys["depends_on"];
         let mut service = StackService {
+            container_name: late_keys["container_name"].as_str().map(str::to_owned),
             pre_start,
             build,
             is_implied_job,

@@ -142,6 +142,8 @@ pub struct StackService {
     /// Its name in the file.
     pub key: String,
     pub spec: ServiceSpec,
+    /// The key `container_name` of a project. The spec has it only as an alias.
+    pub container_name: Option<String>,
     /// Environment files, whose variables come before those in the spec.
     pub env_files: Vec<EnvFile>,
     pub pre_start: Vec<OneOffSpec>,

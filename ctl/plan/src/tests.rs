@@ -5,3 +5,4 @@ mod fake;
 mod host_paths;
 mod life_cycle;
 mod paths;
+mod successors;

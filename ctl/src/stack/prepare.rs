@@ -1,6 +1,6 @@
 //! Makes the request for a release: gathers the facts, asks the planner, builds the images and sends the files.
 
-use shoal_api::types::{ReleaseOptions, ReleaseRequest};
+use shoal_api::types::{ReleaseOptions, ReleaseRequest, Service};
 use shoal_client::Client;
 use shoal_client::images::with_tag;
 use shoal_client::stacks::revisions_path;
@@ -9,7 +9,7 @@ use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
     Deployment, HOMES_VERSION, Input, Intent, Meaning, Names, Plan, Recreate, SwarmFacts, check_old_swarm,
-    forbid_creation, let_complete, one_off, protected_secrets, unedited_secrets,
+    check_predecessors, creates_writer, forbid_creation, let_complete, one_off, protected_secrets, unedited_secrets,
 };
 
 use super::disk::LocalDisk;
@@ -149,6 +149,10 @@ impl Preparation<'_> {
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
         note_all(&plan.adapt(&mut prepared.request, &images));
+        if creates_writer(input, &prepared.request) {
+            let all: Vec<Service> = client.get("/services", "list the services").fetch().await?;
+            note_all(&check_predecessors(input, &prepared.request, &all)?);
+        }
         secrets::add_edited(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);

@@ -67,6 +67,9 @@ pub(super) struct World {
     pub(super) swarm: SwarmFacts,
     pub(super) disk: FakeDisk,
     pub(super) unreachable: Vec<UnreachableCopy>,
+    /// The services of other stacks.
+    pub(super) other_services: Vec<Service>,
+    pub(super) prunes: bool,
     /// Those of the last release.
     pub(super) notes: Vec<String>,
     pub(super) request: ReleaseRequest,
@@ -98,6 +101,8 @@ impl World {
             },
             disk: FakeDisk::default(),
             unreachable: Vec::new(),
+            other_services: Vec::new(),
+            prunes: false,
             notes: Vec::new(),
             request: ReleaseRequest::default(),
         };
@@ -213,6 +218,10 @@ impl World {
         };
         one_off::check_dependency_settings(input, &self.request, &[]).map_err(|refusal| vec![refusal])?;
         self.notes.extend(plan.adapt(&mut self.request, &images));
+        self.request.prune = self.prunes;
+        let all = [self.swarm.services.as_slice(), &self.other_services].concat();
+        let warnings = check_predecessors(input, &self.request, &all).map_err(|refusal| vec![refusal])?;
+        self.notes.extend(warnings);
         let directories = plan.transfers.directories.clone();
         self.disk
             .entries

@@ -1,0 +1,55 @@
+//! Renames that leave the old service beside the new one.
+
+use super::fake::World;
+
+const IN_USE: &str = "the container name store is in use by service shop_db, which writes the same data";
+
+#[test]
+fn a_renamed_service_cannot_take_the_container_name_until_the_old_one_is_removed() {
+    for volume in ["named:/d", "./data:/d"] {
+        for mut world in [World::elsewhere(), World::on_node()] {
+            let services = format!("db: {{container_name: store, volumes: [{volume}]}}");
+            let mounted = world.up(&services);
+            let renamed = services.replace("db:", "pg:");
+            assert_eq!(world.up(&renamed), IN_USE);
+
+            world.prunes = true;
+            assert_eq!(world.up(&renamed), mounted);
+            assert!(!world.says("both write"));
+        }
+    }
+}
+
+#[test]
+fn a_renamed_project_cannot_take_the_container_name_on_the_same_node() {
+    let services = "db: {container_name: store, volumes: [./data:/d]}";
+    let mut old = World::on_node();
+    old.up(services);
+    for (node, expected) in [("a", IN_USE), ("b", "/p/shop/data")] {
+        let mut world = World::on_node();
+        world.name = "renamed";
+        world.swarm.client_node = Some(node.to_owned());
+        world.other_services.clone_from(&old.swarm.services);
+        assert_eq!(world.up(services), expected);
+    }
+}
+
+#[test]
+fn without_a_container_name_only_the_same_program_on_the_same_data_is_warned_of() {
+    for (second, is_warned) in [
+        ("pg: {volumes: [named:/d]}", true),
+        ("pg: {volumes: [named:/d], command: dump}", false),
+        ("pg: {volumes: [named:/d:ro]}", false),
+        ("pg: {volumes: [scratch:/d]}", false),
+        ("pg: {volumes: [named:/d]}\ndb: {volumes: [named:/d]}", false),
+    ] {
+        let mut world = World::elsewhere();
+        world.up("db: {volumes: [named:/d]}");
+        assert!(world.up(second).starts_with("shop_"));
+        assert_eq!(
+            world.says("shop_pg and shop_db both write the data at /d"),
+            is_warned,
+            "{second}"
+        );
+    }
+}
