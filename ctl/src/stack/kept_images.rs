@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{ImageInspect, ReleaseRequest, Service, ServiceSpec, Timestamp};
+use shoal_api::types::{ImageInspect, ReleaseRequest, Service, ServiceSpec, Task, Timestamp};
 use shoal_client::Client;
 use shoal_client::images::{pull_image, with_tag};
 use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService, default_image_name};
@@ -53,6 +53,8 @@ pub(super) struct KeptImages<'a> {
     pub(super) intent: &'a Intent,
     pub(super) flags: &'a ImageFlags,
     pub(super) known: &'a StackObjects,
+    /// The tasks of the deployed services.
+    pub(super) tasks: &'a [Task],
     /// The whole project.
     pub(super) stack: &'a Stack,
 }
@@ -276,16 +278,27 @@ impl KeptImages<'_> {
         Ok(self.inspect(name).await?.filter(|found| !is_same(found)))
     }
 
-    /// Like [`Self::other_version`], but leaves out a registry's image that was pulled before the service last changed.
-    /// `up` asks the registry without pulling to the manager, so that version may be older than the service's.
+    /// Like [`Self::other_version`], but leaves out a registry's image that was pulled before the service got its own.
+    /// `shoal up` and other managers do not pull to this manager, so that version may be older than the service's.
     async fn newer_version(&self, name: &str, deployed: &Service) -> Result<Option<ImageInspect>, Error> {
         let Some(found) = self.other_version(name, &deployed.spec).await? else {
             return Ok(None);
         };
         let is_from_registry = !found.repo_digests.is_empty() && !self.is_built_by_project(name);
         let pulled_at = found.metadata.last_tag_time.map(whole_seconds);
-        let is_stale = is_from_registry && pulled_at < Some(whole_seconds(deployed.updated_at));
+        let is_stale = is_from_registry && pulled_at < Some(whole_seconds(self.image_deployed_at(deployed)));
         Ok(if is_stale { None } else { Some(found) })
+    }
+
+    /// Returns when the service got its image. The time of its last update would not do, because a stop changes that too.
+    fn image_deployed_at(&self, deployed: &Service) -> Timestamp {
+        let has_image = |task: &&Task| {
+            let container = task.spec.container_spec.as_ref();
+            task.service_id == deployed.id
+                && container.is_some_and(|container| container.image == image(&deployed.spec))
+        };
+        let first_task = self.tasks.iter().filter(has_image).map(|task| task.created_at).min();
+        first_task.unwrap_or(deployed.updated_at)
     }
 
     /// Returns when the command builds this service's image.

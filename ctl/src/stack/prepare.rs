@@ -42,13 +42,6 @@ pub(super) struct Preparation<'a> {
     pub(super) quiet: bool,
 }
 
-/// Whether the `VOLUME` paths of the images are looked up too. Only a project's plan needs them.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum VolumeLookup {
-    Needed,
-    Skipped,
-}
-
 impl Preparation<'_> {
     /// Prepares the release of the selected services. It changes no service, but it may build images and send files.
     pub(super) async fn run(self, stack: &Stack) -> Result<Prepared, Error> {
@@ -131,7 +124,7 @@ impl Preparation<'_> {
             &protected_secrets(input, self.prune),
         )
         .await?;
-        let volumes = self.pin_images(stack, part, prepared, VolumeLookup::Needed).await?;
+        let volumes = self.pin_images(stack, part, prepared, Some(swarm)).await?;
         let is_compose_up = intent.meaning == Meaning::Compose && intent.one_off.is_none();
         if is_compose_up && !is_dry_run {
             self.images
@@ -172,7 +165,7 @@ impl Preparation<'_> {
 
     /// `stack deploy` and an old swarm get the mounts as they are written.
     async fn complete_without_plan(self, stack: &Stack, part: &Stack, prepared: &mut Prepared) -> Result<(), Error> {
-        self.pin_images(stack, part, prepared, VolumeLookup::Skipped).await?;
+        self.pin_images(stack, part, prepared, None).await?;
         let Prepared { request, known, .. } = prepared;
         for spec in request.services.iter_mut().map(|service| &mut service.spec) {
             forbid_creation(spec);
@@ -187,17 +180,18 @@ impl Preparation<'_> {
         Ok(())
     }
 
-    /// Builds the images of `part`, which has the selected services of `stack`, and pins them all.
+    /// Builds the images of `part`, which has the selected services of `stack`, and pins them all. `swarm` is set if the
+    /// project has a plan, which also needs the images' `VOLUME` paths.
     async fn pin_images(
         self,
         stack: &Stack,
         part: &Stack,
         prepared: &mut Prepared,
-        volume_lookup: VolumeLookup,
+        swarm: Option<&SwarmFacts>,
     ) -> Result<ImageVolumes, Error> {
         let Self { client, intent, .. } = self;
         let Prepared { request, known, .. } = prepared;
-        let with_volumes = volume_lookup == VolumeLookup::Needed;
+        let with_volumes = swarm.is_some();
         if intent.meaning != Meaning::Compose {
             let mut pins = builds::build(client, part, self.is_dry_run, self.quiet).await?;
             self.images.pin_present(client, part, known, &mut pins).await?;
@@ -212,6 +206,7 @@ impl Preparation<'_> {
             intent,
             flags: self.images,
             known,
+            tasks: swarm.map_or(&[], |swarm| &swarm.tasks),
             stack,
         };
         if !self.is_dry_run {
