@@ -47,6 +47,15 @@ fn whole_seconds(time: Timestamp) -> i128 {
     time.unix_nanos() / 1_000_000_000
 }
 
+fn released_spec<'a>(request: &'a ReleaseRequest, service: &str) -> Option<&'a ServiceSpec> {
+    let mut specs = request.services.iter().map(|service| &service.spec);
+    specs.find(|spec| spec.name == service)
+}
+
+fn digest(spec: &ServiceSpec) -> Option<&str> {
+    image(spec).split_once('@').map(|(_name, digest)| digest)
+}
+
 /// Decides for one command. Its methods take the selected services as `part`.
 pub(super) struct KeptImages<'a> {
     pub(super) client: &'a Client,
@@ -185,6 +194,41 @@ impl KeptImages<'_> {
         Ok(())
     }
 
+    /// Pulls the images that the services have got from a registry, if the manager has an earlier pull of them. A later
+    /// command that asks no registry would otherwise return to that version. The `unasked` images came from elsewhere.
+    pub(super) async fn update_earlier_pulls(
+        &self,
+        part: &Stack,
+        request: &ReleaseRequest,
+        unasked: &BTreeSet<String>,
+    ) -> Result<(), Error> {
+        for service in &part.services {
+            let name = with_tag(image(&service.spec));
+            // Compose would not ask the registry for a one-off task, so its answer must not reach the services.
+            let is_for_task_alone = self.is_one_off(service) && !self.must_pull(service);
+            if is_for_task_alone || unasked.contains(&name) {
+                continue;
+            }
+            let Some(released) = released_spec(request, &service.spec.name) else {
+                continue;
+            };
+            let earlier = self.other_version(&name, released).await?;
+            if earlier.is_none_or(|earlier| earlier.repo_digests.is_empty()) {
+                continue;
+            }
+            match pull_image(self.client, &name, None, Screen::Quiet).await {
+                Ok(()) => {}
+                Err(error @ (Error::Api { .. } | Error::Stream { .. })) => {
+                    note(&format!(
+                        "WARNING: the manager keeps an earlier version of {name}: {error}"
+                    ));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the build that `run` makes by default for its own service, if the manager has that image.
     ///
     /// Compose would not build here. The new image is therefore for the task alone, and must not become the last build.
@@ -213,16 +257,13 @@ impl KeptImages<'_> {
         kept: &Names,
         task_has_new_code: bool,
     ) -> Result<(), Error> {
-        let pinned = |name: &str| {
-            request
-                .services
-                .iter()
-                .map(|service| &service.spec)
-                .find(|spec| spec.name == name)
-        };
-        let task = self.intent.one_off.as_deref().and_then(pinned);
+        let task = self
+            .intent
+            .one_off
+            .as_deref()
+            .and_then(|name| released_spec(request, name));
         for service in self.stack.services.iter().filter(|service| !self.is_one_off(service)) {
-            let Some(released) = pinned(&service.spec.name) else {
+            let Some(released) = released_spec(request, &service.spec.name) else {
                 continue;
             };
             let is_checked = task.is_some() || kept.contains(&released.name) || self.flags.prefers_present(service);
@@ -235,9 +276,16 @@ impl KeptImages<'_> {
                 let has_same_name = task.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
                 has_same_name && image(task) != image(effective)
             });
+            let differs_from_manager =
+                !self.must_pull(service) && self.other_version(&name, effective).await?.is_some();
+            let key = &service.key;
+            let mut advice = format!("`shoal compose up --detach {key}` updates it");
             let problem = if image(effective) != image(released) {
                 format!("keeps its image, because `shoal up` has deployed it, and does not get the new {name}")
-            } else if !self.must_pull(service) && self.other_version(&name, effective).await?.is_some() {
+            } else if differs_from_manager {
+                if !self.is_built_by_project(&name) && self.flags.prefers_present(service) {
+                    advice = format!("`shoal compose up --detach --pull always {key}` gives both the registry's");
+                }
                 format!("has another version of {name} than the last build or pull")
             } else if task_has_other_version {
                 format!("has another version of {name} than the task")
@@ -246,10 +294,7 @@ impl KeptImages<'_> {
             } else {
                 continue;
             };
-            let key = &service.key;
-            note(&format!(
-                "WARNING: {key} {problem}; `shoal compose up --detach {key}` updates it"
-            ));
+            note(&format!("WARNING: {key} {problem}; {advice}"));
         }
         Ok(())
     }
@@ -270,7 +315,7 @@ impl KeptImages<'_> {
 
     /// Returns the manager's version of the named image, unless it is the one that a service's spec has.
     async fn other_version(&self, name: &str, spec: &ServiceSpec) -> Result<Option<ImageInspect>, Error> {
-        let Some((_, digest)) = image(spec).split_once('@') else {
+        let Some(digest) = digest(spec) else {
             return Ok(None);
         };
         let is_same =

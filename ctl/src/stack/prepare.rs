@@ -221,10 +221,14 @@ impl Preparation<'_> {
         keeper.pin_last_builds(&part, &mut pins).await?;
         keeper.pin_pulled(&part, &mut pins).await?;
         self.images.pin_present(client, &part, known, &mut pins).await?;
+        let unasked = pins.keys().cloned().collect();
         let volumes = self
             .images
             .pin(client, request, known, pins, &kept, with_volumes)
             .await?;
+        if !self.is_dry_run {
+            keeper.update_earlier_pulls(&part, request, &unasked).await?;
+        }
         let task_has_new_code = match task_build {
             Some(build) => build_for_task(client, stack, &build, request).await?,
             None => false,
