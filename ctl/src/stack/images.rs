@@ -132,6 +132,27 @@ impl ImageFlags {
         matches!(self.pull.unwrap_or(service.pull), Pull::Missing | Pull::Never)
     }
 
+    /// Returns whether a registry has the service's image, if the service may ask one. An image without a slash in its
+    /// name is taken for the project's own, although Docker Hub may have an official one of that name.
+    pub(super) async fn is_published(&self, client: &Client, service: &StackService) -> Result<bool, Error> {
+        let name = with_tag(image(&service.spec));
+        let may_ask = self.pull.unwrap_or(service.pull) != Pull::Never && self.resolve_image != Resolve::Never;
+        if !may_ask || !name.contains('/') {
+            return Ok(false);
+        }
+        let mut call = client
+            .get(format!("/distribution/{name}/json"), "find the image")
+            .query("service", "1");
+        if self.with_registry_auth {
+            call = call.header(registry_auth::HEADER, registry_auth::for_image(client, &name)?);
+        }
+        match call.done().await {
+            Ok(()) => Ok(true),
+            Err(Error::Api { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Pins the images of the request's services and of their `pre_start` steps. Each image is looked up once, unless
     /// `pins` has it already. The `kept` services keep their deployed images.
     ///

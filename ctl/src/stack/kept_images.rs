@@ -38,8 +38,8 @@ pub(super) fn has_default_name(stack: &Stack, service: &StackService) -> bool {
 pub(super) struct TaskBuild {
     /// The service whose settings the task has.
     pub(super) template: String,
-    /// The ID of the image that the manager has under the name of the task's image.
-    pub(super) last_build: String,
+    /// The ID of the image that the manager has under the name of the task's image, if it has one.
+    pub(super) last_build: Option<String>,
 }
 
 /// The manager records when an image was pulled in whole seconds.
@@ -127,7 +127,8 @@ impl KeptImages<'_> {
         }
     }
 
-    /// Pins the manager's images that the command does not build again, and removes their builds.
+    /// Pins the manager's images that the command does not build again, and removes their builds. As in Compose, an image
+    /// that a registry has does not count as missing either.
     pub(super) async fn keep_built(&self, part: &mut Stack) -> Result<Pins, Error> {
         let mut pins = Pins::new();
         for service in &mut part.services {
@@ -137,6 +138,9 @@ impl KeptImages<'_> {
             }
             let name = with_tag(image(&service.spec));
             let Some(found) = self.inspect(&name).await? else {
+                if builds == Builds::Missing && self.flags.is_published(self.client, service).await? {
+                    service.build = None;
+                }
                 continue;
             };
             if builds == Builds::Usual {
@@ -229,7 +233,7 @@ impl KeptImages<'_> {
         Ok(())
     }
 
-    /// Removes the build that `run` makes by default for its own service, if the manager has that image.
+    /// Removes the build that `run` makes by default for its own service, if the manager or a registry has that image.
     ///
     /// Compose would not build here. The new image is therefore for the task alone, and must not become the last build.
     pub(super) async fn take_default_build(&self, part: &mut Stack) -> Result<Option<TaskBuild>, Error> {
@@ -239,13 +243,14 @@ impl KeptImages<'_> {
         if template.build.is_none() || self.builds_of(template) != Builds::Usual {
             return Ok(None);
         }
-        let Some(last_build) = self.inspect(&with_tag(image(&template.spec))).await? else {
+        let last_build = self.inspect(&with_tag(image(&template.spec))).await?;
+        if last_build.is_none() && !self.flags.is_published(self.client, template).await? {
             return Ok(None);
-        };
+        }
         template.build = None;
         Ok(Some(TaskBuild {
             template: template.spec.name.clone(),
-            last_build: last_build.id,
+            last_build: last_build.map(|found| found.id),
         }))
     }
 

@@ -254,7 +254,7 @@ async fn build_for_task(
     if let Some(pin) = pins.remove(&with_tag(name)) {
         pin.apply(spec);
     }
-    Ok(!image(spec).ends_with(&build.last_build))
+    Ok(build.last_build.as_ref().is_some_and(|id| !image(spec).ends_with(id)))
 }
 
 /// Fails if the managers would refuse the release. Running services see edits at once, so this comes before them.
