@@ -281,6 +281,8 @@ impl KeptImages<'_> {
                 let has_same_name = task.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
                 has_same_name && image(task) != image(effective)
             });
+            let task_has_other_build =
+                self.shares_build_with_task(service) && task.and_then(digest) != digest(effective);
             let differs_from_manager =
                 !self.must_pull(service) && self.other_version(&name, effective).await?.is_some();
             let key = &service.key;
@@ -294,7 +296,7 @@ impl KeptImages<'_> {
                 format!("has another version of {name} than the last build or pull")
             } else if task_has_other_version {
                 format!("has another version of {name} than the task")
-            } else if task_has_new_code && self.is_built_by_project(&name) {
+            } else if task_has_other_build || (task_has_new_code && self.is_built_by_project(&name)) {
                 "keeps its image, although the task has newer code".to_owned()
             } else {
                 continue;
@@ -302,6 +304,12 @@ impl KeptImages<'_> {
             note(&format!("WARNING: {key} {problem}; {advice}"));
         }
         Ok(())
+    }
+
+    /// Returns whether the service is built like the one-off task, so that the same code would give both the same image.
+    fn shares_build_with_task(&self, service: &StackService) -> bool {
+        let template = self.stack.services.iter().find(|other| self.is_one_off(other));
+        service.build.is_some() && template.is_some_and(|template| template.build == service.build)
     }
 
     /// Returns the deployed spec of a dependency of `run` that `shoal up` has deployed. The planner leaves it as it is.
