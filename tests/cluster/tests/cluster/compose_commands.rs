@@ -282,6 +282,55 @@ fn a_built_image_stays_where_compose_would_keep_it() {
     );
 }
 
+const PUBLISHED_FILE: &str = "
+services:
+  web: {image: NAME, init: true, command: [sleep, 1d], pull_policy: missing}
+";
+
+#[test]
+fn a_published_image_changes_only_when_compose_would_change_it() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    let base = registry.push_shell("shell", "1");
+    let name = base.replace("shell", "app");
+    let write_version = |version: &str| project.write("Dockerfile", &format!("FROM {base}\nENV A={version}"));
+    // As CI would, this leaves the manager's image of that name alone.
+    let publish = |version: &str| {
+        write_version(version);
+        let publishing = format!(
+            "shoal tag {name} earlier; shoal build -q -t {name} . && shoal push -q {name} && shoal rmi {name} && \
+             (shoal tag earlier {name} && shoal rmi earlier || true)"
+        );
+        project.shell(&publishing).ok();
+    };
+    let version_after = |command: &str| {
+        let script = format!("({command}) >/dev/null && shoal compose exec web sh -c 'echo $A'");
+        project.shell(&script).ok().to_owned()
+    };
+
+    project.write("compose.yaml", &BUILD_FILE.replace("NAME", &name));
+    publish("1");
+    assert_eq!(version_after("shoal compose up -d --no-build"), "1");
+    write_version("unfinished");
+    assert_eq!(project.shoal("compose run web sh -c 'echo $A'").ok(), "unfinished");
+    assert_eq!(version_after("shoal compose up -d --no-build"), "1");
+    assert_eq!(
+        version_after("shoal compose down -t 0 && shoal compose run tool true"),
+        "1"
+    );
+
+    project.write("compose.yaml", &PUBLISHED_FILE.replace("NAME", &name));
+    publish("2");
+    assert_eq!(
+        version_after("shoal compose pull && sleep 1 && shoal compose stop -t 0 && shoal compose up -d"),
+        "2"
+    );
+    publish("3");
+    assert_eq!(version_after("shoal compose up -d --pull always"), "3");
+    assert_eq!(version_after("shoal compose down -t 0 && shoal compose up -d"), "3");
+}
+
 const HOOK_FILE: &str = "
 services:
   app:
