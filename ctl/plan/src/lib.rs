@@ -61,7 +61,7 @@ pub use secret_files::{EditedSecret, SecretName, protected_secrets, unedited_sec
 pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
 pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, Reconciled, SentRecord, Version};
 pub use shoal_values::refusal::Refusal;
-pub use successors::{check_predecessors, creates_writer};
+pub use successors::{check_predecessors, may_have_predecessors};
 pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, Transfers};
 
 #[cfg(test)]

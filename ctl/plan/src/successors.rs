@@ -1,8 +1,8 @@
-//! Notices a new service that would write the same data as its predecessor, which is still deployed.
+//! Notices a new service whose predecessor is still deployed, as after a service or a project is renamed.
 //!
-//! That happens after a service or a project is renamed, unless the old one is removed. Compose fails if both have the
-//! same `container_name`, and so does `shoal compose`. Otherwise the two may be meant to share the data, so there is
-//! only a warning.
+//! Compose fails if both have the same `container_name`. So does `shoal compose`, unless they are in separate stacks and
+//! have separate data, since one swarm may run a project twice. Without that key, two services may be meant to share
+//! their data, so there is only a warning.
 
 use shoal_api::types::{Mount, MountType, ReleaseRequest, Service, ServiceSpec};
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL};
@@ -12,19 +12,21 @@ use shoal_values::refusal::Refusal;
 
 use crate::facts::Input;
 use crate::intent::Meaning;
-use crate::spec::{container, is_bind, mounts, target_path};
+use crate::spec::{container, is_bind, mounts};
 
-/// Returns whether the release creates a service that writes data. Only then is [`check_predecessors`] needed.
+/// Returns whether the release creates a service that writes data or has a container name. Only then is
+/// [`check_predecessors`] needed.
 #[must_use]
-pub fn creates_writer(input: Input<'_>, request: &ReleaseRequest) -> bool {
-    new_services(input, request).any(|spec| written_mounts(spec).next().is_some())
+pub fn may_have_predecessors(input: Input<'_>, request: &ReleaseRequest) -> bool {
+    new_services(input, request)
+        .any(|spec| written_mounts(spec).next().is_some() || container_name(input, spec).is_some())
 }
 
 /// Looks for the predecessors of the request's new services among `all` services of the swarm. The request must be
 /// adapted already. Returns warnings to print.
 ///
 /// # Errors
-/// Fails if a predecessor has the new service's `container_name`.
+/// Fails if a new service would take its predecessor's `container_name`.
 pub fn check_predecessors(input: Input<'_>, request: &ReleaseRequest, all: &[Service]) -> Result<Vec<String>, Refusal> {
     let staying: Vec<&ServiceSpec> = all
         .iter()
@@ -34,29 +36,39 @@ pub fn check_predecessors(input: Input<'_>, request: &ReleaseRequest, all: &[Ser
     let mut warnings = Vec::new();
     for new in new_services(input, request) {
         for &old in &staying {
-            let Some(shared) = shared_mount(new, old) else { continue };
-            let problem = format!("{} and {} both write the data at {}", new.name, old.name, shared.target);
-            let removal = removal(input, old);
-            if let Some(name) = shared_container_name(input, new, old) {
-                return Err(Refusal::new(
-                    format!(
-                        "the container name {name} is in use by service {}, which writes the same data",
-                        old.name
-                    ),
-                    format!(
-                        "if {} replaces it, {removal}; otherwise choose another container_name",
-                        new.name
-                    ),
-                ));
-            }
-            if runs_same_program(new, old) && !old.labels.contains_key(STOPPED) {
-                warnings.push(format!(
-                    "WARNING: {problem}; if the first replaces the second, {removal}"
-                ));
-            }
+            warnings.extend(check_pair(input, new, old)?);
         }
     }
     Ok(warnings)
+}
+
+/// Returns a warning if `old` may be the predecessor of `new`.
+fn check_pair(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> Result<Option<String>, Refusal> {
+    let shared = shared_mount(new, old);
+    let fix = format!("if {} replaces {}, {}", new.name, old.name, removal(input, old));
+    if let Some(name) = container_name(input, new)
+        && has_alias(old, name)
+    {
+        let problem = format!("the container name {name} is in use by service {}", old.name);
+        if shared.is_some() || is_same_stack(new, old) {
+            return Err(Refusal::new(
+                problem,
+                format!("{fix}; otherwise choose another container_name"),
+            ));
+        }
+        // Every service has its name in the file as an alias, so that one need not be a container name.
+        let is_service_name = old.name.ends_with(&format!("_{name}"));
+        if !is_service_name {
+            return Ok(Some(format!("WARNING: {problem}, whose data is separate; {fix}")));
+        }
+    }
+    match shared {
+        Some(mount) if runs_same_program(new, old) && !old.labels.contains_key(STOPPED) => Ok(Some(format!(
+            "WARNING: {} and {} both write the data at {}; {fix}",
+            new.name, old.name, mount.target
+        ))),
+        Some(_) | None => Ok(None),
+    }
 }
 
 /// Returns the services that the release creates, without the template of a one-off task.
@@ -87,40 +99,41 @@ fn written_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     })
 }
 
-/// Returns a mount through which both services write the same data, at the same target.
+/// Returns a mount through which both services write the same data.
 fn shared_mount<'a>(new: &'a ServiceSpec, old: &ServiceSpec) -> Option<&'a Mount> {
     // A host path is the same data only on the same node. Services of one stack that share it get the same home.
-    let is_same_stack = new.labels.get(STACK_LABEL) == old.labels.get(STACK_LABEL);
     let node = new.labels.get(HOME_PATHS_ON);
-    let is_same_node = is_same_stack || (node.is_some() && node == old.labels.get(HOME_PATHS_ON));
+    let is_same_node = is_same_stack(new, old) || (node.is_some() && node == old.labels.get(HOME_PATHS_ON));
     written_mounts(new).find(|mount| {
-        let is_shared = written_mounts(old).any(|other| is_same_mount(mount, other));
+        let is_shared = written_mounts(old).any(|other| has_same_source(mount, other));
         is_shared && (is_same_node || !is_bind(mount))
     })
 }
 
-fn is_same_mount(one: &Mount, other: &Mount) -> bool {
+fn has_same_source(one: &Mount, other: &Mount) -> bool {
     let subpath = |mount: &Mount| mount.volume_options.as_ref().map(|options| options.subpath.clone());
-    one.source == other.source && subpath(one) == subpath(other) && target_path(one) == target_path(other)
+    one.source == other.source && subpath(one) == subpath(other)
 }
 
-/// Returns the new service's `container_name`, if the old one answers to it too. Only `shoal compose` checks that.
-fn shared_container_name<'a>(input: Input<'a>, new: &ServiceSpec, old: &ServiceSpec) -> Option<&'a String> {
+fn is_same_stack(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.labels.get(STACK_LABEL) == other.labels.get(STACK_LABEL)
+}
+
+/// Returns a service's `container_name` under `shoal compose`. For `shoal up`, that is only an alias.
+fn container_name<'a>(input: Input<'a>, spec: &ServiceSpec) -> Option<&'a String> {
     if input.intent.meaning != Meaning::Compose {
         return None;
     }
-    let written = input
-        .stack
-        .services
-        .iter()
-        .find(|written| written.spec.name == new.name)?;
-    let name = written.container_name.as_ref()?;
-    let is_taken = old
-        .task_template
-        .networks
-        .iter()
-        .any(|network| network.aliases.contains(name));
-    if is_taken { Some(name) } else { None }
+    let mut services = input.stack.services.iter();
+    services
+        .find(|written| written.spec.name == spec.name)?
+        .container_name
+        .as_ref()
+}
+
+fn has_alias(spec: &ServiceSpec, name: &String) -> bool {
+    let networks = &spec.task_template.networks;
+    networks.iter().any(|network| network.aliases.contains(name))
 }
 
 /// Compares the commands, and the images apart from their tags. A built image is by default named after its service, so

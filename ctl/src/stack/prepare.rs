@@ -9,7 +9,7 @@ use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
     Deployment, HOMES_VERSION, Input, Intent, Meaning, Names, Plan, Recreate, SwarmFacts, check_old_swarm,
-    check_predecessors, creates_writer, forbid_creation, let_complete, one_off, protected_secrets, unedited_secrets,
+    check_predecessors, may_have_predecessors, forbid_creation, let_complete, one_off, protected_secrets, unedited_secrets,
 };
 
 use super::disk::LocalDisk;
@@ -142,7 +142,7 @@ impl Preparation<'_> {
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
         note_all(&plan.adapt(&mut prepared.request, &images));
-        if creates_writer(input, &prepared.request) {
+        if may_have_predecessors(input, &prepared.request) {
             let all: Vec<Service> = client.get("/services", "list the services").fetch().await?;
             note_all(&check_predecessors(input, &prepared.request, &all)?);
         }

@@ -2,11 +2,11 @@
 
 use super::fake::World;
 
-const IN_USE: &str = "the container name store is in use by service shop_db, which writes the same data";
+const IN_USE: &str = "the container name store is in use by service shop_db";
 
 #[test]
 fn a_renamed_service_cannot_take_the_container_name_until_the_old_one_is_removed() {
-    for volume in ["named:/d", "./data:/d"] {
+    for volume in ["named:/d", "./data:/d", "./conf:/c:ro"] {
         for mut world in [World::elsewhere(), World::on_node()] {
             let services = format!("db: {{container_name: store, volumes: [{volume}]}}");
             let mounted = world.up(&services);
@@ -31,6 +31,7 @@ fn a_renamed_project_cannot_take_the_container_name_on_the_same_node() {
         world.swarm.client_node = Some(node.to_owned());
         world.other_services.clone_from(&old.swarm.services);
         assert_eq!(world.up(services), expected);
+        assert_eq!(world.says("whose data is separate"), node == "b");
     }
 }
 
