@@ -84,6 +84,24 @@ impl Pin {
         }
     }
 
+    /// Returns a deployed service's image. The volumes are taken from another version of it, which the manager has.
+    pub(super) fn deployed(spec: &ServiceSpec, other_version: &ImageInspect) -> Self {
+        Self {
+            volumes: Some(volume_paths(other_version)),
+            ..Self::of(spec)
+        }
+    }
+
+    /// Pins an image that the manager has by its registry's digest, or by its ID if it is in no registry.
+    pub(super) fn pulled(name: &str, found: &ImageInspect) -> Self {
+        let registry_digest = found
+            .repo_digests
+            .iter()
+            .find_map(|reference| reference.split_once('@'));
+        let digest = registry_digest.map_or(found.id.as_str(), |(_repository, digest)| digest);
+        Self::local(name, digest, found)
+    }
+
     /// Gives a service this image.
     pub(super) fn apply(self, spec: &mut ServiceSpec) {
         spec.task_template.container_spec.get_or_insert_default().image = self.image;
@@ -426,16 +444,11 @@ async fn present(
     if has_digest(name) {
         return Ok(None);
     }
-    let registry_digest = on_manager
-        .repo_digests
-        .iter()
-        .find_map(|reference| reference.split_once('@'));
-    let pin = match (registry_digest, deployed) {
-        // The image is in no registry, so only its ID can pin it.
-        (None, _) => Pin::local(name, &on_manager.id, &on_manager),
+    let is_from_registry = !on_manager.repo_digests.is_empty();
+    let pin = match deployed {
         // The manager's copy of a registry's image may be older than the service's.
-        (Some(_), Some(deployed)) => Pin::of(deployed),
-        (Some((_, digest)), None) => Pin::local(name, digest, &on_manager),
+        Some(deployed) if is_from_registry => Pin::of(deployed),
+        Some(_) | None => Pin::pulled(name, &on_manager),
     };
     Ok(Some(pin))
 }

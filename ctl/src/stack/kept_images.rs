@@ -122,7 +122,10 @@ impl KeptImages<'_> {
         }
         match self.intent.image_updates {
             ImageUpdates::Newest => Ok(false),
-            ImageUpdates::AfterBuildOrPull => Ok(self.newer_version(&name, deployed).await?.is_none()),
+            ImageUpdates::AfterBuildOrPull => {
+                let other = self.other_version(&name, &deployed.spec).await?;
+                Ok(other.is_none_or(|found| self.is_stale(&name, &found, deployed)))
+            }
             ImageUpdates::None => Ok(true),
         }
     }
@@ -173,27 +176,29 @@ impl KeptImages<'_> {
         Ok(())
     }
 
-    /// Adds the manager's version of each image that the user has pulled since its service was deployed, if the service is
-    /// not to ask a registry.
+    /// For the services that are not to ask a registry, chooses between the manager's pull of an image and the version
+    /// that is deployed. The newer one wins, also for a new service or a one-off task with the same image.
     pub(super) async fn pin_pulled(&self, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
         for service in &part.services {
             let name = with_tag(image(&service.spec));
+            let own = self.deployed_with_same_image(service);
             let is_create = self.intent.image_updates == ImageUpdates::AfterBuildOrPull && !self.must_pull(service);
-            let asks_registry = !is_create && !self.flags.prefers_present(service);
-            if asks_registry || pins.contains_key(&name) {
+            let avoids_registry = self.flags.prefers_present(service) || (is_create && own.is_some());
+            if !avoids_registry || pins.contains_key(&name) {
                 continue;
             }
-            let Some(deployed) = self.deployed_with_same_image(service) else {
+            let Some(deployed) = own.or_else(|| self.deployed_sibling(service)) else {
                 continue;
             };
-            if let Some(found) = self.newer_version(&name, deployed).await? {
-                let registry_digest = found
-                    .repo_digests
-                    .iter()
-                    .find_map(|reference| reference.split_once('@'));
-                let digest = registry_digest.map_or(found.id.as_str(), |(_, digest)| digest);
-                pins.insert(name.clone(), Pin::local(&name, digest, &found));
-            }
+            let Some(found) = self.other_version(&name, &deployed.spec).await? else {
+                continue;
+            };
+            let pin = if self.is_stale(&name, &found, deployed) {
+                Pin::deployed(&deployed.spec, &found)
+            } else {
+                Pin::pulled(&name, &found)
+            };
+            pins.insert(name, pin);
         }
         Ok(())
     }
@@ -233,7 +238,7 @@ impl KeptImages<'_> {
         Ok(())
     }
 
-    /// Removes the build that `run` makes by default for its own service, if the manager or a registry has that image.
+    /// Removes the build that `run` makes by default for its own service, unless that image exists nowhere yet.
     ///
     /// Compose would not build here. The new image is therefore for the task alone, and must not become the last build.
     pub(super) async fn take_default_build(&self, part: &mut Stack) -> Result<Option<TaskBuild>, Error> {
@@ -244,7 +249,10 @@ impl KeptImages<'_> {
             return Ok(None);
         }
         let last_build = self.inspect(&with_tag(image(&template.spec))).await?;
-        if last_build.is_none() && !self.flags.is_published(self.client, template).await? {
+        let is_missing = last_build.is_none()
+            && self.deployed_sibling(template).is_none()
+            && !self.flags.is_published(self.client, template).await?;
+        if is_missing {
             return Ok(None);
         }
         template.build = None;
@@ -326,6 +334,16 @@ impl KeptImages<'_> {
         if is_same { Some(deployed) } else { None }
     }
 
+    /// Returns any deployed service of the project that has the same image as this one.
+    fn deployed_sibling(&self, service: &StackService) -> Option<&Service> {
+        let mut siblings = self
+            .stack
+            .services
+            .iter()
+            .filter(|other| image(&other.spec) == image(&service.spec));
+        siblings.find_map(|sibling| self.deployed_with_same_image(sibling))
+    }
+
     /// Returns the manager's version of the named image, unless it is the one that a service's spec has.
     async fn other_version(&self, name: &str, spec: &ServiceSpec) -> Result<Option<ImageInspect>, Error> {
         let Some(digest) = digest(spec) else {
@@ -336,16 +354,12 @@ impl KeptImages<'_> {
         Ok(self.inspect(name).await?.filter(|found| !is_same(found)))
     }
 
-    /// Like [`Self::other_version`], but leaves out a registry's image that was pulled before the service got its own.
-    /// `shoal up` and other managers do not pull to this manager, so that version may be older than the service's.
-    async fn newer_version(&self, name: &str, deployed: &Service) -> Result<Option<ImageInspect>, Error> {
-        let Some(found) = self.other_version(name, &deployed.spec).await? else {
-            return Ok(None);
-        };
+    /// Returns whether the manager's image was pulled before the service got its own version. `shoal up` and other
+    /// managers do not pull to this manager, so it may be the older one.
+    fn is_stale(&self, name: &str, found: &ImageInspect, deployed: &Service) -> bool {
         let is_from_registry = !found.repo_digests.is_empty() && !self.is_built_by_project(name);
         let pulled_at = found.metadata.last_tag_time.map(whole_seconds);
-        let is_stale = is_from_registry && pulled_at < Some(whole_seconds(self.image_deployed_at(deployed)));
-        Ok(if is_stale { None } else { Some(found) })
+        is_from_registry && pulled_at < Some(whole_seconds(self.image_deployed_at(deployed)))
     }
 
     /// Returns when the service got its image. The time of its last update would not do, because a stop changes that too.

@@ -9,7 +9,8 @@ use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
     Deployment, HOMES_VERSION, Input, Intent, Meaning, Names, Plan, Recreate, SwarmFacts, check_old_swarm,
-    check_predecessors, may_have_predecessors, forbid_creation, let_complete, one_off, protected_secrets, unedited_secrets,
+    check_predecessors, forbid_creation, let_complete, may_have_predecessors, one_off, protected_secrets,
+    unedited_secrets,
 };
 
 use super::disk::LocalDisk;

@@ -329,6 +329,10 @@ fn a_published_image_changes_only_when_compose_would_change_it() {
     publish("3");
     assert_eq!(version_after("shoal compose up -d --pull always"), "3");
     assert_eq!(version_after("shoal compose down -t 0 && shoal compose up -d"), "3");
+
+    publish("4");
+    project.shell("sleep 1 && shoal up --pull always --monitor 1s").ok();
+    assert_eq!(project.shoal("compose run web sh -c 'echo $A'").ok(), "4");
 }
 
 const HOOK_FILE: &str = "
