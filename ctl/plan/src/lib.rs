@@ -15,6 +15,7 @@
 //! - A service's *home* is the node that has its state, and on which the managers keep it.
 
 mod anonymous;
+mod container_names;
 mod copies;
 mod directory;
 pub mod down;

@@ -14,6 +14,7 @@ use shoal_syntax::label::{CANARY, COMPOSE_CONTAINER, ROUTE, STOPPED};
 use shoal_values::refusal::Refusal;
 
 use crate::anonymous;
+use crate::container_names::CONTAINER_NAME_LABEL;
 use crate::directory::short_digest;
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::{Intent, Meaning, Names, Recreate};
@@ -155,6 +156,12 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
     labels.insert("com.docker.compose.project".to_owned(), input.stack.name.clone());
     labels.insert("com.docker.compose.service".to_owned(), written.key.clone());
     labels.insert("com.docker.compose.oneoff".to_owned(), "False".to_owned());
+    let is_template = input.intent.one_off.as_ref() == Some(&spec.name);
+    if let Some(name) = &written.container_name
+        && !is_template
+    {
+        spec.labels.insert(CONTAINER_NAME_LABEL.to_owned(), name.clone());
+    }
     spec.task_template
         .restart_policy
         .get_or_insert(restart_on(RestartCondition::None));

@@ -65,6 +65,11 @@ pub(crate) fn target_path(mount: &Mount) -> PathBuf {
     normalize(Path::new(&mount.target))
 }
 
+/// Returns the part of a volume that is mounted, which is empty for all of it.
+pub(crate) fn subpath(mount: &Mount) -> &str {
+    mount.volume_options.as_ref().map_or("", |options| &options.subpath)
+}
+
 /// Returns the option `device` of a volume, such as the directory of the host that it binds.
 pub(crate) fn volume_device(mount: &Mount) -> Option<&String> {
     mount

@@ -143,10 +143,11 @@ impl Preparation<'_> {
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
         note_all(&plan.adapt(&mut prepared.request, &images));
+        let mut deployed: Vec<Service> = Vec::new();
         if may_have_predecessors(input, &prepared.request) {
-            let all: Vec<Service> = client.get("/services", "list the services").fetch().await?;
-            note_all(&check_predecessors(input, &prepared.request, &all)?);
+            deployed = client.get("/services", "list the services").fetch().await?;
         }
+        note_all(&check_predecessors(input, &prepared.request, &deployed)?);
         secrets::add_edited(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);

@@ -10,13 +10,13 @@ use shoal_api::types::{Mount, MountType, NetworkResource, ReleaseRequest, Servic
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL};
 use shoal_values::refusal::Refusal;
 
-use super::mounts::{has_same_target, is_anonymous, is_below, stands_for_anonymous, subpath};
+use super::mounts::{has_same_target, is_anonymous, is_below, stands_for_anonymous};
 use super::settings::{network_names, process_settings};
 use crate::directory::normalize;
 use crate::facts::Input;
 use crate::life_cycle::keeps_definition;
 use crate::paths::{Decisions, Storage};
-use crate::spec::{container, is_bind, mounts, source_path, target_path, targets, volume_label};
+use crate::spec::{container, is_bind, mounts, source_path, subpath, target_path, targets, volume_label};
 use crate::uses::Uses;
 
 const RELEASE_FIRST: &str = "run `shoal compose up --detach` with the same files first, or use another --project-name";

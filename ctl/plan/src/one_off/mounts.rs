@@ -14,10 +14,6 @@ pub(super) fn is_anonymous(mount: &Mount) -> bool {
     stands_for_anonymous(mount) || (mount.kind == Some(MountType::Volume) && mount.source.is_empty())
 }
 
-pub(super) fn subpath(mount: &Mount) -> &str {
-    mount.volume_options.as_ref().map_or("", |options| &options.subpath)
-}
-
 pub(super) fn has_same_target(one: &Mount, other: &Mount) -> bool {
     target_path(one) == target_path(other)
 }

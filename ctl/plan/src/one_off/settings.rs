@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use shoal_api::types::{ContainerSpec, Mount, NetworkResource, ServiceSpec};
 use shoal_syntax::label::PREFIX;
 
-use super::mounts::{is_anonymous, is_below, subpath};
-use crate::spec::{container, target_path};
+use super::mounts::{is_anonymous, is_below};
+use crate::spec::{container, subpath, target_path};
 
 /// What a one-off task cannot change about its service, in a form that survives the swarm's normalization.
 #[derive(Debug, PartialEq, Eq)]

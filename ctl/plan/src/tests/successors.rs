@@ -1,6 +1,7 @@
 //! Renames that leave the old service beside the new one.
 
 use super::fake::World;
+use crate::Found;
 
 const IN_USE: &str = "the container name store is in use by service shop_db";
 
@@ -31,8 +32,46 @@ fn a_renamed_project_cannot_take_the_container_name_on_the_same_node() {
         world.swarm.client_node = Some(node.to_owned());
         world.other_services.clone_from(&old.swarm.services);
         assert_eq!(world.up(services), expected);
-        assert_eq!(world.says("whose data is separate"), node == "b");
+        assert_eq!(world.says("each stack has its own volumes"), node == "b");
     }
+}
+
+#[test]
+fn a_running_service_keeps_its_name_and_data_when_its_directory_is_renamed() {
+    for name in ["store", "db"] {
+        let services = format!("db: {{container_name: {name}, volumes: [./data:/d]}}");
+        let mut old = World::on_node();
+        old.up(&services);
+        let mut world = World::on_node();
+        world.name = "moved";
+        world.directory = "/p/moved";
+        world.disk.entries.clear();
+        world.put("/p/moved/data", Found::Directory);
+        world.other_services.clone_from(&old.swarm.services);
+        assert_eq!(world.up(&services), IN_USE.replace("store", name));
+    }
+}
+
+#[test]
+fn a_container_name_names_one_container_of_a_project() {
+    let db = "db: {container_name: store, network_mode: host}";
+    let inactive = db.replace('{', "{profiles: [old], ");
+    for first in [db, &inactive] {
+        let mut world = World::elsewhere();
+        world.up(db);
+        assert_eq!(world.up(&format!("{first}\npg: {{container_name: store}}")), IN_USE);
+    }
+    assert_eq!(
+        World::elsewhere().up("db: {container_name: store, deploy: {replicas: 2}}"),
+        "service shop_db has the container name store, so it cannot have several replicas"
+    );
+
+    let mut world = World::elsewhere();
+    world.up("store: {volumes: [named:/d]}");
+    assert_eq!(
+        world.up("db: {container_name: store, volumes: [scratch:/d]}"),
+        "shop_scratch"
+    );
 }
 
 #[test]
