@@ -18,6 +18,7 @@ mod images;
 mod kept_images;
 mod list;
 mod load;
+mod manager_tags;
 mod managers;
 mod members;
 mod name;

@@ -84,14 +84,6 @@ impl Pin {
         }
     }
 
-    /// Returns a deployed service's image. The volumes are taken from another version of it, which the manager has.
-    pub(super) fn deployed(spec: &ServiceSpec, other_version: &ImageInspect) -> Self {
-        Self {
-            volumes: Some(volume_paths(other_version)),
-            ..Self::of(spec)
-        }
-    }
-
     /// Pins an image that the manager has by its registry's digest, or by its ID if it is in no registry.
     pub(super) fn pulled(name: &str, found: &ImageInspect) -> Self {
         let registry_digest = found
@@ -185,8 +177,7 @@ impl ImageFlags {
         with_volumes: bool,
     ) -> Result<ImageVolumes, Error> {
         let updated = self.services_to_update(request, known, &pins, kept);
-        let mut names = image_names(request, &updated);
-        names.retain(|name| !pins.contains_key(name));
+        let names = self.names_to_ask(request, known, &pins, kept);
         pins.extend(self.look_up(client, &names, with_volumes).await?);
 
         let mut image_volumes = ImageVolumes::new();
@@ -227,6 +218,29 @@ impl ImageFlags {
             }
         }
         updated
+    }
+
+    /// Returns the image of a deployed service with its volumes, for another service.
+    pub(super) async fn pin_of_deployed(&self, client: &Client, deployed: &ServiceSpec) -> Result<Pin, Error> {
+        let names = BTreeSet::from([image(deployed).to_owned()]);
+        let found = self.look_up(client, &names, true).await?;
+        Ok(Pin {
+            volumes: found.into_values().find_map(|pin| pin.volumes),
+            ..Pin::of(deployed)
+        })
+    }
+
+    /// Returns the images that [`Self::pin`] looks up in their registries.
+    pub(super) fn names_to_ask(
+        &self,
+        request: &ReleaseRequest,
+        known: &StackObjects,
+        pins: &Pins,
+        kept: &Names,
+    ) -> BTreeSet<String> {
+        let mut names = image_names(request, &self.services_to_update(request, known, pins, kept));
+        names.retain(|name| !pins.contains_key(name));
+        names
     }
 
     /// Asks for the current digests of the images, several at once.
@@ -480,4 +494,9 @@ pub(super) fn image(spec: &ServiceSpec) -> &str {
         .container_spec
         .as_ref()
         .map_or("", |container| container.image.as_str())
+}
+
+/// Returns the digest to which the service's image is pinned.
+pub(super) fn digest(spec: &ServiceSpec) -> Option<&str> {
+    image(spec).split_once('@').map(|(_name, digest)| digest)
 }

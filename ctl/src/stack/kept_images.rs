@@ -1,12 +1,13 @@
 //! Chooses the images of `shoal compose` that it neither builds again nor looks up in a registry.
 //!
 //! Compose uses the image that its daemon has under a name, and changes that only by a build or a pull. Here, the manager
-//! stands for that daemon. Unlike Compose, `up` and `run` build by default and ask registries. That must not replace the
-//! running dependencies of `run`, discard the arguments of `compose build`, or prefer a registry's image to the last build.
+//! stands for that daemon, and [`super::manager_tags`] keeps its tags current. Unlike Compose, `up` and `run` build by
+//! default and ask registries. That must not replace the running dependencies of `run`, discard the arguments of
+//! `compose build`, or prefer a registry's image to the last build.
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{ImageInspect, ReleaseRequest, Service, ServiceSpec, Task, Timestamp};
+use shoal_api::types::{ImageInspect, ReleaseRequest, Service, ServiceSpec, Timestamp};
 use shoal_client::Client;
 use shoal_client::images::{pull_image, with_tag};
 use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService, default_image_name};
@@ -16,7 +17,8 @@ use shoal_console::streams::note;
 use shoal_plan::{Builds, ImageUpdates, Intent, Names};
 use shoal_syntax::label::COMPOSE_CONTAINER;
 
-use super::images::{ImageFlags, Pin, Pins, image};
+use super::images::{ImageFlags, Pin, Pins, digest, image};
+use super::manager_tags::{self, inspect, is_version};
 use super::members::StackObjects;
 
 /// The label of an image that `compose build --build-arg` has made. Its value is the image's name, because other images
@@ -52,8 +54,9 @@ fn released_spec<'a>(request: &'a ReleaseRequest, service: &str) -> Option<&'a S
     specs.find(|spec| spec.name == service)
 }
 
-fn digest(spec: &ServiceSpec) -> Option<&str> {
-    image(spec).split_once('@').map(|(_name, digest)| digest)
+fn has_compose_life_cycle(spec: &ServiceSpec) -> bool {
+    let container = spec.task_template.container_spec.as_ref();
+    container.is_some_and(|container| container.labels.contains_key(COMPOSE_CONTAINER))
 }
 
 /// Decides for one command. Its methods take the selected services as `part`.
@@ -62,8 +65,7 @@ pub(super) struct KeptImages<'a> {
     pub(super) intent: &'a Intent,
     pub(super) flags: &'a ImageFlags,
     pub(super) known: &'a StackObjects,
-    /// The tasks of the deployed services.
-    pub(super) tasks: &'a [Task],
+    pub(super) is_dry_run: bool,
     /// The whole project.
     pub(super) stack: &'a Stack,
 }
@@ -140,7 +142,7 @@ impl KeptImages<'_> {
                 continue;
             }
             let name = with_tag(image(&service.spec));
-            let Some(found) = self.inspect(&name).await? else {
+            let Some(found) = inspect(self.client, &name).await? else {
                 if builds == Builds::Missing && self.flags.is_published(self.client, service).await? {
                     service.build = None;
                 }
@@ -162,22 +164,28 @@ impl KeptImages<'_> {
         Ok(pins)
     }
 
-    /// Adds the manager's version of each other image that the project builds.
+    /// Adds the manager's version of each other image that the project builds. If that version has been in a registry,
+    /// `up` asks the registry, as it does for other images.
     pub(super) async fn pin_last_builds(&self, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
+        let is_up = self.intent.image_updates == ImageUpdates::Newest && self.intent.one_off.is_none();
         for service in &part.services {
             let name = with_tag(image(&service.spec));
             if !self.is_built_by_project(&name) || pins.contains_key(&name) {
                 continue;
             }
-            if let Some(found) = self.inspect(&name).await? {
-                pins.insert(name.clone(), Pin::local(&name, &found.id, &found));
+            let Some(found) = inspect(self.client, &name).await? else {
+                continue;
+            };
+            let asks_registry = is_up && !found.repo_digests.is_empty() && !self.flags.prefers_present(service);
+            if !asks_registry {
+                pins.insert(name.clone(), Pin::pulled(&name, &found));
             }
         }
         Ok(())
     }
 
-    /// For the services that are not to ask a registry, chooses between the manager's pull of an image and the version
-    /// that is deployed. The newer one wins, also for a new service or a one-off task with the same image.
+    /// Pins the images of the services that are not to ask a registry. They get the manager's version, or else the one
+    /// that the project has deployed.
     pub(super) async fn pin_pulled(&self, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
         for service in &part.services {
             let name = with_tag(image(&service.spec));
@@ -190,49 +198,55 @@ impl KeptImages<'_> {
             let Some(deployed) = own.or_else(|| self.deployed_sibling(service)) else {
                 continue;
             };
-            let Some(found) = self.other_version(&name, &deployed.spec).await? else {
+            let Some(deployed_digest) = digest(&deployed.spec) else {
                 continue;
             };
-            let pin = if self.is_stale(&name, &found, deployed) {
-                Pin::deployed(&deployed.spec, &found)
-            } else {
-                Pin::pulled(&name, &found)
-            };
-            pins.insert(name, pin);
+            match inspect(self.client, &name).await? {
+                Some(found) if is_version(&found, deployed_digest) => continue,
+                Some(found) if !self.is_stale(&name, &found, deployed) => {
+                    if own.is_some() {
+                        note(&format!(
+                            "{} gets the version of {name} that the manager has",
+                            service.key
+                        ));
+                    }
+                    pins.insert(name.clone(), Pin::pulled(&name, &found));
+                    continue;
+                }
+                Some(_stale) if !self.is_dry_run => manager_tags::set(self.client, &name, deployed_digest).await?,
+                Some(_) | None => {}
+            }
+            if own.is_none() {
+                pins.insert(name, self.flags.pin_of_deployed(self.client, &deployed.spec).await?);
+            }
         }
         Ok(())
     }
 
-    /// Pulls the images that the services have got from a registry, if the manager has an earlier pull of them. A later
-    /// command that asks no registry would otherwise return to that version. The `unasked` images came from elsewhere.
-    pub(super) async fn update_earlier_pulls(
+    /// Gives the manager's tags the versions that the services have got from a registry. `asked` has those images.
+    pub(super) async fn record_versions(
         &self,
         part: &Stack,
         request: &ReleaseRequest,
-        unasked: &BTreeSet<String>,
+        asked: &BTreeSet<String>,
     ) -> Result<(), Error> {
         for service in &part.services {
             let name = with_tag(image(&service.spec));
-            // Compose would not ask the registry for a one-off task, so its answer must not reach the services.
-            let is_for_task_alone = self.is_one_off(service) && !self.must_pull(service);
-            if is_for_task_alone || unasked.contains(&name) {
-                continue;
-            }
-            let Some(released) = released_spec(request, &service.spec.name) else {
+            let Some(digest) = released_spec(request, &service.spec.name).and_then(digest) else {
                 continue;
             };
-            let earlier = self.other_version(&name, released).await?;
-            if earlier.is_none_or(|earlier| earlier.repo_digests.is_empty()) {
+            let names_digest = name.contains('@');
+            if names_digest || !asked.contains(&name) {
                 continue;
             }
-            match pull_image(self.client, &name, None, Screen::Quiet).await {
-                Ok(()) => {}
-                Err(error @ (Error::Api { .. } | Error::Stream { .. })) => {
-                    note(&format!(
-                        "WARNING: the manager keeps an earlier version of {name}: {error}"
-                    ));
-                }
-                Err(error) => return Err(error),
+            // Later commands look for these images on the manager first.
+            let is_needed = self.flags.prefers_present(service) || self.is_built_by_project(&name);
+            // Compose would not ask the registry for a one-off task, so its answer must not reach the services.
+            let is_for_task_alone = self.is_one_off(service) && !self.must_pull(service);
+            if is_needed && inspect(self.client, &name).await?.is_none() {
+                manager_tags::set(self.client, &name, digest).await?;
+            } else if !is_for_task_alone {
+                manager_tags::update(self.client, &name, digest).await?;
             }
         }
         Ok(())
@@ -248,7 +262,7 @@ impl KeptImages<'_> {
         if template.build.is_none() || self.builds_of(template) != Builds::Usual {
             return Ok(None);
         }
-        let last_build = self.inspect(&with_tag(image(&template.spec))).await?;
+        let last_build = inspect(self.client, &with_tag(image(&template.spec))).await?;
         let is_missing = last_build.is_none()
             && self.deployed_sibling(template).is_none()
             && !self.flags.is_published(self.client, template).await?;
@@ -294,13 +308,9 @@ impl KeptImages<'_> {
             let differs_from_manager =
                 !self.must_pull(service) && self.other_version(&name, effective).await?.is_some();
             let key = &service.key;
-            let mut advice = format!("`shoal compose up --detach {key}` updates it");
             let problem = if image(effective) != image(released) {
                 format!("keeps its image, because `shoal up` has deployed it, and does not get the new {name}")
             } else if differs_from_manager {
-                if !self.is_built_by_project(&name) && self.flags.prefers_present(service) {
-                    advice = format!("`shoal compose up --detach --pull always {key}` gives both the registry's");
-                }
                 format!("has another version of {name} than the last build or pull")
             } else if task_has_other_version {
                 format!("has another version of {name} than the task")
@@ -309,7 +319,9 @@ impl KeptImages<'_> {
             } else {
                 continue;
             };
-            note(&format!("WARNING: {key} {problem}; {advice}"));
+            note(&format!(
+                "WARNING: {key} {problem}; `shoal compose up --detach {key}` updates it"
+            ));
         }
         Ok(())
     }
@@ -323,8 +335,7 @@ impl KeptImages<'_> {
     /// Returns the deployed spec of a dependency of `run` that `shoal up` has deployed. The planner leaves it as it is.
     fn left_as_deployed(&self, service: &str) -> Option<&ServiceSpec> {
         let deployed = &self.known.service(service)?.spec;
-        let container = deployed.task_template.container_spec.as_ref()?;
-        let is_left = self.intent.one_off.is_some() && !container.labels.contains_key(COMPOSE_CONTAINER);
+        let is_left = self.intent.one_off.is_some() && !has_compose_life_cycle(deployed);
         if is_left { Some(deployed) } else { None }
     }
 
@@ -349,28 +360,19 @@ impl KeptImages<'_> {
         let Some(digest) = digest(spec) else {
             return Ok(None);
         };
-        let is_same =
-            |found: &ImageInspect| digest == found.id || found.repo_digests.iter().any(|known| known.ends_with(digest));
-        Ok(self.inspect(name).await?.filter(|found| !is_same(found)))
+        Ok(inspect(self.client, name)
+            .await?
+            .filter(|found| !is_version(found, digest)))
     }
 
-    /// Returns whether the manager's image was pulled before the service got its own version. `shoal up` and other
-    /// managers do not pull to this manager, so it may be the older one.
+    /// Returns whether the manager's image was pulled before the service last changed, and may be the older version.
+    /// That cannot be so for a service of `shoal compose`, which keeps the manager's tags current.
     fn is_stale(&self, name: &str, found: &ImageInspect, deployed: &Service) -> bool {
         let is_from_registry = !found.repo_digests.is_empty() && !self.is_built_by_project(name);
         let pulled_at = found.metadata.last_tag_time.map(whole_seconds);
-        is_from_registry && pulled_at < Some(whole_seconds(self.image_deployed_at(deployed)))
-    }
-
-    /// Returns when the service got its image. The time of its last update would not do, because a stop changes that too.
-    fn image_deployed_at(&self, deployed: &Service) -> Timestamp {
-        let has_image = |task: &&Task| {
-            let container = task.spec.container_spec.as_ref();
-            task.service_id == deployed.id
-                && container.is_some_and(|container| container.image == image(&deployed.spec))
-        };
-        let first_task = self.tasks.iter().filter(has_image).map(|task| task.created_at).min();
-        first_task.unwrap_or(deployed.updated_at)
+        is_from_registry
+            && !has_compose_life_cycle(&deployed.spec)
+            && pulled_at < Some(whole_seconds(deployed.updated_at))
     }
 
     /// Returns when the command builds this service's image.
@@ -410,18 +412,5 @@ impl KeptImages<'_> {
             .iter()
             .any(|other| image(&other.spec) == image(&service.spec) && has_default_name(self.stack, other));
         self.flags.must_pull(service) && !is_local_only
-    }
-
-    /// Returns the manager's image. A user who may not build cannot read it.
-    async fn inspect(&self, name: &str) -> Result<Option<ImageInspect>, Error> {
-        match self
-            .client
-            .get(format!("/images/{name}/json"), "inspect the image")
-            .fetch()
-            .await
-        {
-            Err(Error::Api { status: 403 | 404, .. }) => Ok(None),
-            found => found.map(Some),
-        }
     }
 }

@@ -1,5 +1,7 @@
 //! Makes the request for a release: gathers the facts, asks the planner, builds the images and sends the files.
 
+use std::collections::BTreeSet;
+
 use shoal_api::types::{ReleaseOptions, ReleaseRequest, Service};
 use shoal_client::Client;
 use shoal_client::images::with_tag;
@@ -18,7 +20,7 @@ use super::images::{ImageFlags, ImageVolumes, image};
 use super::kept_images::{KeptImages, TaskBuild};
 use super::members::StackObjects;
 use super::transfer::Sender;
-use super::{builds, facts, networks, request, secrets, select};
+use super::{builds, facts, manager_tags, networks, request, secrets, select};
 
 /// A release that is ready to be sent, apart from its options.
 #[derive(Default)]
@@ -41,6 +43,13 @@ pub(super) struct Preparation<'a> {
     /// A dry run builds, creates and sends nothing.
     pub(super) is_dry_run: bool,
     pub(super) quiet: bool,
+}
+
+/// Whether the `VOLUME` paths of the images are looked up too. Only a project's plan needs them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VolumeLookup {
+    Needed,
+    Skipped,
 }
 
 impl Preparation<'_> {
@@ -125,7 +134,7 @@ impl Preparation<'_> {
             &protected_secrets(input, self.prune),
         )
         .await?;
-        let volumes = self.pin_images(stack, part, prepared, Some(swarm)).await?;
+        let volumes = self.pin_images(stack, part, prepared, VolumeLookup::Needed).await?;
         let is_compose_up = intent.meaning == Meaning::Compose && intent.one_off.is_none();
         if is_compose_up && !is_dry_run {
             self.images
@@ -167,7 +176,7 @@ impl Preparation<'_> {
 
     /// `stack deploy` and an old swarm get the mounts as they are written.
     async fn complete_without_plan(self, stack: &Stack, part: &Stack, prepared: &mut Prepared) -> Result<(), Error> {
-        self.pin_images(stack, part, prepared, None).await?;
+        self.pin_images(stack, part, prepared, VolumeLookup::Skipped).await?;
         let Prepared { request, known, .. } = prepared;
         for spec in request.services.iter_mut().map(|service| &mut service.spec) {
             forbid_creation(spec);
@@ -182,25 +191,30 @@ impl Preparation<'_> {
         Ok(())
     }
 
-    /// Builds the images of `part`, which has the selected services of `stack`, and pins them all. `swarm` is set if the
-    /// project has a plan, which also needs the images' `VOLUME` paths.
+    /// Builds the images of `part`, which has the selected services of `stack`, and pins them all.
     async fn pin_images(
         self,
         stack: &Stack,
         part: &Stack,
         prepared: &mut Prepared,
-        swarm: Option<&SwarmFacts>,
+        volume_lookup: VolumeLookup,
     ) -> Result<ImageVolumes, Error> {
         let Self { client, intent, .. } = self;
         let Prepared { request, known, .. } = prepared;
-        let with_volumes = swarm.is_some();
+        let with_volumes = volume_lookup == VolumeLookup::Needed;
         if intent.meaning != Meaning::Compose {
             let mut pins = builds::build(client, part, self.is_dry_run, self.quiet).await?;
             self.images.pin_present(client, part, known, &mut pins).await?;
-            return self
+            let kept = Names::new();
+            let asked = self.images.names_to_ask(request, known, &pins, &kept);
+            let volumes = self
                 .images
-                .pin(client, request, known, pins, &Names::new(), with_volumes)
-                .await;
+                .pin(client, request, known, pins, &kept, with_volumes)
+                .await?;
+            if stack.dialect == Dialect::Project && !self.is_dry_run {
+                update_manager_tags(client, request, &asked).await?;
+            }
+            return Ok(volumes);
         }
 
         let keeper = KeptImages {
@@ -208,7 +222,7 @@ impl Preparation<'_> {
             intent,
             flags: self.images,
             known,
-            tasks: swarm.map_or(&[], |swarm| &swarm.tasks),
+            is_dry_run: self.is_dry_run,
             stack,
         };
         if !self.is_dry_run {
@@ -223,13 +237,13 @@ impl Preparation<'_> {
         keeper.pin_last_builds(&part, &mut pins).await?;
         keeper.pin_pulled(&part, &mut pins).await?;
         self.images.pin_present(client, &part, known, &mut pins).await?;
-        let unasked = pins.keys().cloned().collect();
+        let asked = self.images.names_to_ask(request, known, &pins, &kept);
         let volumes = self
             .images
             .pin(client, request, known, pins, &kept, with_volumes)
             .await?;
         if !self.is_dry_run {
-            keeper.update_earlier_pulls(&part, request, &unasked).await?;
+            keeper.record_versions(&part, request, &asked).await?;
         }
         let task_has_new_code = match task_build {
             Some(build) => build_for_task(client, stack, &build, request).await?,
@@ -238,6 +252,18 @@ impl Preparation<'_> {
         keeper.warn_of_other_versions(request, &kept, task_has_new_code).await?;
         Ok(volumes)
     }
+}
+
+/// Replaces the manager's earlier pulls of the `asked` images with the versions that the request has.
+async fn update_manager_tags(client: &Client, request: &ReleaseRequest, asked: &BTreeSet<String>) -> Result<(), Error> {
+    for service in &request.services {
+        if let Some((name, digest)) = image(&service.spec).split_once('@')
+            && asked.contains(name)
+        {
+            manager_tags::update(client, name, digest).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Builds the image of a one-off task, and gives it to the task's template. Returns whether it differs from the last build.

@@ -315,24 +315,33 @@ fn a_published_image_changes_only_when_compose_would_change_it() {
     write_version("unfinished");
     assert_eq!(project.shoal("compose run web sh -c 'echo $A'").ok(), "unfinished");
     assert_eq!(version_after("shoal compose up -d --no-build"), "1");
-    assert_eq!(
-        version_after("shoal compose down -t 0 && shoal compose run tool true"),
-        "1"
-    );
-
-    project.write("compose.yaml", &PUBLISHED_FILE.replace("NAME", &name));
+    let after_down = "shoal compose down -t 0 && shoal compose run --pull never tool true";
+    assert_eq!(version_after(after_down), "1");
     publish("2");
+    assert_eq!(version_after("shoal compose up -d --no-build"), "2");
+
+    project
+        .shell(&format!("shoal compose down -t 0 && shoal rmi -f {name}"))
+        .ok();
+    project.write("compose.yaml", &PUBLISHED_FILE.replace("NAME", &name));
+    assert_eq!(version_after("shoal compose up -d"), "2");
+    publish("3");
+    assert_eq!(version_after("shoal compose down -t 0 && shoal compose up -d"), "2");
+    project.shoal(&format!("tag {name} good")).ok();
     assert_eq!(
-        version_after("shoal compose pull && sleep 1 && shoal compose stop -t 0 && shoal compose up -d"),
+        version_after("shoal compose pull && shoal compose stop -t 0 && shoal compose up -d"),
+        "3"
+    );
+    assert_eq!(
+        version_after(&format!("shoal tag good {name} && shoal compose up -d")),
         "2"
     );
-    publish("3");
     assert_eq!(version_after("shoal compose up -d --pull always"), "3");
     assert_eq!(version_after("shoal compose down -t 0 && shoal compose up -d"), "3");
 
     publish("4");
-    project.shell("sleep 1 && shoal up --pull always --monitor 1s").ok();
-    assert_eq!(project.shoal("compose run web sh -c 'echo $A'").ok(), "4");
+    project.shoal("up --pull always --monitor 1s").ok();
+    assert_eq!(version_after("shoal compose down -t 0 && shoal compose up -d"), "4");
 }
 
 const HOOK_FILE: &str = "
