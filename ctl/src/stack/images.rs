@@ -76,7 +76,7 @@ pub(super) type ImageVolumes = BTreeMap<String, Vec<String>>;
 
 impl Pin {
     /// Returns the image that a service's spec names, with its platforms.
-    fn of(spec: &ServiceSpec) -> Self {
+    pub(super) fn of(spec: &ServiceSpec) -> Self {
         Self {
             image: image(spec).to_owned(),
             platforms: spec.task_template.placement.clone().unwrap_or_default().platforms,

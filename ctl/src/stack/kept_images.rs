@@ -252,6 +252,34 @@ impl KeptImages<'_> {
         Ok(())
     }
 
+    /// Leaves a service its deployed pin if the new one names the same image. A build is pinned by its ID, and the same
+    /// image from a registry by its digest.
+    pub(super) async fn keep_equal_pins(&self, request: &mut ReleaseRequest) -> Result<(), Error> {
+        for service in &mut request.services {
+            let Some(deployed) = self.known.service(&service.spec.name) else {
+                continue;
+            };
+            let has_new_pin = image(&service.spec) != image(&deployed.spec);
+            if has_new_pin && self.is_same_image(&service.spec, &deployed.spec).await? {
+                Pin::of(&deployed.spec).apply(&mut service.spec);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether two specs have the same version of the same image.
+    async fn is_same_image(&self, one: &ServiceSpec, other: &ServiceSpec) -> Result<bool, Error> {
+        let pins = image(one).split_once('@').zip(image(other).split_once('@'));
+        let Some(((name, one_digest), (other_name, other_digest))) = pins else {
+            return Ok(image(one) == image(other));
+        };
+        if name != other_name || one_digest == other_digest {
+            return Ok(name == other_name);
+        }
+        let found = inspect(self.client, name).await?;
+        Ok(found.is_some_and(|found| is_version(&found, one_digest) && is_version(&found, other_digest)))
+    }
+
     /// Removes the build that `run` makes by default for its own service, unless that image exists nowhere yet.
     ///
     /// Compose would not build here. The new image is therefore for the task alone, and must not become the last build.
@@ -299,16 +327,18 @@ impl KeptImages<'_> {
             }
             let effective = self.left_as_deployed(&released.name).unwrap_or(released);
             let name = with_tag(image(&service.spec));
-            let task_has_other_version = task.is_some_and(|task| {
-                let has_same_name = task.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
-                has_same_name && image(task) != image(effective)
-            });
+            let task_has_other_version = match task {
+                Some(task) if task.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL) => {
+                    !self.is_same_image(task, effective).await?
+                }
+                Some(_) | None => false,
+            };
             let task_has_other_build =
                 self.shares_build_with_task(service) && task.and_then(digest) != digest(effective);
             let differs_from_manager =
                 !self.must_pull(service) && self.other_version(&name, effective).await?.is_some();
             let key = &service.key;
-            let problem = if image(effective) != image(released) {
+            let problem = if !self.is_same_image(effective, released).await? {
                 format!("keeps its image, because `shoal up` has deployed it, and does not get the new {name}")
             } else if differs_from_manager {
                 format!("has another version of {name} than the last build or pull")

@@ -245,6 +245,7 @@ impl Preparation<'_> {
         if !self.is_dry_run {
             keeper.record_versions(&part, request, &asked).await?;
         }
+        keeper.keep_equal_pins(request).await?;
         let task_has_new_code = match task_build {
             Some(build) => build_for_task(client, stack, &build, request).await?,
             None => false,

@@ -317,6 +317,7 @@ fn a_published_image_changes_only_when_compose_would_change_it() {
     assert_eq!(version_after("shoal compose up -d --no-build"), "1");
     let after_down = "shoal compose down -t 0 && shoal compose run --pull never tool true";
     assert_eq!(version_after(after_down), "1");
+    assert_has(project.shoal("compose up -d --no-build").ok(), &["is up to date"]);
     publish("2");
     assert_eq!(version_after("shoal compose up -d --no-build"), "2");
 
