@@ -220,8 +220,12 @@ fn recovers_after_truncation_at_any_byte() {
     .unwrap();
     let after = log.current.as_ref().unwrap().len();
     let name = last_segment(directory.path());
+    let written = fs::read(&name).unwrap();
     for end in before..=after {
         for padding in [0, 100] {
+            // The record is encrypted, so it may by chance end in zeros, which the padding puts back.
+            let lost = &written[usize::try_from(end).unwrap()..usize::try_from(after).unwrap()];
+            let is_whole = lost.is_empty() || (padding > 0 && lost.iter().all(|byte| *byte == 0));
             let crashed = copy(directory.path());
             let file = File::options()
                 .write(true)
@@ -232,7 +236,7 @@ fn recovers_after_truncation_at_any_byte() {
             let (mut log, contents) = open(crashed.path());
             assert_eq!(
                 contents.entries.len(),
-                if end == after { 4 } else { 2 },
+                if is_whole { 4 } else { 2 },
                 "truncated at byte {end}"
             );
             let next = contents.entries.len() as u64 + 1;
