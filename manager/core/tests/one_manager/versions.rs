@@ -252,6 +252,7 @@ fn a_task_that_an_older_worker_cannot_run_keeps_no_other_task_from_it() {
     let labelled = with_container_label("shoal.compose.container", "0a");
     let mut plain = web(1);
     plain.name = "plain".to_owned();
+    plain.endpoint.ports.clear();
     for specs in [[labelled.clone(), plain.clone()], [plain, labelled]] {
         let mut host = TestHost::swarm();
         host.open_with(described("one", FormatVersion::V17));
