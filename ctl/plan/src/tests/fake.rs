@@ -214,11 +214,11 @@ impl World {
         }
         self.request = ReleaseRequest {
             services,
+            prune: self.prunes,
             ..ReleaseRequest::default()
         };
         one_off::check_dependency_settings(input, &self.request, &[]).map_err(|refusal| vec![refusal])?;
         self.notes.extend(plan.adapt(&mut self.request, &images));
-        self.request.prune = self.prunes;
         let all = [self.swarm.services.as_slice(), &self.other_services].concat();
         let warnings = check_predecessors(input, &self.request, &all).map_err(|refusal| vec![refusal])?;
         self.notes.extend(warnings);
