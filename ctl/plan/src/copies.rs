@@ -51,34 +51,6 @@ pub fn stack_of_copy(volume: &str) -> Option<&str> {
     volume.split_once(INFIX).map(|(stack, _)| stack)
 }
 
-/// The paths that some Compose files mount, in any profile.
-#[derive(Clone, Debug)]
-pub struct NamedPaths {
-    pub directory: Directory,
-    /// The sources of the mounts, with their symlinks resolved.
-    pub paths: Vec<PathBuf>,
-}
-
-impl NamedPaths {
-    /// Returns whether these paths include all that services may have written to a volume. They may not, because other
-    /// Compose files can share the volume.
-    #[must_use]
-    pub fn cover(&self, volume: &str, record: Option<&SentRecord>) -> bool {
-        // A volume's name follows from its root, so look for the root among these paths and the directories above them.
-        let roots = self.paths.iter().flat_map(|path| path.ancestors());
-        let mut candidates = roots.flat_map(|root| CopyVolume::named_after(&self.directory, root));
-        let Some(copy) = candidates.find(|copy| copy.name == volume) else {
-            return false;
-        };
-        let is_named = |local: &Path| self.paths.iter().any(|named| local.starts_with(named));
-        let Some(record) = record else {
-            return is_named(&copy.root);
-        };
-        let mut written = record.paths.iter().filter(|(_, mounted)| mounted.is_written);
-        written.all(|(inner, _)| is_named(&copy.local_path(inner)))
-    }
-}
-
 impl CopyVolume {
     /// Returns the volume that this release of Shoal makes for a local path.
     pub(crate) fn new(directory: &Directory, root: &Path) -> Self {

@@ -17,5 +17,7 @@ pub(crate) const FETCHING_CHECKOUTS_MAX: usize = 8;
 /// The origins that a record keeps for each copied path, by which another stack recognizes the path. Each new checkout
 /// adds one, so the list would otherwise grow without end.
 pub(crate) const ORIGINS_MAX: usize = 32;
+/// The directories above a project that recognize its paths. Compose files are rarely deeper in a checkout than that.
+pub(crate) const OUTER_DIRECTORIES_MAX: usize = 3;
 /// The comparisons that a record remembers after a restore. A checkout that it has forgotten is asked about its edits again.
 pub(crate) const RECONCILED_MAX: usize = 256;

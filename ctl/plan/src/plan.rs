@@ -23,7 +23,7 @@ use crate::questions::existing_copies;
 use crate::sent_paths::{Deployment, Refreshed};
 use crate::transfers::{Transfers, is_needed};
 use crate::uses::Uses;
-use crate::{moved_paths, one_off};
+use crate::{moved_paths, one_off, other_directories};
 
 /// The decisions for one release.
 #[derive(Debug)]
@@ -77,6 +77,10 @@ impl<'a> Plan<'a> {
     /// Returns a refusal for each way in which the release could start a service without its data.
     fn check(&self) -> Vec<Refusal> {
         let input = self.input;
+        // The other checks would misread the paths of another directory.
+        if let Err(refusal) = self.check_directory() {
+            return vec![refusal];
+        }
         let mut refusals = host_paths::check_present(input, &self.uses, &self.held);
         refusals.extend(one_off::check_dependencies(input, &self.uses, &self.decisions));
         refusals.extend(self.check_copies_are_reachable());
@@ -95,6 +99,24 @@ impl<'a> Plan<'a> {
             }
         }
         refusals
+    }
+
+    /// Refuses the paths that would get the wrong data, because the stack's copy is from another project directory.
+    fn check_directory(&self) -> Result<(), Refusal> {
+        if self.input.intent.uses_checkout {
+            return Ok(());
+        }
+        for update in &self.transfers.copies {
+            for path in update.paths.keys() {
+                other_directories::check_namesake(self.input, &update.volume, path)?;
+            }
+        }
+        let trees = self.transfers.trees.iter().map(|tree| &tree.root);
+        let immutable = trees.chain(self.transfers.inline_files.keys());
+        for path in self.new_paths().chain(immutable) {
+            other_directories::check_missed(self.input, path)?;
+        }
+        Ok(())
     }
 
     /// Returns whether a service that the command releases mounts the path.

@@ -46,6 +46,12 @@ pub struct MountedPath {
     /// The local paths from which it was copied, the latest last. Each is a directory's identity, and the rest of the path below
     /// that directory.
     pub origins: Vec<String>,
+    /// The latest origin in the same form, for each of the next directories above that one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outer_origins: Vec<String>,
+    /// The latest origin's path from the root of its Git working tree, if it was in one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_repository: Option<String>,
 }
 
 /// What a checkout is compared with, to find its edits of one path.

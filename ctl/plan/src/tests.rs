@@ -4,5 +4,6 @@ mod edits;
 mod fake;
 mod host_paths;
 mod life_cycle;
+mod other_directories;
 mod paths;
 mod successors;

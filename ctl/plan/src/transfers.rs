@@ -10,12 +10,13 @@ use std::path::{Path, PathBuf};
 use shoal_api::types::{Mount, TaskState, Timestamp};
 
 use crate::copies::CopyVolume;
-use crate::directory::{Directory, overlap, short_digest};
+use crate::directory::{Directory, overlap};
 use crate::facts::{FileInfo, Found, Input, SwarmFacts};
 use crate::intent::Meaning;
 use crate::limits::{
     INLINE_FILE_BYTES_MAX, INLINE_FILES_BYTES_MAX, INLINE_FILES_MAX, SECRET_OR_CONFIG_NAME_LENGTH_MAX,
 };
+use crate::origins::Origins;
 use crate::paths::{BindReason, Decisions, Storage, has_state};
 use crate::sent_label::checkout;
 use crate::sent_record::MountedPath;
@@ -248,11 +249,12 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     let mut left_out = state_elsewhere;
     left_out.retain(|elsewhere| included.iter().any(|path| elsewhere.starts_with(path)));
     let mut paths = BTreeMap::new();
+    let origins = Origins {
+        directory: &Directory::of(input.stack),
+        disk: input.disk,
+    };
     for path in included {
-        let mounted = MountedPath {
-            is_written: uses.is_written(&path),
-            origins: origin(input, &path).into_iter().collect(),
-        };
+        let mounted = origins.describe(&path, uses.is_written(&path));
         paths.insert(path, mounted);
     }
     Some(CopyUpdate {
@@ -275,7 +277,11 @@ pub(crate) fn is_of_other_checkout(input: Input<'_>, volume: &CopyVolume, path: 
         .record(input.swarm)
         .and_then(|record| record.paths.get(&volume.key(path)));
     let latest = recorded.and_then(|mounted| mounted.origins.last());
-    latest.is_some_and(|latest| Some(latest) != origin(input, path).as_ref())
+    let origins = Origins {
+        directory: &Directory::of(input.stack),
+        disk: input.disk,
+    };
+    latest.is_some_and(|latest| Some(latest) != origins.of(path).as_ref())
 }
 
 /// Returns whether the release needs a new fill image, because a task may start on a node that lacks the volume.
@@ -291,16 +297,4 @@ fn may_be_missing(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> boo
     let is_on_several_nodes = users.any(|spec| is_spread(spec) || refuses_home(spec)) && swarm.nodes.len() > 1;
     let is_on_no_node = volume.on_nodes(swarm).next().is_none();
     is_on_no_node || (lacks_image && is_on_several_nodes)
-}
-
-/// Names a local path by a directory above it that exists, so that the name survives a rename of that directory.
-fn origin(input: Input<'_>, path: &Path) -> Option<String> {
-    origin_below(input, Directory::of(input.stack).base_of(path), path)
-}
-
-/// Names a local path as `IDENTITY/REST`: a digest of the identity of the directory `base`, and the path below it.
-pub(crate) fn origin_below(input: Input<'_>, base: &Path, path: &Path) -> Option<String> {
-    let identity = short_digest(&input.disk.identity(base)?);
-    let rest = path.strip_prefix(base).ok()?;
-    Some(Path::new(&identity).join(rest).display().to_string())
 }

@@ -75,6 +75,16 @@ pub(super) async fn gather(
         let answers = describe_on_nodes(client, &stack.name, volume, &swarm).await;
         swarm.copies.extend(answers);
     }
+    for (volume, node) in &questions.unnamed_copies {
+        let copy = RemoteCopy {
+            client,
+            stack: &stack.name,
+            volume,
+            node,
+        };
+        let answer = copy.describe(&swarm).await;
+        swarm.copies.extend(answer);
+    }
     swarm.host_paths = find_host_paths(client, &stack.name, &questions.host_paths).await?;
     Ok((swarm, questions))
 }

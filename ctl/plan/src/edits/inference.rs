@@ -53,7 +53,7 @@ pub fn infer_record(
         root,
         MountedPath {
             is_written: true,
-            origins: Vec::new(),
+            ..MountedPath::default()
         },
     );
     record

@@ -158,6 +158,10 @@ impl Comparison<'_> {
                 known.origins.retain(|other| other != origin);
                 known.origins.push(origin.clone());
             }
+            if !mounted.origins.is_empty() {
+                known.outer_origins.clone_from(&mounted.outer_origins);
+                known.in_repository.clone_from(&mounted.in_repository);
+            }
             let excess = known.origins.len().saturating_sub(ORIGINS_MAX);
             known.origins.drain(..excess);
         }

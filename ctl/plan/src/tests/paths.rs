@@ -449,9 +449,9 @@ fn files_cover_a_copy_only_if_they_mount_all_of_its_written_paths() {
         directory: directory.clone(),
         paths: vec![path.into()],
     };
-    assert!(named("/p/shop/data").cover(volume, record.as_ref()));
-    assert!(!named("/p/shop/scratch").cover(volume, record.as_ref()));
-    assert!(!named("/p/shop/data").cover(volume, None));
+    assert!(named("/p/shop/data").cover(&world.disk, volume, record.as_ref()));
+    assert!(!named("/p/shop/scratch").cover(&world.disk, volume, record.as_ref()));
+    assert!(!named("/p/shop/data").cover(&world.disk, volume, None));
 }
 
 #[test]

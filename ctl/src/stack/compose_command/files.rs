@@ -21,7 +21,7 @@ use shoal_compose::{DeclaredBind, Stack};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 use shoal_plan::edits::{Comparison, Fetch, RemoteFiles, parts_of};
-use shoal_plan::{CopyOnNode, CopyUpdate, Directory, Disk, Input, SentRecord, SwarmFacts, normalize};
+use shoal_plan::{CopyOnNode, CopyUpdate, Directory, Disk, Input, SentRecord, SwarmFacts, check_namesake, normalize};
 use shoal_syntax::human::counted;
 
 use crate::stack::copy::RemoteCopy;
@@ -135,6 +135,11 @@ impl<'a> Copies<'a> {
             ));
         }
         check_readable(&updates, &swarm)?;
+        for update in &updates {
+            for path in update.paths.keys() {
+                check_namesake(input, &update.volume, path)?;
+            }
+        }
         Ok(Self {
             client,
             disk,

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::limits::VOLUME_RELEASE_WAIT;
 use crate::stack::copy::RemoteCopy;
+use crate::stack::disk::LocalDisk;
 
 /// The volumes of all nodes, and the services that remain in any stack.
 struct Facts {
@@ -75,6 +76,9 @@ impl Facts {
 
 /// Returns the project's copies in which services may have written to other paths than the named ones.
 async fn find_shared_copies(client: &Client, down: &Down, paths: &NamedPaths, list: &SwarmVolumes) -> BTreeSet<String> {
+    let disk = LocalDisk {
+        directory: paths.directory.clone(),
+    };
     let mut shared = BTreeSet::new();
     for node in &list.nodes {
         for volume in node.volumes.iter().filter(|volume| down.is_own_copy(volume)) {
@@ -85,7 +89,7 @@ async fn find_shared_copies(client: &Client, down: &Down, paths: &NamedPaths, li
                 node: &node.node_id,
             };
             let record = copy.describe(&SwarmFacts::default()).await.and_then(|copy| copy.record);
-            if !paths.cover(&volume.name, record.as_ref()) {
+            if !paths.cover(&disk, &volume.name, record.as_ref()) {
                 shared.insert(volume.name.clone());
             }
         }

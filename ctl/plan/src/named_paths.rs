@@ -1,0 +1,43 @@
+//! Decides whether `down --project-files` may delete a copy: only if the given files name all of its data.
+
+use std::path::{Path, PathBuf};
+
+use crate::copies::CopyVolume;
+use crate::directory::Directory;
+use crate::facts::Disk;
+use crate::origins::Origins;
+use crate::sent_record::SentRecord;
+
+/// The paths that some Compose files mount, in any profile.
+#[derive(Clone, Debug)]
+pub struct NamedPaths {
+    pub directory: Directory,
+    /// The sources of the mounts, with their symlinks resolved.
+    pub paths: Vec<PathBuf>,
+}
+
+impl NamedPaths {
+    /// Returns whether these paths include all that services may have written to a volume. They may not, because other
+    /// Compose files can share the volume.
+    #[must_use]
+    pub fn cover(&self, disk: &dyn Disk, volume: &str, record: Option<&SentRecord>) -> bool {
+        // A volume's name follows from its root, so look for the root among these paths and the directories above them.
+        let roots = self.paths.iter().flat_map(|path| path.ancestors());
+        let mut candidates = roots.flat_map(|root| CopyVolume::named_after(&self.directory, root));
+        let Some(copy) = candidates.find(|copy| copy.name == volume) else {
+            return false;
+        };
+        let is_named = |local: &Path| self.paths.iter().any(|named| local.starts_with(named));
+        let Some(record) = record else {
+            return is_named(&copy.root);
+        };
+        let mut written = record.paths.iter().filter(|(_, mounted)| mounted.is_written);
+        let origins = Origins {
+            directory: &self.directory,
+            disk,
+        };
+        written.all(|(inner, mounted)| {
+            is_named(&copy.local_path(inner)) && origins.find_misplaced(volume, inner, mounted).is_none()
+        })
+    }
+}

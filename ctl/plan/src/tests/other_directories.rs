@@ -1,0 +1,91 @@
+//! Compose files of one project in several directories.
+
+use super::fake::World;
+use crate::*;
+
+const DB: &str = "db: {volumes: [./data:/d]}";
+const ELSEWHERE: &str = "stack shop was released from another directory, so";
+
+/// Returns a swarm whose stack was released from `first`, and a client in `then`.
+fn released(first: &'static str, services: &str, then: &'static str, repositories: &[&str]) -> World {
+    let mut world = World::elsewhere();
+    for root in repositories {
+        world.put(root, Found::Directory);
+        world.put(&format!("{root}/.git"), Found::Directory);
+    }
+    world.directory = first;
+    assert!(world.up(services).starts_with("shop_files-"));
+    world.directory = then;
+    world
+}
+
+#[test]
+fn a_directory_above_or_below_does_not_get_the_data_of_its_namesake() {
+    for (first, then, source) in [
+        ("/p/shop", "/p/shop/tests", "../data"),
+        ("/p/shop/deploy", "/p/shop", "./deploy/data"),
+    ] {
+        let mut world = released(first, DB, then, &[]);
+        assert_eq!(
+            world.up(DB),
+            format!("{ELSEWHERE} ./data would get the data of {source}")
+        );
+
+        let CopyOnNode { volume, record, .. } = &world.swarm.copies[0];
+        let named = NamedPaths {
+            directory: Directory::of(&world.read(DB)),
+            paths: vec![format!("{then}/data").into()],
+        };
+        assert!(!named.cover(&world.disk, volume, record.as_ref()));
+
+        world.intent.uses_checkout = true;
+        assert!(world.up(DB).starts_with("shop_files-"));
+        world.intent.uses_checkout = false;
+        assert!(world.up(DB).starts_with("shop_files-"));
+    }
+}
+
+#[test]
+fn a_path_that_another_directory_has_spelled_differently_does_not_start_again() {
+    let outside = "db: {volumes: [../data:/d]}";
+    for (first, services, then, later, source) in [
+        (
+            "/p/shop",
+            DB,
+            "/p/shop/ops",
+            "backup: {volumes: [../data:/d:ro]}",
+            "../data",
+        ),
+        ("/p/shop", DB, "/p/shop/deploy", outside, "../data"),
+        ("/p/shop/deploy", outside, "/p/shop", DB, "./data"),
+        (
+            "/p/shop/deploy",
+            outside,
+            "/p/shop",
+            "backup: {volumes: [./data:/d:ro]}",
+            "./data",
+        ),
+    ] {
+        let mut world = released(first, services, then, &[]);
+        let refusal = format!("{ELSEWHERE} {source} would lack what its services have written");
+        assert_eq!(world.up(later), refusal);
+    }
+}
+
+#[test]
+fn the_place_in_a_repository_tells_another_directory_from_another_checkout() {
+    let repositories = ["/p/shop", "/ci/job", "/p/shop/worktree"];
+    for same in ["/ci/job", "/p/shop/worktree"] {
+        assert!(
+            released("/p/shop", DB, same, &repositories)
+                .up(DB)
+                .starts_with("shop_files-")
+        );
+    }
+    assert_eq!(
+        released("/p/shop", DB, "/ci/job/tests", &repositories).up(DB),
+        format!("{ELSEWHERE} ./data would get the data of ../data")
+    );
+    let mut renamed = released("/p/shop/deploy", DB, "/ci/job/infra", &repositories);
+    assert!(renamed.up(DB).starts_with("shop_files-"));
+}
