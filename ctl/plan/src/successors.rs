@@ -13,7 +13,8 @@ use shoal_values::refusal::Refusal;
 use crate::container_names;
 use crate::facts::{Found, Input};
 use crate::intent::Meaning;
-use crate::spec::{container, is_bind, mounts, source_path, subpath, target_path};
+use crate::life_cycle::ContainerIdentity;
+use crate::spec::{container, is_bind, mounts, source_path, subpath, target_path, volume_device};
 
 /// Returns whether [`check_predecessors`] needs the swarm's services.
 #[must_use]
@@ -68,12 +69,21 @@ fn check_name(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> Result<
     let Some(name) = container_names::new_name(input, new) else {
         return Ok(None);
     };
-    if !container_names::has_name(old, name) {
+    // For a service of `shoal up`, its name in the file may be a container name too.
+    let may_have_name = ContainerIdentity::of(old).is_none() && key_of(old) == Some(name);
+    let has_name = container_names::has_name(old, name) || (may_have_name && shared_mount(input, new, old).is_some());
+    if !has_name {
         return Ok(None);
     }
     let problem = format!("the container name {name} is in use by service {}", old.name);
+    if input.is_selected(&old.name) {
+        return Err(Refusal::new(
+            problem,
+            "give each service its own container_name, or select only one",
+        ));
+    }
     let fix = removal(input, new, old);
-    if stack_of(new) == stack_of(old) || shared_mount(input, new, old).is_some() {
+    if stack_of(new) == stack_of(old) || may_share_data(input, new, old) {
         return Err(Refusal::new(
             problem,
             format!("{fix}; otherwise choose another container_name"),
@@ -110,6 +120,16 @@ fn written_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     })
 }
 
+/// Returns whether services of two stacks may write the same data. Two paths or devices can be the same under many
+/// names, so only separate nodes rule that out.
+fn may_share_data(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> bool {
+    let has_outside_data =
+        |spec: &ServiceSpec| written_mounts(spec).any(|mount| is_bind(mount) || volume_device(mount).is_some());
+    let nodes = new.labels.get(HOME_PATHS_ON).zip(old.labels.get(HOME_PATHS_ON));
+    let has_separate_nodes = nodes.is_some_and(|(new_node, old_node)| new_node != old_node);
+    shared_mount(input, new, old).is_some() || (has_outside_data(new) && has_outside_data(old) && !has_separate_nodes)
+}
+
 /// Returns a mount through which the new service writes the old one's data.
 fn shared_mount<'a>(input: Input<'_>, new: &'a ServiceSpec, old: &ServiceSpec) -> Option<&'a Mount> {
     // A host path is the same data only on the same node. Services of one stack that share it get the same home.
@@ -118,7 +138,8 @@ fn shared_mount<'a>(input: Input<'_>, new: &'a ServiceSpec, old: &ServiceSpec) -
     let is_client_node = node.is_some() && node == input.swarm.client_node.as_ref();
     let is_same_data = |mount: &Mount, other: &Mount| {
         if !is_bind(mount) {
-            return mount.source == other.source && subpath(mount) == subpath(other);
+            let has_same_device = volume_device(mount).is_some() && volume_device(mount) == volume_device(other);
+            return (mount.source == other.source || has_same_device) && subpath(mount) == subpath(other);
         }
         let is_renamed = is_client_node && may_be_renamed(input, other, mount);
         is_same_node && (mount.source == other.source || is_renamed)
@@ -129,7 +150,12 @@ fn shared_mount<'a>(input: Input<'_>, new: &'a ServiceSpec, old: &ServiceSpec) -
 /// Returns whether a directory above the `old` mount's source may have been renamed, so that the `new` one has its data.
 /// A running container keeps such a mount.
 fn may_be_renamed(input: Input<'_>, old: &Mount, new: &Mount) -> bool {
-    is_bind(old) && target_path(old) == target_path(new) && input.disk.find(&source_path(old)) == Found::Nothing
+    if !is_bind(old) {
+        return false;
+    }
+    let old_source = source_path(old);
+    let is_gone = target_path(old) == target_path(new) && input.disk.find(&old_source) == Found::Nothing;
+    is_gone || input.disk.resolve(&old_source) == input.disk.resolve(&source_path(new))
 }
 
 fn stack_of(spec: &ServiceSpec) -> Option<&String> {

@@ -1,7 +1,7 @@
 //! Renames that leave the old service beside the new one.
 
 use super::fake::World;
-use crate::Found;
+use crate::{Found, Meaning};
 
 const IN_USE: &str = "the container name store is in use by service shop_db";
 
@@ -50,6 +50,32 @@ fn a_running_service_keeps_its_name_and_data_when_its_directory_is_renamed() {
         world.other_services.clone_from(&old.swarm.services);
         assert_eq!(world.up(&services), IN_USE.replace("store", name));
     }
+}
+
+#[test]
+fn two_projects_with_one_container_name_need_data_that_is_certainly_separate() {
+    for (volume, is_refused) in [("./data:/d", true), ("named:/d", false)] {
+        let services = format!("db: {{container_name: store, volumes: [{volume}]}}");
+        let mut old = World::on_node();
+        old.up(&services);
+        let mut world = World::on_node();
+        world.name = "other";
+        world.directory = "/p/other";
+        world.other_services.clone_from(&old.swarm.services);
+        assert_eq!(world.up(&services) == IN_USE, is_refused, "{volume}");
+    }
+}
+
+#[test]
+fn a_service_of_shoal_up_may_have_its_own_name_as_its_container_name() {
+    let mut world = World::elsewhere();
+    world.intent.meaning = Meaning::Swarm;
+    world.up("db: {container_name: db, volumes: [named:/d]}");
+    world.intent.meaning = Meaning::Compose;
+    assert_eq!(
+        world.up("pg: {container_name: db, volumes: [named:/d]}"),
+        IN_USE.replace("store", "db")
+    );
 }
 
 #[test]
