@@ -10,6 +10,7 @@ use shoal_console::streams::note;
 
 use super::deployed::Deployed;
 use crate::stack::containers::{Container, Snapshot, State, container_id, restart_condition};
+use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
 use crate::stack::stop::{exits_within, mark_stopped};
 use crate::stack::wait::{self, grace_period, send_signal};
@@ -33,6 +34,10 @@ pub(super) async fn kill(args: KillArgs, project: &ProjectFlags, client: &Client
     } else {
         Deployed::fetch(client, project, &args.services).await?
     };
+    // Many programs reload their configuration at this signal.
+    if matches!(args.signal.to_uppercase().as_str(), "HUP" | "SIGHUP" | "1") {
+        edits::warn(client, project).await;
+    }
     kill_services(
         client,
         &deployed.stack,
