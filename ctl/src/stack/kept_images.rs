@@ -124,10 +124,10 @@ impl KeptImages<'_> {
         }
         match self.intent.image_updates {
             ImageUpdates::Newest => Ok(false),
-            ImageUpdates::AfterBuildOrPull => {
-                let other = self.other_version(&name, &deployed.spec).await?;
-                Ok(other.is_none_or(|found| self.is_stale(&name, &found, deployed)))
-            }
+            ImageUpdates::AfterBuildOrPull => match self.other_version(&name, &deployed.spec).await? {
+                Some(found) => self.is_superseded(&name, &found, deployed).await,
+                None => Ok(true),
+            },
             ImageUpdates::None => Ok(true),
         }
     }
@@ -203,7 +203,7 @@ impl KeptImages<'_> {
             };
             match inspect(self.client, &name).await? {
                 Some(found) if is_version(&found, deployed_digest) => continue,
-                Some(found) if !self.is_stale(&name, &found, deployed) => {
+                Some(found) if !self.is_superseded(&name, &found, deployed).await? => {
                     if own.is_some() {
                         note(&format!(
                             "{} gets the version of {name} that the manager has",
@@ -213,7 +213,7 @@ impl KeptImages<'_> {
                     pins.insert(name.clone(), Pin::pulled(&name, &found));
                     continue;
                 }
-                Some(_stale) if !self.is_dry_run => manager_tags::set(self.client, &name, deployed_digest).await?,
+                Some(_older) if !self.is_dry_run => manager_tags::update(self.client, &name, deployed_digest).await?,
                 Some(_) | None => {}
             }
             if own.is_none() {
@@ -395,14 +395,21 @@ impl KeptImages<'_> {
             .filter(|found| !is_version(found, digest)))
     }
 
-    /// Returns whether the manager's image was pulled before the service last changed, and may be the older version.
-    /// That cannot be so for a service of `shoal compose`, which keeps the manager's tags current.
-    fn is_stale(&self, name: &str, found: &ImageInspect, deployed: &Service) -> bool {
-        let is_from_registry = !found.repo_digests.is_empty() && !self.is_built_by_project(name);
-        let pulled_at = found.metadata.last_tag_time.map(whole_seconds);
-        is_from_registry
-            && !has_compose_life_cycle(&deployed.spec)
-            && pulled_at < Some(whole_seconds(deployed.updated_at))
+    /// Returns whether the service has a later version than the manager's pull, which the user has not chosen since. That
+    /// happens after a release through another manager, or by `service update`.
+    async fn is_superseded(&self, name: &str, found: &ImageInspect, deployed: &Service) -> Result<bool, Error> {
+        let is_from_registry = !found.repo_digests.is_empty();
+        let tagged_at = found.metadata.last_tag_time.map(whole_seconds);
+        let is_chosen_since = tagged_at >= Some(whole_seconds(deployed.updated_at));
+        let Some(deployed_digest) = digest(&deployed.spec) else {
+            return Ok(false);
+        };
+        if !is_from_registry || is_chosen_since {
+            return Ok(false);
+        }
+        // A stop or a restart also updates a service, so the order of the two times does not decide this case.
+        let deployed_image = manager_tags::fetch_version(self.client, name, deployed_digest, self.is_dry_run).await?;
+        Ok(deployed_image.is_none_or(|deployed_image| deployed_image.created > found.created))
     }
 
     /// Returns when the command builds this service's image.

@@ -37,7 +37,7 @@ pub(super) async fn update(client: &Client, name: &str, digest: &str) -> Result<
         return Ok(());
     }
     note(&format!(
-        "Pulling the registry's {name} to the manager, in place of an earlier pull"
+        "Pulling the deployed version of {name} to the manager, in place of an earlier pull"
     ));
     set(client, name, digest).await
 }
@@ -54,6 +54,26 @@ pub(super) async fn set(client: &Client, name: &str, digest: &str) -> Result<(),
             ));
             Ok(())
         }
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns a version of an image, which is first pulled to the manager unless this is a dry run. It gets no tag.
+pub(super) async fn fetch_version(
+    client: &Client,
+    name: &str,
+    digest: &str,
+    is_dry_run: bool,
+) -> Result<Option<ImageInspect>, Error> {
+    let (repository, _tag) = split(name);
+    let version = format!("{repository}@{digest}");
+    let present = inspect(client, &version).await?;
+    if present.is_some() || is_dry_run {
+        return Ok(present);
+    }
+    match pull_image(client, &version, None, Screen::Quiet).await {
+        Ok(()) => inspect(client, &version).await,
+        Err(Error::Api { .. } | Error::Stream { .. }) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -334,11 +334,17 @@ fn a_published_image_changes_only_when_compose_would_change_it() {
         "3"
     );
     assert_eq!(
-        version_after(&format!("shoal tag good {name} && shoal compose up -d")),
+        version_after(&format!("sleep 1 && shoal tag good {name} && shoal compose up -d")),
         "2"
     );
     assert_eq!(version_after("shoal compose up -d --pull always"), "3");
     assert_eq!(version_after("shoal compose down -t 0 && shoal compose up -d"), "3");
+
+    // As through another manager, this release leaves the tag on version 3.
+    publish("newer");
+    let outside = format!("sleep 1 && shoal service update --quiet --image {name} shop_web");
+    assert_eq!(version_after(&format!("{outside} && shoal compose up -d")), "newer");
+    assert_eq!(version_after("shoal compose down -t 0 && shoal compose up -d"), "newer");
 
     publish("4");
     project.shoal("up --pull always --monitor 1s").ok();
