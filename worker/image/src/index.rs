@@ -442,6 +442,22 @@ impl Writer<'_> {
         self.add(image, &[])
     }
 
+    /// Gives the image a name that a user has chosen, and records the time. The image is then kept like any user's.
+    pub(super) fn tag(&mut self, id: &ImageId, name: &Reference) -> Result<(), ImageError> {
+        let Some(image) = self.next.images.get(id) else {
+            return self.add_names(id, std::slice::from_ref(name));
+        };
+        let image = Image::new(
+            StoredImage {
+                collectible: false,
+                last_tag_time: time::OffsetDateTime::now_utc().unix_timestamp(),
+                ..image.stored.clone()
+            },
+            image.document.clone(),
+        );
+        self.add(image, std::slice::from_ref(name))
+    }
+
     pub(super) fn remove_names(&mut self, names: &[Reference]) -> Result<(), ImageError> {
         self.next.names.retain(|name, _| !names.contains(name));
         self.write_names()?;

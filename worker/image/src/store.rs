@@ -202,8 +202,7 @@ impl ImageStore {
         self.blocking(move |inner| {
             let mut writer = inner.index.write();
             let (id, _) = writer.snapshot().resolve(&image)?;
-            writer.exempt_from_collection(&id)?;
-            writer.add_names(&id, std::slice::from_ref(&name))?;
+            writer.tag(&id, &name)?;
             inner.emit_tag(&id, &name);
             Ok(())
         })
