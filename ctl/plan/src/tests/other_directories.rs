@@ -1,5 +1,7 @@
 //! Compose files of one project in several directories.
 
+use std::path::Path;
+
 use super::fake::World;
 use crate::*;
 
@@ -9,6 +11,8 @@ const ELSEWHERE: &str = "stack shop was released from another directory, so";
 /// Returns a swarm whose stack was released from `first`, and a client in `then`.
 fn released(first: &'static str, services: &str, then: &'static str, repositories: &[&str]) -> World {
     let mut world = World::elsewhere();
+    // A checkout usually lacks the data that services write.
+    world.disk.entries.remove(Path::new("/p/shop/data"));
     for root in repositories {
         world.put(root, Found::Directory);
         world.put(&format!("{root}/.git"), Found::Directory);
