@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::copies::CopyVolume;
 use crate::directory::Directory;
 use crate::facts::Disk;
-use crate::origins::Origins;
+use crate::origins::{Origins, Siblings};
 use crate::sent_record::SentRecord;
 
 /// The paths that some Compose files mount, in any profile.
@@ -37,7 +37,10 @@ impl NamedPaths {
             disk,
         };
         written.all(|(inner, mounted)| {
-            is_named(&copy.local_path(inner)) && origins.find_misplaced(volume, inner, mounted).is_none()
+            is_named(&copy.local_path(inner))
+                && origins
+                    .find_misplaced(volume, inner, mounted, Siblings::AreCheckouts)
+                    .is_none()
         })
     }
 }

@@ -1,16 +1,32 @@
-//! Records from which local path a copy was made, and finds that path again from another project directory.
+//! Records from which project directory a copy was made, and finds that directory again from another one.
 //!
 //! A copy names its paths relative to the project's directory, so that every checkout finds them. But Compose files in two
 //! directories, such as `compose.yaml` and `tests/compose.yaml`, can have one project name. `./data` then means two
-//! paths, and `../data` means the first one's. The record's origins tell such a directory from another checkout.
+//! paths, and `../data` means the first one's.
+//!
+//! So the record has the directory's *position* below several *anchors*: the root of its Git working tree, the outermost
+//! directory with a Compose file, and the directories just above it. The first two are the same in every checkout.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::copies::CopyVolume;
-use crate::directory::{Directory, short_digest};
+use crate::directory::{Directory, normalize, short_digest};
 use crate::facts::{Disk, Found};
 use crate::limits::OUTER_DIRECTORIES_MAX;
 use crate::sent_record::MountedPath;
+
+/// The anchor that stands for the root of a Git working tree.
+pub(crate) const GIT_ANCHOR: &str = "git";
+/// The anchor that stands for the outermost directory with a Compose file.
+const COMPOSE_ANCHOR: &str = "compose";
+
+const COMPOSE_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yaml",
+    "docker-compose.yml",
+];
 
 /// Names local paths from the view of one project directory.
 #[derive(Clone, Copy)]
@@ -19,21 +35,41 @@ pub(crate) struct Origins<'a> {
     pub(crate) disk: &'a dyn Disk,
 }
 
+/// A path that a copy has from another project directory.
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    pub(crate) directory: PathBuf,
+    pub(crate) path: PathBuf,
+}
+
+/// How to treat a directory that has the same parent as the one from which a copy was made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Siblings {
+    AreCheckouts,
+    AreOtherDirectories,
+}
+
 impl<'a> Origins<'a> {
     /// Returns the record's entry for a path that this checkout sends.
     pub(crate) fn describe(self, path: &Path, is_written: bool) -> MountedPath {
-        let outer_directories = self
-            .directory
-            .base_of(path)
-            .ancestors()
-            .skip(1)
-            .take(OUTER_DIRECTORIES_MAX);
-        let below_root = self.repository_root().and_then(|root| path.strip_prefix(root).ok());
+        let mut anchors = vec![(COMPOSE_ANCHOR.to_owned(), self.outermost_project())];
+        if let Some(root) = self.repository_root() {
+            anchors.push((GIT_ANCHOR.to_owned(), root));
+        }
+        for directory in self.nearby_directories() {
+            anchors.extend(self.identity(directory).map(|identity| (identity, directory)));
+        }
+        let mut positions = BTreeMap::new();
+        for (anchor, root) in anchors {
+            if let Ok(position) = self.directory.path.strip_prefix(root) {
+                positions.insert(anchor, position.display().to_string());
+            }
+        }
         MountedPath {
             is_written,
             origins: self.of(path).into_iter().collect(),
-            outer_origins: outer_directories.filter_map(|base| self.below(base, path)).collect(),
-            in_repository: below_root.map(|path| path.display().to_string()),
+            sent_as: self.directory.relative(path).display().to_string(),
+            positions,
         }
     }
 
@@ -48,58 +84,89 @@ impl<'a> Origins<'a> {
         Some(Path::new(&self.identity(base)?).join(rest).display().to_string())
     }
 
-    /// Returns the local path from which a volume's `inner` path was copied, if this project directory would not look
-    /// for it there. Returns `None` for another checkout of the same directory.
-    pub(crate) fn find_misplaced(self, volume: &str, inner: &str, mounted: &MountedPath) -> Option<PathBuf> {
-        let is_in_place = |path: &PathBuf| {
+    /// Returns where a volume's `inner` path was copied from, if this project directory would not look for it there.
+    /// Returns `None` for another checkout of the same directory.
+    pub(crate) fn find_misplaced(
+        self,
+        volume: &str,
+        inner: &str,
+        mounted: &MountedPath,
+        siblings: Siblings,
+    ) -> Option<Source> {
+        let is_in_place = |path: &Path| {
             let mut copies = path
                 .ancestors()
                 .flat_map(|root| CopyVolume::named_after(self.directory, root));
             copies.any(|copy| copy.name == volume && copy.key(path) == inner)
         };
-        let mut sent_from_here = Vec::new();
-        for base in self.directory.path.ancestors() {
-            sent_from_here.extend(self.resolve(base, &mounted.origins));
-        }
-        if sent_from_here.iter().any(is_in_place) {
+        let own_path = normalize(&self.directory.path.join(&mounted.sent_as));
+        let has_sent_it = self
+            .of(&own_path)
+            .is_some_and(|origin| mounted.origins.contains(&origin));
+        if has_sent_it {
             return None;
         }
-        // The place in a repository is the same in all its checkouts, even if one of them is inside another.
-        let source = match self.repository_root().zip(mounted.in_repository.as_ref()) {
-            Some((root, path)) => self.unless_moved(root.join(path)),
-            None => {
-                // Only the project's own directory counts here, since two checkouts often have the same parent.
-                sent_from_here.extend(self.resolve(&self.directory.path, &mounted.outer_origins));
-                sent_from_here.pop()
+        let directory = self.find_directory(&mounted.positions, siblings)?;
+        // If that directory is gone, the project has moved as a whole.
+        if self.disk.find(&directory) == Found::Nothing {
+            return None;
+        }
+        let path = normalize(&directory.join(&mounted.sent_as));
+        if is_in_place(&path) {
+            None
+        } else {
+            Some(Source { directory, path })
+        }
+    }
+
+    /// Finds the directory that has these `positions`, by the most reliable anchor that both sides know.
+    fn find_directory(self, positions: &BTreeMap<String, String>, siblings: Siblings) -> Option<PathBuf> {
+        if let Some((root, position)) = self.repository_root().zip(positions.get(GIT_ANCHOR)) {
+            return Some(normalize(&root.join(position)));
+        }
+        for root in self.nearby_directories() {
+            let Some(position) = self.identity(root).and_then(|identity| positions.get(&identity)) else {
+                continue;
+            };
+            let is_sibling = root != self.directory.path && !position.is_empty();
+            if !is_sibling || siblings == Siblings::AreOtherDirectories {
+                return Some(normalize(&root.join(position)));
             }
-        };
-        source.filter(|path| !is_in_place(path))
+        }
+        Some(normalize(
+            &self.outermost_project().join(positions.get(COMPOSE_ANCHOR)?),
+        ))
     }
 
-    /// Returns the paths for those of the `origins` that are named after the directory `base`.
-    fn resolve(self, base: &Path, origins: &[String]) -> Vec<PathBuf> {
-        let Some(identity) = self.identity(base) else {
-            return Vec::new();
-        };
-        let rests = origins
-            .iter()
-            .filter_map(|origin| Path::new(origin).strip_prefix(&identity).ok());
-        rests.map(|rest| base.join(rest)).collect()
+    /// Returns the outermost of the nearby directories that has a Compose file, or else the project's own. The search
+    /// ends at the root of a Git working tree.
+    pub(crate) fn outermost_project(self) -> &'a Path {
+        let root = self.repository_root();
+        let has_compose_file = |directory: &Path| COMPOSE_FILES.iter().any(|file| self.has(directory, file));
+        let in_repository = self
+            .nearby_directories()
+            .filter(|directory| root.is_none_or(|root| directory.starts_with(root)));
+        let projects = in_repository.filter(|directory| has_compose_file(directory));
+        projects.last().unwrap_or(&self.directory.path)
     }
 
-    /// Returns `None` if the directory around the path is gone, because the project has then moved as a whole.
-    fn unless_moved(self, path: PathBuf) -> Option<PathBuf> {
-        let is_moved = self.disk.find(path.parent()?) == Found::Nothing;
-        if is_moved { None } else { Some(path) }
+    /// Returns the project's directory, and then the next ones above it.
+    fn nearby_directories(self) -> impl Iterator<Item = &'a Path> {
+        self.directory.path.ancestors().take(1 + OUTER_DIRECTORIES_MAX)
+    }
+
+    fn repository_root(self) -> Option<&'a Path> {
+        self.directory
+            .path
+            .ancestors()
+            .find(|directory| self.has(directory, ".git"))
+    }
+
+    fn has(self, directory: &Path, name: &str) -> bool {
+        self.disk.find(&directory.join(name)) != Found::Nothing
     }
 
     fn identity(self, directory: &Path) -> Option<String> {
         Some(short_digest(&self.disk.identity(directory)?))
-    }
-
-    /// Returns the root of the Git working tree that has the project's directory.
-    fn repository_root(self) -> Option<&'a Path> {
-        let mut directories = self.directory.path.ancestors();
-        directories.find(|directory| self.disk.find(&directory.join(".git")) != Found::Nothing)
     }
 }

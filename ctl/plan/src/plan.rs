@@ -7,11 +7,11 @@ mod adapt;
 mod describe;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use shoal_values::refusal::Refusal;
 
-use crate::directory::Directory;
+use crate::directory::{Directory, normalize};
 use crate::facts::Input;
 use crate::held_binds::HeldBinds;
 use crate::homes::SocketGroup;
@@ -101,20 +101,37 @@ impl<'a> Plan<'a> {
         refusals
     }
 
-    /// Refuses the paths that would get the wrong data, because the stack's copy is from another project directory.
+    /// Refuses the paths that would get the wrong data, because the stack was released from another project directory.
     fn check_directory(&self) -> Result<(), Refusal> {
-        if self.input.intent.uses_checkout {
+        let input = self.input;
+        if input.intent.uses_checkout {
             return Ok(());
         }
+        let new_paths: Vec<&PathBuf> = self.new_paths().collect();
         for update in &self.transfers.copies {
+            let copied_at = update.volume.on_nodes(input.swarm).map(|copy| copy.created_at).max();
             for path in update.paths.keys() {
-                other_directories::check_namesake(self.input, &update.volume, path)?;
+                other_directories::check_namesake(input, &update.volume, path)?;
+                if !new_paths.contains(&path) {
+                    other_directories::check_missed(input, path, copied_at)?;
+                }
             }
         }
         let trees = self.transfers.trees.iter().map(|tree| &tree.root);
         let immutable = trees.chain(self.transfers.inline_files.keys());
-        for path in self.new_paths().chain(immutable) {
-            other_directories::check_missed(self.input, path)?;
+        for path in new_paths.into_iter().chain(immutable) {
+            other_directories::check_missed(input, path, None)?;
+        }
+        for (path, storage) in &self.decisions {
+            if let Storage::Bind { source, reason, .. } = storage
+                && *reason == BindReason::Kept
+                && self.is_needed(path)
+            {
+                other_directories::check_earlier_place(input, path, &normalize(Path::new(source)))?;
+            }
+        }
+        for path in &self.uses.host_paths {
+            other_directories::check_host_path(input, path)?;
         }
         Ok(())
     }

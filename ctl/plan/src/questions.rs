@@ -39,7 +39,7 @@ impl Questions {
             .map(|mount| mount.path);
         let copies = existing_copies(input, &uses);
         let mut unnamed_copies = BTreeMap::new();
-        if !uses.all.is_empty() {
+        if !uses.all.is_empty() || !uses.host_paths.is_empty() {
             for record in input
                 .swarm
                 .volumes

@@ -46,12 +46,12 @@ pub struct MountedPath {
     /// The local paths from which it was copied, the latest last. Each is a directory's identity, and the rest of the path below
     /// that directory.
     pub origins: Vec<String>,
-    /// The latest origin in the same form, for each of the next directories above that one.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub outer_origins: Vec<String>,
-    /// The latest origin's path from the root of its Git working tree, if it was in one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub in_repository: Option<String>,
+    /// The path as the latest sender's files would write it, such as `./data`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub sent_as: String,
+    /// Where that sender's project directory is, below each of the anchors that `origins.rs` describes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub positions: BTreeMap<String, String>,
 }
 
 /// What a checkout is compared with, to find its edits of one path.

@@ -9,6 +9,7 @@ use shoal_values::refusal::Refusal;
 use super::changes::Change;
 use super::{ALL_EXECUTE, Comparison, LocalFile, OWNER_EXECUTES, Outcome, RemoteFiles};
 use crate::limits::ORIGINS_MAX;
+use crate::origins::GIT_ANCHOR;
 use crate::sent_record::{SentRecord, Version};
 
 /// The mode with which Docker creates the missing source of a bind mount.
@@ -158,9 +159,11 @@ impl Comparison<'_> {
                 known.origins.retain(|other| other != origin);
                 known.origins.push(origin.clone());
             }
-            if !mounted.origins.is_empty() {
-                known.outer_origins.clone_from(&mounted.outer_origins);
-                known.in_repository.clone_from(&mounted.in_repository);
+            if !mounted.positions.is_empty() {
+                // An export of the repository does not know its position in it.
+                known.positions.retain(|anchor, _| anchor == GIT_ANCHOR);
+                known.positions.extend(mounted.positions.clone());
+                known.sent_as.clone_from(&mounted.sent_as);
             }
             let excess = known.origins.len().saturating_sub(ORIGINS_MAX);
             known.origins.drain(..excess);

@@ -17,6 +17,7 @@ fn released(first: &'static str, services: &str, then: &'static str, repositorie
         world.put(root, Found::Directory);
         world.put(&format!("{root}/.git"), Found::Directory);
     }
+    world.put(first, Found::Directory);
     world.directory = first;
     assert!(world.up(services).starts_with("shop_files-"));
     world.directory = then;
@@ -92,4 +93,43 @@ fn the_place_in_a_repository_tells_another_directory_from_another_checkout() {
     );
     let mut renamed = released("/p/shop/deploy", DB, "/ci/job/infra", &repositories);
     assert!(renamed.up(DB).starts_with("shop_files-"));
+}
+
+#[test]
+fn a_nested_path_and_an_export_leave_the_guard_in_place() {
+    let services = "db: {volumes: [./data/db:/d]}";
+    let refusal = format!("{ELSEWHERE} ./data/db would get the data of ../data/db");
+    let mut world = released("/p/shop", services, "/export", &["/p/shop", "/ci/job"]);
+    assert!(world.up(services).starts_with("shop_files-"));
+    world.directory = "/ci/job/tests";
+    assert_eq!(world.up(services), refusal);
+
+    let mut world = released("/p/shop", services, "/export/tests", &[]);
+    world.put("/export", Found::Directory);
+    world.put("/export/compose.yaml", Found::TextFile);
+    assert_eq!(world.up(services), refusal);
+}
+
+#[test]
+fn a_subdirectory_does_not_get_the_real_directory_on_a_node() {
+    let mut world = World::on_node();
+    world.up(DB);
+    world.swarm.client_node = None;
+    world.put("/laptop/compose.yaml", Found::TextFile);
+    world.directory = "/laptop/tests";
+    assert_eq!(
+        world.up(DB),
+        format!("{ELSEWHERE} ./data would get the data of /p/shop/data")
+    );
+    world.directory = "/laptop";
+    assert_eq!(world.up(DB), "/p/shop/data");
+}
+
+#[test]
+fn a_sibling_or_an_absolute_path_does_not_read_a_frozen_copy() {
+    for volume in ["../deploy/data", "/p/shop/deploy/data"] {
+        let mut world = released("/p/shop/deploy", DB, "/p/shop/ops", &[]);
+        let refusal = format!("{ELSEWHERE} ../deploy/data would lack what its services have written");
+        assert_eq!(world.up(&format!("backup: {{volumes: ['{volume}:/d:ro']}}")), refusal);
+    }
 }
