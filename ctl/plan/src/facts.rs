@@ -55,6 +55,8 @@ pub struct SwarmFacts {
     /// The daemon that the client talks to, by its host name and format version.
     pub daemon_name: String,
     pub daemon_format: u32,
+    /// The time on that daemon's clock.
+    pub now: Timestamp,
     /// The stack's services and their tasks.
     pub services: Vec<Service>,
     pub tasks: Vec<Task>,

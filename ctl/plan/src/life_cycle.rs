@@ -13,12 +13,12 @@ use shoal_compose::{Dialect, Stack, StackService};
 use shoal_syntax::label::{CANARY, COMPOSE_CONTAINER, ROUTE, STOPPED};
 use shoal_values::refusal::Refusal;
 
-use crate::anonymous;
 use crate::container_names::CONTAINER_NAME_LABEL;
 use crate::directory::short_digest;
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::{Intent, Meaning, Names, Recreate};
 use crate::spec::{container, container_mut, has_home, is_bind, source_path};
+use crate::{anonymous, image_time};
 
 impl Intent {
     /// Applies `--scale` to the project.
@@ -156,6 +156,7 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
     labels.insert("com.docker.compose.project".to_owned(), input.stack.name.clone());
     labels.insert("com.docker.compose.service".to_owned(), written.key.clone());
     labels.insert("com.docker.compose.oneoff".to_owned(), "False".to_owned());
+    image_time::set_label(spec, input.swarm);
     let is_template = input.intent.one_off.as_ref() == Some(&spec.name);
     if let Some(name) = &written.container_name
         && !is_template

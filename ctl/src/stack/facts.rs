@@ -45,6 +45,7 @@ pub(super) async fn gather(
         nodes,
         daemon_name: info.name,
         daemon_format: info.format_version,
+        now: info.system_time.parse().unwrap_or_default(),
         services,
         ..SwarmFacts::default()
     };

@@ -7,14 +7,14 @@
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{ImageInspect, ReleaseRequest, Service, ServiceSpec, Timestamp};
+use shoal_api::types::{ImageInspect, ReleaseRequest, Service, ServiceSpec};
 use shoal_client::Client;
 use shoal_client::images::{pull_image, with_tag};
 use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService, default_image_name};
 use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
-use shoal_plan::{Builds, ImageUpdates, Intent, Names};
+use shoal_plan::{Builds, ImageUpdates, Intent, Names, image_deployed_at};
 use shoal_syntax::label::COMPOSE_CONTAINER;
 
 use super::images::{ImageFlags, Pin, Pins, digest, image};
@@ -42,11 +42,6 @@ pub(super) struct TaskBuild {
     pub(super) template: String,
     /// The ID of the image that the manager has under the name of the task's image, if it has one.
     pub(super) last_build: Option<String>,
-}
-
-/// The manager records when an image was pulled in whole seconds.
-fn whole_seconds(time: Timestamp) -> i128 {
-    time.unix_nanos() / 1_000_000_000
 }
 
 fn released_spec<'a>(request: &'a ReleaseRequest, service: &str) -> Option<&'a ServiceSpec> {
@@ -399,15 +394,21 @@ impl KeptImages<'_> {
     /// happens after a release through another manager, or by `service update`.
     async fn is_superseded(&self, name: &str, found: &ImageInspect, deployed: &Service) -> Result<bool, Error> {
         let is_from_registry = !found.repo_digests.is_empty();
-        let tagged_at = found.metadata.last_tag_time.map(whole_seconds);
-        let is_chosen_since = tagged_at >= Some(whole_seconds(deployed.updated_at));
         let Some(deployed_digest) = digest(&deployed.spec) else {
             return Ok(false);
         };
-        if !is_from_registry || is_chosen_since {
+        if !is_from_registry {
             return Ok(false);
         }
-        // A stop or a restart also updates a service, so the order of the two times does not decide this case.
+        // The manager records this time in whole seconds.
+        let tagged_at = found.metadata.last_tag_time;
+        if let Some(deployed_at) = image_deployed_at(&deployed.spec) {
+            return Ok(tagged_at < Some(deployed_at));
+        }
+        if tagged_at > Some(deployed.updated_at) {
+            return Ok(false);
+        }
+        // The last update may have been only a stop, so the later build wins.
         let deployed_image = manager_tags::fetch_version(self.client, name, deployed_digest, self.is_dry_run).await?;
         Ok(deployed_image.is_none_or(|deployed_image| deployed_image.created > found.created))
     }
