@@ -34,8 +34,9 @@ pub(super) async fn kill(args: KillArgs, project: &ProjectFlags, client: &Client
     } else {
         Deployed::fetch(client, project, &args.services).await?
     };
-    // Many programs reload their configuration at this signal.
-    if matches!(args.signal.to_uppercase().as_str(), "HUP" | "SIGHUP" | "1") {
+    // Many programs reload their configuration at these signals.
+    let signal = args.signal.to_uppercase();
+    if matches!(signal.trim_start_matches("SIG"), "HUP" | "1" | "USR1" | "USR2") {
         edits::warn(client, project).await;
     }
     kill_services(
