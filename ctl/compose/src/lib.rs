@@ -59,6 +59,14 @@ pub use security::seccomp_file;
 pub use variables::{Expansion, Lookup, expand, variable_name};
 pub use yaml::{TagPath, apply_tags, ignored_tag, with_line};
 
+/// The names of a Compose file, in the order in which they are tried.
+pub const FILE_NAMES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
+
 /// The objects of a stack, with the names that they have in the swarm.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stack {

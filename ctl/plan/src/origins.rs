@@ -10,6 +10,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use shoal_compose::FILE_NAMES;
+
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, short_digest};
 use crate::facts::{Disk, Found};
@@ -20,13 +22,6 @@ use crate::sent_record::MountedPath;
 pub(crate) const GIT_ANCHOR: &str = "git";
 /// The anchor that stands for the outermost directory with a Compose file.
 const COMPOSE_ANCHOR: &str = "compose";
-
-const COMPOSE_FILES: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yaml",
-    "docker-compose.yml",
-];
 
 /// Names local paths from the view of one project directory.
 #[derive(Clone, Copy)]
@@ -142,7 +137,7 @@ impl<'a> Origins<'a> {
     /// ends at the root of a Git working tree.
     pub(crate) fn outermost_project(self) -> &'a Path {
         let root = self.repository_root();
-        let has_compose_file = |directory: &Path| COMPOSE_FILES.iter().any(|file| self.has(directory, file));
+        let has_compose_file = |directory: &Path| FILE_NAMES.iter().any(|file| self.has(directory, file));
         let in_repository = self
             .nearby_directories()
             .filter(|directory| root.is_none_or(|root| directory.starts_with(root)));

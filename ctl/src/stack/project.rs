@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::Value;
 use shoal_compose as compose;
-use shoal_compose::{Dialect, Stack};
+use shoal_compose::{Dialect, FILE_NAMES, Stack};
 use shoal_console::error::Error;
 use shoal_console::input;
 
@@ -14,14 +14,6 @@ use super::load::{FileFlags, active_profiles, environment};
 use super::outline::Outline;
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
-
-/// The names of a Compose file, in the order in which they are tried.
-const NAMES: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yml",
-    "docker-compose.yaml",
-];
 
 #[derive(Args, Debug)]
 pub(super) struct ProjectFlags {
@@ -221,11 +213,11 @@ impl ProjectFlags {
 fn default_files(start: &Path) -> Vec<PathBuf> {
     let mut candidates = start
         .ancestors()
-        .flat_map(|directory| NAMES.map(|name| directory.join(name)));
+        .flat_map(|directory| FILE_NAMES.map(|name| directory.join(name)));
     let Some(main) = candidates.find(|file| file.is_file()) else {
         return Vec::new();
     };
-    let overrides = NAMES.map(|name| main.with_file_name(name.replace('.', ".override.")));
+    let overrides = FILE_NAMES.map(|name| main.with_file_name(name.replace('.', ".override.")));
     match overrides.into_iter().find(|file| file.is_file()) {
         Some(overlay) => vec![main, overlay],
         None => vec![main],
