@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::copies::CopyVolume;
 use crate::directory::Directory;
 use crate::facts::Disk;
-use crate::origins::{Origins, Siblings};
+use crate::origins::{Doubt, Origins};
 use crate::sent_record::SentRecord;
 
 /// The paths that some Compose files mount, in any profile.
@@ -39,7 +39,7 @@ impl NamedPaths {
         written.all(|(inner, mounted)| {
             is_named(&copy.local_path(inner))
                 && origins
-                    .find_misplaced(volume, inner, mounted, Siblings::AreCheckouts)
+                    .find_misplaced(volume, inner, mounted, Doubt::IsCheckout)
                     .is_none()
         })
     }

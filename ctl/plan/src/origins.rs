@@ -37,11 +37,12 @@ pub(crate) struct Source {
     pub(crate) path: PathBuf,
 }
 
-/// How to treat a directory that has the same parent as the one from which a copy was made.
+/// What to assume where only a Git working tree could tell another directory from another checkout.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Siblings {
-    AreCheckouts,
-    AreOtherDirectories,
+pub(crate) enum Doubt {
+    /// A directory beside the first is a checkout, and so is any if the first is gone.
+    IsCheckout,
+    IsOtherDirectory,
 }
 
 impl<'a> Origins<'a> {
@@ -65,6 +66,7 @@ impl<'a> Origins<'a> {
             origins: self.of(path).into_iter().collect(),
             sent_as: self.directory.relative(path).display().to_string(),
             positions,
+            chosen_at: None,
         }
     }
 
@@ -86,7 +88,7 @@ impl<'a> Origins<'a> {
         volume: &str,
         inner: &str,
         mounted: &MountedPath,
-        siblings: Siblings,
+        doubt: Doubt,
     ) -> Option<Source> {
         let is_in_place = |path: &Path| {
             let mut copies = path
@@ -95,17 +97,13 @@ impl<'a> Origins<'a> {
             copies.any(|copy| copy.name == volume && copy.key(path) == inner)
         };
         let own_path = normalize(&self.directory.path.join(&mounted.sent_as));
-        let has_sent_it = self
+        let has_sent_it_last = self
             .of(&own_path)
-            .is_some_and(|origin| mounted.origins.contains(&origin));
-        if has_sent_it {
+            .is_some_and(|origin| mounted.origins.last() == Some(&origin));
+        if has_sent_it_last {
             return None;
         }
-        let directory = self.find_directory(&mounted.positions, siblings)?;
-        // If that directory is gone, the project has moved as a whole.
-        if self.disk.find(&directory) == Found::Nothing {
-            return None;
-        }
+        let directory = self.find_directory(&mounted.positions, doubt)?;
         let path = normalize(&directory.join(&mounted.sent_as));
         if is_in_place(&path) {
             None
@@ -115,33 +113,58 @@ impl<'a> Origins<'a> {
     }
 
     /// Finds the directory that has these `positions`, by the most reliable anchor that both sides know.
-    fn find_directory(self, positions: &BTreeMap<String, String>, siblings: Siblings) -> Option<PathBuf> {
+    fn find_directory(self, positions: &BTreeMap<String, String>, doubt: Doubt) -> Option<PathBuf> {
         if let Some((root, position)) = self.repository_root().zip(positions.get(GIT_ANCHOR)) {
             return Some(normalize(&root.join(position)));
         }
+        let mut anchors = Vec::new();
         for root in self.nearby_directories() {
-            let Some(position) = self.identity(root).and_then(|identity| positions.get(&identity)) else {
-                continue;
-            };
-            let is_sibling = root != self.directory.path && !position.is_empty();
-            if !is_sibling || siblings == Siblings::AreOtherDirectories {
-                return Some(normalize(&root.join(position)));
+            if let Some(position) = self.identity(root).and_then(|identity| positions.get(&identity)) {
+                anchors.push((root, position));
             }
         }
-        Some(normalize(
-            &self.outermost_project().join(positions.get(COMPOSE_ANCHOR)?),
-        ))
+        if let Some(position) = positions.get(COMPOSE_ANCHOR) {
+            anchors.push((self.outermost_project(), position));
+        }
+        for (root, position) in anchors {
+            let directory = normalize(&root.join(position));
+            let is_beside = root != self.directory.path && !position.is_empty();
+            let is_gone = self.disk.find(&directory) == Found::Nothing;
+            if doubt == Doubt::IsOtherDirectory || !(is_beside || is_gone) {
+                return Some(directory);
+            }
+        }
+        None
+    }
+
+    /// Returns the position of the project's directory in its Git working tree.
+    pub(crate) fn git_position(self) -> Option<&'a Path> {
+        self.directory.path.strip_prefix(self.repository_root()?).ok()
+    }
+
+    /// Guesses the position in this Git working tree of a project directory on another machine. That is the longest end
+    /// of its path that has a Compose file here, or else the root.
+    pub(crate) fn guess_git_position(self, remote: &Path) -> Option<PathBuf> {
+        let root = self.repository_root()?;
+        let mut position: PathBuf = remote.components().skip(1).collect();
+        while !position.as_os_str().is_empty() {
+            let directory = root.join(&position);
+            if directory == self.directory.path || self.has_compose_file(&directory) {
+                break;
+            }
+            position = position.components().skip(1).collect();
+        }
+        Some(position)
     }
 
     /// Returns the outermost of the nearby directories that has a Compose file, or else the project's own. The search
     /// ends at the root of a Git working tree.
-    pub(crate) fn outermost_project(self) -> &'a Path {
+    fn outermost_project(self) -> &'a Path {
         let root = self.repository_root();
-        let has_compose_file = |directory: &Path| FILE_NAMES.iter().any(|file| self.has(directory, file));
         let in_repository = self
             .nearby_directories()
             .filter(|directory| root.is_none_or(|root| directory.starts_with(root)));
-        let projects = in_repository.filter(|directory| has_compose_file(directory));
+        let projects = in_repository.filter(|directory| self.has_compose_file(directory));
         projects.last().unwrap_or(&self.directory.path)
     }
 
@@ -150,11 +173,15 @@ impl<'a> Origins<'a> {
         self.directory.path.ancestors().take(1 + OUTER_DIRECTORIES_MAX)
     }
 
-    fn repository_root(self) -> Option<&'a Path> {
+    pub(crate) fn repository_root(self) -> Option<&'a Path> {
         self.directory
             .path
             .ancestors()
             .find(|directory| self.has(directory, ".git"))
+    }
+
+    fn has_compose_file(self, directory: &Path) -> bool {
+        FILE_NAMES.iter().any(|name| self.has(directory, name))
     }
 
     fn has(self, directory: &Path, name: &str) -> bool {

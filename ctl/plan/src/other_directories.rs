@@ -3,13 +3,19 @@
 
 use std::path::Path;
 
-use shoal_api::types::Timestamp;
+use shoal_api::types::{ServiceSpec, Timestamp};
+use shoal_syntax::label::HOME_PATHS_ON;
 use shoal_values::refusal::Refusal;
 
 use crate::copies::CopyVolume;
-use crate::directory::{Directory, overlap};
+use crate::directory::{Directory, normalize, overlap};
 use crate::facts::{CopyOnNode, Input};
-use crate::origins::{Origins, Siblings, Source};
+use crate::origins::{Doubt, Origins, Source};
+use crate::path_kinds::is_system_path;
+use crate::spec::{binds, source_path};
+
+/// The label with the position in its Git working tree of the project directory whose paths a service binds.
+const POSITION_LABEL: &str = "shoal-git-position";
 
 /// A path of a copy that was made from another project directory.
 struct Misplaced<'a> {
@@ -19,14 +25,14 @@ struct Misplaced<'a> {
     is_written: bool,
 }
 
-fn misplaced_paths<'a>(input: Input<'_>, copy: &'a CopyOnNode, siblings: Siblings) -> Vec<Misplaced<'a>> {
+fn misplaced_paths<'a>(input: Input<'_>, copy: &'a CopyOnNode, doubt: Doubt) -> Vec<Misplaced<'a>> {
     let origins = Origins {
         directory: &Directory::of(input.stack),
         disk: input.disk,
     };
     let mut found = Vec::new();
     for (inner, mounted) in copy.record.iter().flat_map(|record| &record.paths) {
-        if let Some(source) = origins.find_misplaced(&copy.volume, inner, mounted, siblings) {
+        if let Some(source) = origins.find_misplaced(&copy.volume, inner, mounted, doubt) {
             found.push(Misplaced {
                 inner,
                 source,
@@ -43,7 +49,7 @@ fn misplaced_paths<'a>(input: Input<'_>, copy: &'a CopyOnNode, siblings: Sibling
 /// Fails if another project directory has made that part of the volume.
 pub fn check_namesake(input: Input<'_>, volume: &CopyVolume, path: &Path) -> Result<(), Refusal> {
     let copies = volume.on_nodes(input.swarm);
-    let mut misplaced = copies.flat_map(|copy| misplaced_paths(input, copy, Siblings::AreCheckouts));
+    let mut misplaced = copies.flat_map(|copy| misplaced_paths(input, copy, Doubt::IsCheckout));
     match misplaced.find(|found| overlap(&volume.local_path(found.inner), path)) {
         Some(Misplaced { source, .. }) => {
             let namesake = Directory::of(input.stack).relative(&source.path);
@@ -53,21 +59,80 @@ pub fn check_namesake(input: Input<'_>, volume: &CopyVolume, path: &Path) -> Res
     }
 }
 
-/// Refuses to give a local path the `place` on a node at which an earlier release has bound it, if the project's
-/// directory is inside another Compose project, and the earlier one was not.
-pub(crate) fn check_earlier_place(input: Input<'_>, path: &Path, place: &Path) -> Result<(), Refusal> {
+/// Labels a service that binds a path of this checkout with the position of the project's directory. A service that
+/// binds an earlier checkout's paths takes the label from a deployed service that binds them.
+pub(crate) fn set_position_label(spec: &mut ServiceSpec, input: Input<'_>) {
+    if !spec.labels.contains_key(HOME_PATHS_ON) {
+        return;
+    }
     let directory = Directory::of(input.stack);
     let origins = Origins {
         directory: &directory,
         disk: input.disk,
     };
-    let outer = origins.outermost_project();
-    let is_nested = outer != directory.path && path.starts_with(&directory.path);
-    let has_same_position = path.strip_prefix(outer).is_ok_and(|position| place.ends_with(position));
-    if is_nested && !has_same_position {
-        return Err(refuse_namesake(input, path, place, outer));
+    let binds_checkout =
+        input.swarm.client_node.is_some() && binds(spec).any(|mount| source_path(mount).starts_with(&directory.path));
+    let position = if binds_checkout {
+        origins.git_position()
+    } else {
+        binds(spec).find_map(|mount| {
+            binders(input, &source_path(mount))
+                .into_iter()
+                .find_map(labelled_position)
+        })
+    };
+    if let Some(position) = position {
+        // The value is never empty, even for the root.
+        spec.labels
+            .insert(POSITION_LABEL.to_owned(), format!("/{}", position.display()));
     }
-    Ok(())
+}
+
+/// Returns the deployed services that bind a path, or a part of it.
+fn binders<'a>(input: Input<'a>, path: &Path) -> Vec<&'a ServiceSpec> {
+    let deployed = input.swarm.deployed_services().map(|service| &service.spec);
+    deployed
+        .filter(|spec| {
+            binds(spec).any(|mount| !is_system_path(&source_path(mount)) && overlap(&source_path(mount), path))
+        })
+        .collect()
+}
+
+fn labelled_position(spec: &ServiceSpec) -> Option<&Path> {
+    let label = spec.labels.get(POSITION_LABEL)?;
+    Some(Path::new(label.trim_start_matches('/')))
+}
+
+/// Refuses to give a path in the project the `place` on a node at which another project directory has bound it.
+pub(crate) fn check_earlier_place(input: Input<'_>, path: &Path, place: &Path) -> Result<(), Refusal> {
+    let directory = Directory::of(input.stack);
+    let Ok(inner) = path.strip_prefix(&directory.path) else {
+        return Ok(());
+    };
+    let earlier = place.ancestors().nth(inner.iter().count()).unwrap_or(place);
+    let origins = Origins {
+        directory: &directory,
+        disk: input.disk,
+    };
+    let Some((root, position)) = origins.repository_root().zip(origins.git_position()) else {
+        let is_below_earlier =
+            input.swarm.client_node.is_some() && directory.path != earlier && directory.path.starts_with(earlier);
+        if is_below_earlier {
+            return Err(refuse_namesake(input, path, place, earlier));
+        }
+        return Ok(());
+    };
+    let binders = binders(input, place);
+    // After `down`, the managers remember only the path.
+    let earlier_position = if binders.is_empty() {
+        origins.guess_git_position(earlier)
+    } else {
+        binders.into_iter().find_map(labelled_position).map(Path::to_owned)
+    };
+    match earlier_position {
+        Some(other) if other != position => Err(refuse_namesake(input, path, place, &normalize(&root.join(other)))),
+        Some(_) | None => Ok(()),
+    }
 }
 
 fn refuse_namesake(input: Input<'_>, path: &Path, namesake: &Path, other_directory: &Path) -> Refusal {
@@ -86,8 +151,16 @@ fn refuse_namesake(input: Input<'_>, path: &Path, namesake: &Path, other_directo
     )
 }
 
+/// Returns when a copy was created, or last chosen with `--use-checkout`.
+pub(crate) fn chosen_at(copy: &CopyOnNode) -> Timestamp {
+    let paths = copy.record.iter().flat_map(|record| record.paths.values());
+    paths
+        .filter_map(|mounted| mounted.chosen_at)
+        .fold(copy.created_at, Ord::max)
+}
+
 /// Refuses a local path whose data the stack has under another name. `copied_at` is when the path's own copy was
-/// created, if it has one. Only a later copy counts then, because the user has already chosen this one over the others.
+/// chosen, if it has one. Only a copy that was chosen later counts then.
 pub(crate) fn check_missed(input: Input<'_>, path: &Path, copied_at: Option<Timestamp>) -> Result<(), Refusal> {
     match written_sources(input, copied_at).find(|source| overlap(&source.path, path)) {
         Some(source) => Err(refuse_missed(input, &source)),
@@ -97,20 +170,23 @@ pub(crate) fn check_missed(input: Input<'_>, path: &Path, copied_at: Option<Time
 
 /// Like [`check_missed`], for a host path. From outside the swarm, that would be a node's path of the same name.
 pub(crate) fn check_host_path(input: Input<'_>, path: &Path) -> Result<(), Refusal> {
-    match written_sources(input, None).find(|source| path.starts_with(&source.path)) {
+    if is_system_path(path) {
+        return Ok(());
+    }
+    match written_sources(input, None).find(|source| overlap(&source.path, path)) {
         Some(source) => Err(refuse_missed(input, &source)),
         None => Ok(()),
     }
 }
 
-/// Returns the local paths that services have written to under other names, in the copies created after `since`.
+/// Returns the local paths that services have written to under other names, in the copies chosen after `since`.
 fn written_sources(input: Input<'_>, since: Option<Timestamp>) -> impl Iterator<Item = Source> {
     let copies = input
         .swarm
         .copies
         .iter()
-        .filter(move |copy| Some(copy.created_at) > since);
-    let misplaced = copies.flat_map(move |copy| misplaced_paths(input, copy, Siblings::AreOtherDirectories));
+        .filter(move |copy| Some(chosen_at(copy)) > since);
+    let misplaced = copies.flat_map(move |copy| misplaced_paths(input, copy, Doubt::IsOtherDirectory));
     misplaced.filter(|found| found.is_written).map(|found| found.source)
 }
 

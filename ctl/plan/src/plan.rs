@@ -109,7 +109,11 @@ impl<'a> Plan<'a> {
         }
         let new_paths: Vec<&PathBuf> = self.new_paths().collect();
         for update in &self.transfers.copies {
-            let copied_at = update.volume.on_nodes(input.swarm).map(|copy| copy.created_at).max();
+            let copied_at = update
+                .volume
+                .on_nodes(input.swarm)
+                .map(other_directories::chosen_at)
+                .max();
             for path in update.paths.keys() {
                 other_directories::check_namesake(input, &update.volume, path)?;
                 if !new_paths.contains(&path) {

@@ -52,6 +52,9 @@ pub struct MountedPath {
     /// Where that sender's project directory is, below each of the anchors that `origins.rs` describes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub positions: BTreeMap<String, String>,
+    /// When `--use-checkout` last chose this copy of the path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chosen_at: Option<Timestamp>,
 }
 
 /// What a checkout is compared with, to find its edits of one path.

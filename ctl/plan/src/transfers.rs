@@ -254,7 +254,10 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
         disk: input.disk,
     };
     for path in included {
-        let mounted = origins.describe(&path, uses.is_written(&path));
+        let mut mounted = origins.describe(&path, uses.is_written(&path));
+        if input.intent.uses_checkout {
+            mounted.chosen_at = Some(input.swarm.now);
+        }
         paths.insert(path, mounted);
     }
     Some(CopyUpdate {

@@ -155,6 +155,7 @@ impl Comparison<'_> {
         for (path, mounted) in &self.update.paths {
             let known = record.paths.entry(self.update.volume.key(path)).or_default();
             known.is_written |= mounted.is_written;
+            known.chosen_at = known.chosen_at.max(mounted.chosen_at);
             for origin in &mounted.origins {
                 known.origins.retain(|other| other != origin);
                 known.origins.push(origin.clone());

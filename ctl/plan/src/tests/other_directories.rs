@@ -92,7 +92,30 @@ fn the_place_in_a_repository_tells_another_directory_from_another_checkout() {
         format!("{ELSEWHERE} ./data would get the data of ../data")
     );
     let mut renamed = released("/p/shop/deploy", DB, "/ci/job/infra", &repositories);
+    assert_eq!(
+        renamed.up(DB),
+        format!("{ELSEWHERE} ./data would get the data of ../deploy/data")
+    );
+    renamed.intent.uses_checkout = true;
     assert!(renamed.up(DB).starts_with("shop_files-"));
+    renamed.intent.uses_checkout = false;
+    renamed.directory = "/p/shop/deploy";
+    assert_eq!(
+        renamed.up(DB),
+        format!("{ELSEWHERE} ./data would get the data of ../infra/data")
+    );
+}
+
+#[test]
+fn a_file_that_has_left_its_directory_does_not_start_empty() {
+    for repositories in [&["/p/shop"][..], &[]] {
+        let mut world = released("/p/shop/docker", "db: {volumes: [../data:/d]}", "/p/shop", repositories);
+        world.disk.entries.remove(Path::new("/p/shop/docker"));
+        assert_eq!(
+            world.up(DB),
+            format!("{ELSEWHERE} ./data would lack what its services have written")
+        );
+    }
 }
 
 #[test]
@@ -111,18 +134,33 @@ fn a_nested_path_and_an_export_leave_the_guard_in_place() {
 }
 
 #[test]
-fn a_subdirectory_does_not_get_the_real_directory_on_a_node() {
+fn another_directory_does_not_get_the_real_directory_on_a_node() {
     let mut world = World::on_node();
+    for path in [
+        "/p/shop/.git",
+        "/p/shop/deploy/data",
+        "/laptop/.git",
+        "/laptop/deploy/compose.yaml",
+    ] {
+        world.put(path, Found::Directory);
+    }
+    world.directory = "/p/shop/deploy";
     world.up(DB);
     world.swarm.client_node = None;
-    world.put("/laptop/compose.yaml", Found::TextFile);
-    world.directory = "/laptop/tests";
-    assert_eq!(
-        world.up(DB),
-        format!("{ELSEWHERE} ./data would get the data of /p/shop/data")
-    );
-    world.directory = "/laptop";
-    assert_eq!(world.up(DB), "/p/shop/data");
+    for is_down in [false, true] {
+        if is_down {
+            world.down();
+        }
+        for other in ["/laptop/tests", "/laptop"] {
+            world.directory = other;
+            assert_eq!(
+                world.up(DB),
+                format!("{ELSEWHERE} ./data would get the data of /p/shop/deploy/data")
+            );
+        }
+        world.directory = "/laptop/deploy";
+        assert_eq!(world.up(DB), "/p/shop/deploy/data");
+    }
 }
 
 #[test]
