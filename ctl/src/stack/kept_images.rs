@@ -15,7 +15,7 @@ use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
 use shoal_plan::{Builds, ImageUpdates, Intent, Names, image_deployed_at};
-use shoal_syntax::label::COMPOSE_CONTAINER;
+use shoal_syntax::label::{COMPOSE_CONTAINER, ONE_OFF_OF, STOPPED};
 
 use super::images::{ImageFlags, Pin, Pins, digest, image};
 use super::manager_tags::{self, inspect, is_version};
@@ -370,14 +370,19 @@ impl KeptImages<'_> {
         if is_same { Some(deployed) } else { None }
     }
 
-    /// Returns any deployed service of the project that has the same image as this one.
+    /// Returns any deployed service of the project that has the same image as this one. Outside the files, a stopped
+    /// one does not count, because it may be the template of a one-off task.
     fn deployed_sibling(&self, service: &StackService) -> Option<&Service> {
-        let mut siblings = self
-            .stack
-            .services
-            .iter()
-            .filter(|other| image(&other.spec) == image(&service.spec));
-        siblings.find_map(|sibling| self.deployed_with_same_image(sibling))
+        self.known.services.iter().find(|deployed| {
+            let labels = &deployed.spec.labels;
+            let is_in_files = self
+                .stack
+                .services
+                .iter()
+                .any(|other| other.spec.name == deployed.spec.name);
+            let is_lasting = is_in_files || !(labels.contains_key(STOPPED) || labels.contains_key(ONE_OFF_OF));
+            is_lasting && labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL)
+        })
     }
 
     /// Returns the manager's version of the named image, unless it is the one that a service's spec has.
