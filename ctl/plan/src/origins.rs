@@ -142,19 +142,22 @@ impl<'a> Origins<'a> {
         self.directory.path.strip_prefix(self.repository_root()?).ok()
     }
 
-    /// Guesses the position in this Git working tree of a project directory on another machine. That is the longest end
-    /// of its path that has a Compose file here, or else the root.
-    pub(crate) fn guess_git_position(self, remote: &Path) -> Option<PathBuf> {
-        let root = self.repository_root()?;
-        let mut position: PathBuf = remote.components().skip(1).collect();
+    /// Guesses which directory of this checkout stands for the `earlier` project directory on a node. That is the longest
+    /// end of its path that this checkout has with a Compose file, or else an outer project of which this one is a part.
+    pub(crate) fn guess_counterpart(self, earlier: &Path) -> Option<PathBuf> {
+        let outer = self.outermost_project();
+        let root = self.repository_root().unwrap_or(outer);
+        let mut position: PathBuf = earlier.components().skip(1).collect();
         while !position.as_os_str().is_empty() {
             let directory = root.join(&position);
             if directory == self.directory.path || self.has_compose_file(&directory) {
-                break;
+                // Without Git, that may as well be an earlier checkout beside this one.
+                let is_certain = self.repository_root().is_some() || root == self.directory.path;
+                return if is_certain { Some(directory) } else { None };
             }
             position = position.components().skip(1).collect();
         }
-        Some(position)
+        Some(outer.to_owned())
     }
 
     /// Returns the outermost of the nearby directories that has a Compose file, or else the project's own. The search

@@ -9,7 +9,7 @@ use shoal_values::refusal::Refusal;
 
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, overlap};
-use crate::facts::{CopyOnNode, Input};
+use crate::facts::{CopyOnNode, Found, Input};
 use crate::origins::{Doubt, Origins, Source};
 use crate::path_kinds::is_system_path;
 use crate::spec::{binds, source_path};
@@ -59,8 +59,8 @@ pub fn check_namesake(input: Input<'_>, volume: &CopyVolume, path: &Path) -> Res
     }
 }
 
-/// Labels a service that binds a path of this checkout with the position of the project's directory. A service that
-/// binds an earlier checkout's paths takes the label from a deployed service that binds them.
+/// Labels a service that binds project paths on a node with the position of the project's directory. A client without
+/// Git passes on the label of a deployed service that binds them.
 pub(crate) fn set_position_label(spec: &mut ServiceSpec, input: Input<'_>) {
     if !spec.labels.contains_key(HOME_PATHS_ON) {
         return;
@@ -70,17 +70,8 @@ pub(crate) fn set_position_label(spec: &mut ServiceSpec, input: Input<'_>) {
         directory: &directory,
         disk: input.disk,
     };
-    let binds_checkout =
-        input.swarm.client_node.is_some() && binds(spec).any(|mount| source_path(mount).starts_with(&directory.path));
-    let position = if binds_checkout {
-        origins.git_position()
-    } else {
-        binds(spec).find_map(|mount| {
-            binders(input, &source_path(mount))
-                .into_iter()
-                .find_map(labelled_position)
-        })
-    };
+    let deployed_position = || binds(spec).find_map(|mount| labelled_position(&binders(input, &source_path(mount))));
+    let position = origins.git_position().or_else(deployed_position);
     if let Some(position) = position {
         // The value is never empty, even for the root.
         spec.labels
@@ -98,8 +89,8 @@ fn binders<'a>(input: Input<'a>, path: &Path) -> Vec<&'a ServiceSpec> {
         .collect()
 }
 
-fn labelled_position(spec: &ServiceSpec) -> Option<&Path> {
-    let label = spec.labels.get(POSITION_LABEL)?;
+fn labelled_position<'a>(services: &[&'a ServiceSpec]) -> Option<&'a Path> {
+    let label = services.iter().find_map(|spec| spec.labels.get(POSITION_LABEL))?;
     Some(Path::new(label.trim_start_matches('/')))
 }
 
@@ -114,24 +105,24 @@ pub(crate) fn check_earlier_place(input: Input<'_>, path: &Path, place: &Path) -
         directory: &directory,
         disk: input.disk,
     };
-    let Some((root, position)) = origins.repository_root().zip(origins.git_position()) else {
-        let is_below_earlier =
-            input.swarm.client_node.is_some() && directory.path != earlier && directory.path.starts_with(earlier);
-        if is_below_earlier {
-            return Err(refuse_namesake(input, path, place, earlier));
-        }
-        return Ok(());
+    let recorded = labelled_position(&binders(input, place));
+    let other_directory = match origins.repository_root().zip(recorded) {
+        Some((root, position)) => Some(normalize(&root.join(position))),
+        None => origins.guess_counterpart(earlier),
     };
-    let binders = binders(input, place);
-    // After `down`, the managers remember only the path.
-    let earlier_position = if binders.is_empty() {
-        origins.guess_git_position(earlier)
-    } else {
-        binders.into_iter().find_map(labelled_position).map(Path::to_owned)
-    };
-    match earlier_position {
-        Some(other) if other != position => Err(refuse_namesake(input, path, place, &normalize(&root.join(other)))),
+    match other_directory {
+        Some(other) if other != directory.path => Err(refuse_namesake(input, path, place, &other)),
         Some(_) | None => Ok(()),
+    }
+}
+
+/// Says how to run the command for the other directory, or what to do if this checkout lacks it.
+fn advice_for(input: Input<'_>, other_directory: &Path) -> String {
+    let other = other_directory.display();
+    if input.disk.find(other_directory) == Found::Nothing {
+        format!("use a commit that has {other}, and run the command there")
+    } else {
+        format!("add --project-directory {other}, and write the paths relative to it")
     }
 }
 
@@ -144,9 +135,9 @@ fn refuse_namesake(input: Input<'_>, path: &Path, namesake: &Path, other_directo
             namesake.display()
         ),
         format!(
-            "for separate data, use another --project-name; to share it, add --project-directory {}; if you have moved \
-             the data along with the Compose file, run `up` with --use-checkout",
-            other_directory.display()
+            "for separate data, use another --project-name; to share it, {}; if the project has moved here and the path \
+             is written as before, add --use-checkout",
+            advice_for(input, other_directory)
         ),
     )
 }
@@ -198,9 +189,8 @@ fn refuse_missed(input: Input<'_>, source: &Source) -> Refusal {
             Directory::of(input.stack).relative(&source.path).display()
         ),
         format!(
-            "add --project-directory {}, and write the paths relative to it; or `fetch` the data that way, and add \
-             --use-checkout",
-            source.directory.display()
+            "{}; or `down` and `fetch` the data that way, and then add --use-checkout to start from the files here",
+            advice_for(input, &source.directory)
         ),
     )
 }

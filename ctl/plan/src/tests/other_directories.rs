@@ -147,7 +147,8 @@ fn another_directory_does_not_get_the_real_directory_on_a_node() {
     world.directory = "/p/shop/deploy";
     world.up(DB);
     world.swarm.client_node = None;
-    for is_down in [false, true] {
+    // The last round follows an `up` from the laptop, which must label the service again.
+    for is_down in [false, true, false] {
         if is_down {
             world.down();
         }
@@ -161,6 +162,21 @@ fn another_directory_does_not_get_the_real_directory_on_a_node() {
         world.directory = "/laptop/deploy";
         assert_eq!(world.up(DB), "/p/shop/deploy/data");
     }
+}
+
+#[test]
+fn a_subdirectory_of_a_project_does_not_get_the_directory_of_a_node_without_git() {
+    let mut world = World::on_node();
+    world.up(DB);
+    world.swarm.client_node = None;
+    world.put("/laptop/compose.yaml", Found::TextFile);
+    world.directory = "/laptop/tests";
+    assert_eq!(
+        world.up(DB),
+        format!("{ELSEWHERE} ./data would get the data of /p/shop/data")
+    );
+    world.directory = "/laptop";
+    assert_eq!(world.up(DB), "/p/shop/data");
 }
 
 #[test]
