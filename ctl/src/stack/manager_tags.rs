@@ -30,7 +30,8 @@ pub(super) fn is_version(image: &ImageInspect, digest: &str) -> bool {
 /// Moves the tag `name` to a registry's version, if the manager has it on another one. An image that is in no registry
 /// keeps its tag.
 pub(super) async fn update(client: &Client, name: &str, digest: &str) -> Result<(), Error> {
-    let Some(earlier) = inspect(client, name).await? else {
+    // The release does not depend on the manager's image, so it goes on if that cannot be read.
+    let Ok(Some(earlier)) = inspect(client, name).await else {
         return Ok(());
     };
     if earlier.repo_digests.is_empty() || is_version(&earlier, digest) {
