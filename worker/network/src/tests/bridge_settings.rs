@@ -14,6 +14,8 @@ fn try_start(host: &TestHost, bridges: BridgeSettings) -> Result<Networks, Netwo
     let reserved_subnets = vec!["10.61.0.0/24".parse().unwrap()];
     let config = NetworkConfig {
         bridges,
+        // A dropped actor's thread ends a little later, and its first verification could undo the next actor's work.
+        verify_period: None,
         ..host.config()
     };
     host.start_actor(config, async |actor| actor.open_local(reserved_subnets).await)
