@@ -18,9 +18,9 @@ use crate::facts::{Disk, Found};
 use crate::limits::OUTER_DIRECTORIES_MAX;
 use crate::sent_record::MountedPath;
 
-/// The anchor that stands for the root of a Git working tree.
+/// The key in `positions` for the path from the root of the Git working tree.
 pub(crate) const GIT_ANCHOR: &str = "git";
-/// The anchor that stands for the outermost directory with a Compose file.
+/// The key in `positions` for the path from the outermost directory that has a Compose file.
 const COMPOSE_ANCHOR: &str = "compose";
 
 /// Names local paths from the view of one project directory.
@@ -37,10 +37,10 @@ pub(crate) struct Source {
     pub(crate) path: PathBuf,
 }
 
-/// What to assume where only a Git working tree could tell another directory from another checkout.
+/// Without Git, a second checkout can look like another directory of the same checkout. This chooses the assumption.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Doubt {
-    /// A directory beside the first is a checkout, and so is any if the first is gone.
+    /// Assume a second checkout if the recorded directory is a sibling of this one, or no longer exists.
     IsCheckout,
     IsOtherDirectory,
 }
@@ -151,7 +151,7 @@ impl<'a> Origins<'a> {
         while !position.as_os_str().is_empty() {
             let directory = root.join(&position);
             if directory == self.directory.path || self.has_compose_file(&directory) {
-                // Without Git, that may as well be an earlier checkout beside this one.
+                // Without Git, the match could also be an earlier checkout in a sibling directory.
                 let is_certain = self.repository_root().is_some() || root == self.directory.path;
                 return if is_certain { Some(directory) } else { None };
             }
