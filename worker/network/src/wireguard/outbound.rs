@@ -12,7 +12,7 @@ use super::peers::{Peer, SessionTable};
 use super::segment::{clamp_segment_size, segments};
 use super::session::{MESSAGE_MAX, OVERHEAD};
 use super::socket::{BYTES_MAX, SEGMENTS_MAX, TunnelSocket};
-use crate::limits::TUNNEL_STOP_WAIT;
+use crate::limits::{PROBE_ETHERTYPE, TUNNEL_STOP_WAIT};
 use crate::netlink::TunQueue;
 
 /// Forwards packets until the tunnel stops or its device is deleted.
@@ -51,14 +51,29 @@ fn send(table: &SessionTable, header: &Header, packet: &mut [u8], batch: &mut Ba
         return;
     };
     let session = Arc::clone(peer.session());
+    // The kernel sends a batch without the flag "don't fragment", so a path MTU probe in it would pass a narrow link.
+    let travels_alone = is_probe(packet);
+    if travels_alone {
+        batch.flush(socket);
+    }
     let is_well_formed = segments(header, packet, |packet| {
         let buffer = batch.reserve(&peer, OVERHEAD + packet.len(), socket);
         let length = session.encrypt(packet, buffer);
         batch.commit(length, socket);
     });
+    if travels_alone {
+        batch.flush(socket);
+    }
     if !is_well_formed {
         tracing::trace!(?header, "dropped a malformed frame");
     }
+}
+
+/// Returns whether a VXLAN packet carries a probe frame.
+fn is_probe(packet: &[u8]) -> bool {
+    // The EtherType follows the UDP and VXLAN headers of 8 bytes each, and two MAC addresses.
+    const ETHERTYPE: usize = IPV6 + 8 + 8 + 12;
+    packet.get(ETHERTYPE..ETHERTYPE + 2) == Some(&PROBE_ETHERTYPE.to_be_bytes())
 }
 
 /// Returns the destination address of an IPv6 packet, or `None` for any other packet.
