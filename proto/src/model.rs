@@ -42,6 +42,7 @@ mod node;
 mod old_messages;
 mod peers;
 mod problem;
+mod project;
 mod release;
 mod route;
 mod route_options;
@@ -106,8 +107,8 @@ pub use health_report::{FailingRoute, FillingDisk, HealthReport, MemoryKills, Wo
 pub use home::{Home, HomeView};
 pub use id::{
     AlertChannelId, AttachmentId, BackupRecordId, CertificateId, ClusterId, ContainerKey, DataJobId, FloatingAddressId,
-    HomeId, Id, IdError, MoveId, NetworkId, NodeId, ProblemId, RevisionEntryId, RevisionId, SecretOrConfigId,
-    ServiceId, SilenceId, StackPolicyId, TaskId, UserId, VolumeId, VolumeRecordId,
+    HomeId, Id, IdError, MoveId, NetworkId, NodeId, ProblemId, ProjectRecordId, RevisionEntryId, RevisionId,
+    SecretOrConfigId, ServiceId, SilenceId, StackPolicyId, TaskId, UserId, VolumeId, VolumeRecordId,
 };
 pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,
@@ -132,6 +133,7 @@ pub use node::{
 };
 pub use peers::{PeerTable, Peers};
 pub use problem::{Announced, Problem, ProblemEnd, ProblemRecord, ProblemSubject, ProblemView};
+pub use project::ProjectRecord;
 pub use release::{
     Condition, EntryStage, OneOff, Release, ReleaseFailure, ReleasePolicy, ReleaseTarget, RevisionEntry,
     RevisionOrigin, RevisionState, RevisionView, STACK_LABEL, StackRevision, StackSpecs,

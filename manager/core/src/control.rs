@@ -2,6 +2,7 @@
 
 mod delete_retry;
 mod homes;
+mod projects;
 mod read;
 mod route_pauses;
 mod volume_records;

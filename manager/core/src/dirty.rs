@@ -124,6 +124,7 @@ impl Dirty {
             | Change::Silence(_)
             | Change::FloatingAddress(_)
             | Change::User(_)
+            | Change::ProjectRecord(_)
             | Change::StackPolicy(_) => {}
             Change::Cluster(cluster) => self.mark_cluster(cluster, tables),
         }

@@ -211,6 +211,7 @@ impl Dispatcher {
             | Change::AlertChannel(_)
             | Change::Silence(_)
             | Change::User(_)
+            | Change::ProjectRecord(_)
             | Change::StackPolicy(_) => {}
             Change::Volume(volume) => self.on_volume_change(volume),
             Change::BackupRecord(object) => self.on_backup_record_change(object, tables),

@@ -20,6 +20,7 @@ mod networks;
 mod node_usage;
 mod nodes;
 mod pending_state;
+mod projects;
 pub(crate) mod required;
 mod revisions;
 mod routes;

@@ -288,6 +288,13 @@ impl ControlClient {
         call!(self, ControlRequest::ListHomes { stack: stack.to_owned() }, ControlReply::Homes(views) => views)
     }
 
+    pub(super) async fn project_directories(&self, stack: &str) -> Result<Option<String>, ApiError> {
+        let request = ControlRequest::GetProjectDirectories {
+            stack: stack.to_owned(),
+        };
+        call!(self, request, ControlReply::ProjectDirectories(directories) => directories)
+    }
+
     /// Returns the notes for the user.
     pub(super) async fn forget_home(&self, service: &str, node: &str) -> Result<Vec<String>, ApiError> {
         let request = ControlRequest::ForgetHome {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use serde_json::Value;
 use shoal_api::types::{
     Home, NetworkCreateRequest, OneOffSpec, ReleaseOptions, ReleaseRequest, ReleaseService, Revision, RollbackRequest,
     VolumeForgetResponse,
@@ -145,6 +146,22 @@ impl ReleaseBackend for Releases {
             .into_iter()
             .map(convert::api_home)
             .collect())
+    }
+
+    async fn project_directories(&self, stack: &str) -> Result<Vec<Value>, ApiError> {
+        let Some(stored) = self.swarm.control()?.project_directories(stack).await? else {
+            return Ok(Vec::new());
+        };
+        serde_json::from_str(&stored)
+            .map_err(|error| ApiError::system(format!("the record of stack {stack}'s directories is damaged: {error}")))
+    }
+
+    async fn set_project_directories(&self, stack: &str, directories: Vec<Value>) -> Result<(), ApiError> {
+        let request = ControlRequest::SetProjectDirectories {
+            stack: stack.to_owned(),
+            directories: Value::Array(directories).to_string(),
+        };
+        self.swarm.control()?.execute(request).await
     }
 
     async fn forget_home(&self, service: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {

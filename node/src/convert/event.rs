@@ -73,6 +73,7 @@ fn change_event(change: &Change, now: Timestamp) -> Option<EventMessage> {
         | Change::Silence(_)
         | Change::FloatingAddress(_)
         | Change::User(_)
+        | Change::ProjectRecord(_)
         | Change::StackPolicy(_)
         | Change::Cluster(_)
         | Change::Move(_) => None,

@@ -211,6 +211,10 @@ pub enum ControlRequest {
     /// Pauses a host's routes, or resumes them without `pause`. Waits until the nodes have applied it, or until a
     /// timeout. Reply: `Done` or `Lagging`.
     PauseHost { host: String, pause: Option<HostPause> },
+    /// Reply: `ProjectDirectories`.
+    GetProjectDirectories { stack: String },
+    /// Replaces the content of a stack's [`ProjectRecord`](super::ProjectRecord). Reply: `Done`.
+    SetProjectDirectories { stack: String, directories: String },
 }
 
 /// Selects the spec that an update applies.
@@ -302,6 +306,8 @@ pub enum ControlReply {
     VolumeRecords(Vec<VolumeRecordView>),
     /// Sorted by service.
     Homes(Vec<HomeView>),
+    /// `None` if the stack has no record.
+    ProjectDirectories(Option<String>),
     Problems(Vec<ProblemView>),
     Floating(Box<FloatingStatus>),
     Alerts {

@@ -181,6 +181,8 @@ identifiers! {
     UserId,
     /// Identifies the allowances of a stack.
     StackPolicyId,
+    /// Identifies the record of a stack's project directories.
+    ProjectRecordId,
     /// Identifies one occurrence of a problem.
     ProblemId,
     /// Identifies a destination of notifications.

@@ -143,6 +143,7 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         // every user, or about an object that was checked when the request was authorized.
         ControlReply::Revisions(_)
         | ControlReply::Homes(_)
+        | ControlReply::ProjectDirectories(_)
         | ControlReply::Floating(_)
         | ControlReply::Done
         | ControlReply::Nodes(_)

@@ -172,10 +172,12 @@ impl Check<'_> {
             Request::Plan { what_if } => self.plan(what_if),
             Request::PromoteService { reference, version: _ } => self.promote(find_service(tables, reference)?),
             Request::Release { release } | Request::CheckRelease { release } => self.release(release),
-            Request::ListRevisions { stack, .. } | Request::ListHomes { stack } => self.stack(Right::View, stack),
-            Request::RemoveRevisions { stack } | Request::FindKeptImage { stack, .. } => {
-                self.stack(Right::Deploy, stack)
-            }
+            Request::ListRevisions { stack, .. }
+            | Request::ListHomes { stack }
+            | Request::GetProjectDirectories { stack } => self.stack(Right::View, stack),
+            Request::RemoveRevisions { stack }
+            | Request::FindKeptImage { stack, .. }
+            | Request::SetProjectDirectories { stack, .. } => self.stack(Right::Deploy, stack),
             Request::CreateNetwork { spec } => self
                 .allow_list(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
                     list.network(spec)

@@ -45,6 +45,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ListVolumeOperations
         | Request::ListVolumeRecords
         | Request::ListHomes { .. }
+        | Request::GetProjectDirectories { .. }
         | Request::ListProblems { .. }
         | Request::ListAlerts
         | Request::GetFloating
@@ -74,6 +75,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ReportVolume { .. }
         | Request::ForgetVolume { .. }
         | Request::ForgetHome { .. }
+        | Request::SetProjectDirectories { .. }
         | Request::PauseHost { .. }
         | Request::Alert { .. }
         | Request::CreateMove { .. }
@@ -167,6 +169,9 @@ impl Reader<'_> {
                 ControlReply::VolumeOperations(volumes::controller_operations(tables))
             }
             ControlRequest::ListVolumeRecords => ControlReply::VolumeRecords(volume_records::list(tables)),
+            ControlRequest::GetProjectDirectories { stack } => {
+                ControlReply::ProjectDirectories(tables.project_of(stack).map(|record| record.directories.clone()))
+            }
             ControlRequest::ListHomes { stack } => ControlReply::Homes(groups::list(tables, stack)),
             ControlRequest::CheckRelease { release } => admit::check(tables, self.volumes, self.now, release)?,
             ControlRequest::ListRevisions { stack, number } => {

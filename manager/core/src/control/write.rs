@@ -5,7 +5,7 @@ use shoal_proto::model::{
     NodeSpec, Role, Rotation, Version,
 };
 
-use super::{homes, route_pauses, volume_records, volumes};
+use super::{homes, projects, route_pauses, volume_records, volumes};
 use crate::access::users;
 use crate::admission::{
     admit_route_defaults, check_at_most_one_tasks, check_cluster_update, check_network_removal, check_node_removal,
@@ -98,6 +98,9 @@ fn apply(
         }
         ControlRequest::ForgetVolume { name, node } => volume_records::forget(pending_state, random, &name, &node),
         ControlRequest::ForgetHome { service, node } => homes::forget(pending_state, random, &service, &node),
+        ControlRequest::SetProjectDirectories { stack, directories } => {
+            projects::set(pending_state, random, stack, directories)
+        }
         ControlRequest::RequestBackupAction { reference, request } => {
             backups::requests::apply(pending_state, random, &reference, &request)
         }

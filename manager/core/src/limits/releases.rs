@@ -50,3 +50,13 @@ pub(crate) const PLACEMENT_WAIT: Duration = Duration::from_secs(10);
 
 /// How long the scheduler is given after a task's end to place another task in the room that was freed.
 pub(crate) const PLACEMENT_SETTLE: Duration = Duration::from_millis(200);
+
+/// The size of a stack's record of project directories. It has room for a thousand mounted paths.
+pub(crate) const PROJECT_RECORD_BYTES: usize = 64 << 10;
+
+/// The stacks with such a record. Together, the records then take at most a quarter of a gigabyte.
+pub(crate) const PROJECT_RECORDS_MAX: usize = 4096;
+
+/// How long the record of a stack without services or data is kept. A client writes it before its first release, which
+/// may take this long to send.
+pub(crate) const PROJECT_RECORD_GRACE: Duration = Duration::from_hours(24);

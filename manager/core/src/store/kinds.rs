@@ -92,6 +92,10 @@ macro_rules! with_kinds {
                 list: "floating_addresses", get: floating_address, all: floating_addresses, set: set_floating_address,
                 weight: VOLUME_RECORD_WEIGHT, order: 5
             }
+            ProjectRecord(ProjectRecordId) {
+                list: "project_records", get: project_record, all: project_records, set: set_project_record,
+                weight: SERVICE_WEIGHT, order: 5
+            }
         }
     };
 }

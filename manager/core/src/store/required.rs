@@ -103,6 +103,7 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
     match request {
         // An older leader would give the task the service's own volumes.
         Request::RunTask { one_off, .. } if one_off.fresh_volumes => V17,
+        Request::GetProjectDirectories { .. } | Request::SetProjectDirectories { .. } => V17,
         Request::PauseHost { .. } => V16,
         Request::GetFloating => FormatVersion::V15,
         Request::ListProblems { .. } | Request::ListAlerts | Request::Alert { .. } => V14,
@@ -221,6 +222,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => {
             for_service(&object.spec).max(V11)
         }
+        Write::ProjectRecord { .. } => V17,
         Write::FloatingAddress { .. } => FormatVersion::V15,
         Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,
@@ -270,6 +272,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             | ObjectKey::Volume(_) => V1,
             ObjectKey::Move(_) => FormatVersion::V5,
             ObjectKey::VolumeRecord(_) => V6,
+            ObjectKey::ProjectRecord(_) => V17,
             ObjectKey::Home(_) => V13,
             ObjectKey::ProblemRecord(_) | ObjectKey::AlertChannel(_) | ObjectKey::Silence(_) => V14,
             ObjectKey::FloatingAddress(_) => FormatVersion::V15,

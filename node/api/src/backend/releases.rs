@@ -3,6 +3,7 @@
 //! A release applies a new version of a whole stack, and a revision is its record. A service's home is the node that
 //! has its data. A one-off task runs a command with a service's spec, in a temporary job.
 
+use serde_json::Value;
 use shoal_boxed_async::boxed_async;
 
 use crate::ApiError;
@@ -28,6 +29,11 @@ pub trait ReleaseBackend: Send + Sync + 'static {
 
     /// Returns the homes of the stack's services, sorted by service.
     async fn homes(&self, stack: &str) -> Result<Vec<Home>, ApiError>;
+
+    /// Returns the entries that a client has stored about the stack's project directories. Only clients interpret them.
+    async fn project_directories(&self, stack: &str) -> Result<Vec<Value>, ApiError>;
+
+    async fn set_project_directories(&self, stack: &str, directories: Vec<Value>) -> Result<(), ApiError>;
 
     /// Drops the record that `node` is the home of a service and of the services that share its data. This also works
     /// for a node that has been removed.

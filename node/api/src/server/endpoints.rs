@@ -108,6 +108,8 @@ endpoints! {
     GET    "/shoal/stacks/{name}/revisions/{number}" View Stacks => releases::inspect;
     POST   "/shoal/stacks/{name}/rollback" Deploy Stacks => releases::roll_back;
     GET    "/shoal/stacks/{name}/homes" View Stacks => releases::homes;
+    GET    "/shoal/stacks/{name}/directories" View Stacks => releases::directories;
+    PUT    "/shoal/stacks/{name}/directories" Deploy Stacks => releases::set_directories;
     DELETE "/shoal/services/{id}/home" Administer Swarm => releases::forget_home;
     GET    "/shoal/stacks/{name}/files/{digest}" Deploy Stacks => image_transfer::find_project_files;
     PUT    "/shoal/stacks/{name}/files/{digest}" Deploy Stacks => image_transfer::add_project_files, Streamed;

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
+use serde_json::Value;
 
 use super::app::App;
 use super::call::Call;
@@ -54,6 +55,19 @@ pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn homes(app: &App, call: &Call) -> HandlerResult {
     response::json(&app.backend.releases.homes(call.object()).await?)
+}
+
+pub(super) async fn directories(app: &App, call: &Call) -> HandlerResult {
+    response::json(&app.backend.releases.project_directories(call.object()).await?)
+}
+
+pub(super) async fn set_directories(app: &App, call: &Call) -> HandlerResult {
+    let directories: Vec<Value> = call.json()?;
+    app.backend
+        .releases
+        .set_project_directories(call.object(), directories)
+        .await?;
+    response::empty(StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn forget_home(app: &App, call: &Call) -> HandlerResult {

@@ -181,6 +181,7 @@ impl CommittedState {
             | Change::Silence(_)
             | Change::FloatingAddress(_)
             | Change::User(_)
+            | Change::ProjectRecord(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_) => {}
             Change::Node(difference) => return self.node(difference, request_log),
@@ -217,6 +218,7 @@ impl CommittedState {
             | Change::Silence(_)
             | Change::FloatingAddress(_)
             | Change::User(_)
+            | Change::ProjectRecord(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_)
             | Change::Move(_) => None,

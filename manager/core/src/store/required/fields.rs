@@ -141,6 +141,7 @@ checked_fields! {
     Silence { id, meta, scope, until, author, comment }
     SilenceScope { problem, stack, service, node }
     FloatingAddress { id, meta, address, holder, previous }
+    ProjectRecord { id, meta, stack, directories }
     StackPolicy { id, meta, stack, allowed }
     Standby { copy, point }
     StagedCopy { id, node }

@@ -1,5 +1,6 @@
 //! Records the requests for revisions and one-off tasks.
 
+use serde_json::Value;
 use shoal_api::types::{Home, OneOffSpec, ReleaseRequest, Revision, RollbackRequest, VolumeForgetResponse};
 use shoal_api::{ApiError, ReleaseBackend, RunGuard};
 use shoal_boxed_async::boxed_async;
@@ -35,6 +36,16 @@ impl ReleaseBackend for Fake {
             paths: vec!["/srv/db".into()],
             ..Home::default()
         }])
+    }
+
+    async fn project_directories(&self, stack: &str) -> Result<Vec<Value>, ApiError> {
+        self.record(format!("project_directories({stack})"));
+        Ok(Vec::new())
+    }
+
+    async fn set_project_directories(&self, stack: &str, directories: Vec<Value>) -> Result<(), ApiError> {
+        self.record(format!("set_project_directories({stack}, {})", directories.len()));
+        Ok(())
     }
 
     async fn forget_home(&self, service: &str, node: &str) -> Result<VolumeForgetResponse, ApiError> {
