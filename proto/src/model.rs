@@ -34,6 +34,7 @@ mod lease;
 mod load_report;
 mod log;
 mod log_options;
+mod maintenance;
 mod meta;
 mod middleware;
 mod moves;
@@ -107,8 +108,8 @@ pub use health_report::{FailingRoute, FillingDisk, HealthReport, MemoryKills, Wo
 pub use home::{Home, HomeView};
 pub use id::{
     AlertChannelId, AttachmentId, BackupRecordId, CertificateId, ClusterId, ContainerKey, DataJobId, FloatingAddressId,
-    HomeId, Id, IdError, MoveId, NetworkId, NodeId, ProblemId, ProjectRecordId, RevisionEntryId, RevisionId,
-    SecretOrConfigId, ServiceId, SilenceId, StackPolicyId, TaskId, UserId, VolumeId, VolumeRecordId,
+    HomeId, Id, IdError, MaintenanceRunId, MoveId, NetworkId, NodeId, ProblemId, ProjectRecordId, RevisionEntryId,
+    RevisionId, SecretOrConfigId, ServiceId, SilenceId, StackPolicyId, TaskId, UserId, VolumeId, VolumeRecordId,
 };
 pub use image_distribution::{
     HeldImage, ImageAnswer, ImageDigest, ImageDigestError, ImageGrant, ImagePeer, ImagePlan, ImageReport, ImageRequest,
@@ -118,6 +119,7 @@ pub use lease::{LEASE, LEASE_EXPIRY};
 pub use load_report::{CanaryCounts, FaultCounts, LoadReport, RequestCounts, RequestFault};
 pub use log::{LogOptions, LogRequest, LogRequestId, LogResume, LogTarget};
 pub use log_options::{LOG_DRIVERS, LOG_FILES_MAX, LogAddress, LogConfig, LogFormat, SyslogHeader};
+pub use maintenance::{MaintenancePurpose, MaintenanceRequest, MaintenanceRun, MaintenanceView, RunDriver, RunState};
 pub use meta::{Labels, Meta, Timestamp, Version};
 pub use middleware::{ForwardAuth, HostPause, Middleware, RateLimit, Redirect, TaskTls};
 pub use moves::{

@@ -137,6 +137,7 @@ fn change(change: &shoal_manager_core::Change) -> String {
         Change::FloatingAddress(difference) => format!("floating address {:?}", difference.after),
         Change::User(difference) => format!("user {:?}", difference.after),
         Change::ProjectRecord(difference) => format!("project record {:?}", difference.after),
+        Change::MaintenanceRun(difference) => format!("maintenance run {:?}", difference.after),
         Change::StackPolicy(difference) => format!("policy {:?}", difference.after),
         Change::BackupRecord(difference) => format!("backup record {:?}", difference.after),
         Change::Certificate(difference) => format!(

@@ -125,6 +125,7 @@ impl Dirty {
             | Change::FloatingAddress(_)
             | Change::User(_)
             | Change::ProjectRecord(_)
+            | Change::MaintenanceRun(_)
             | Change::StackPolicy(_) => {}
             Change::Cluster(cluster) => self.mark_cluster(cluster, tables),
         }

@@ -212,6 +212,7 @@ impl Dispatcher {
             | Change::Silence(_)
             | Change::User(_)
             | Change::ProjectRecord(_)
+            | Change::MaintenanceRun(_)
             | Change::StackPolicy(_) => {}
             Change::Volume(volume) => self.on_volume_change(volume),
             Change::BackupRecord(object) => self.on_backup_record_change(object, tables),

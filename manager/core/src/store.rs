@@ -14,6 +14,7 @@ mod floating;
 mod homes;
 mod index;
 mod kinds;
+mod maintenance;
 pub(crate) mod mounts;
 mod moves;
 mod networks;

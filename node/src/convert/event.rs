@@ -74,6 +74,7 @@ fn change_event(change: &Change, now: Timestamp) -> Option<EventMessage> {
         | Change::FloatingAddress(_)
         | Change::User(_)
         | Change::ProjectRecord(_)
+        | Change::MaintenanceRun(_)
         | Change::StackPolicy(_)
         | Change::Cluster(_)
         | Change::Move(_) => None,

@@ -183,6 +183,8 @@ identifiers! {
     StackPolicyId,
     /// Identifies the record of a stack's project directories.
     ProjectRecordId,
+    /// Identifies a run of maintenance. Never reused.
+    MaintenanceRunId,
     /// Identifies one occurrence of a problem.
     ProblemId,
     /// Identifies a destination of notifications.

@@ -15,6 +15,7 @@ pub mod host_access;
 pub mod human;
 pub mod json_keys;
 pub mod label;
+pub mod maintenance;
 pub mod namespaces;
 pub mod problem;
 pub mod project_files;

@@ -96,6 +96,10 @@ macro_rules! with_kinds {
                 list: "project_records", get: project_record, all: project_records, set: set_project_record,
                 weight: SERVICE_WEIGHT, order: 5
             }
+            MaintenanceRun(MaintenanceRunId) {
+                list: "maintenance_runs", get: maintenance_run, all: maintenance_runs, set: set_maintenance_run,
+                weight: VOLUME_RECORD_WEIGHT, order: 5
+            }
         }
     };
 }

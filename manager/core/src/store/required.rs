@@ -222,7 +222,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => {
             for_service(&object.spec).max(V11)
         }
-        Write::ProjectRecord { .. } => V17,
+        Write::ProjectRecord { .. } | Write::MaintenanceRun { .. } => V17,
         Write::FloatingAddress { .. } => FormatVersion::V15,
         Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,
@@ -272,7 +272,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             | ObjectKey::Volume(_) => V1,
             ObjectKey::Move(_) => FormatVersion::V5,
             ObjectKey::VolumeRecord(_) => V6,
-            ObjectKey::ProjectRecord(_) => V17,
+            ObjectKey::ProjectRecord(_) | ObjectKey::MaintenanceRun(_) => V17,
             ObjectKey::Home(_) => V13,
             ObjectKey::ProblemRecord(_) | ObjectKey::AlertChannel(_) | ObjectKey::Silence(_) => V14,
             ObjectKey::FloatingAddress(_) => FormatVersion::V15,

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{
-    Cluster, FloatingAddress, FloatingAddressId, Id, Meta, Network, NetworkId, Node, NodeId, PortProtocol,
-    ProjectRecord, ProjectRecordId, Role, SecretOrConfig, SecretOrConfigId, Service, ServiceId, Task, TaskId, TaskSpec,
-    Timestamp, Version,
+    Cluster, FloatingAddress, FloatingAddressId, Id, MaintenanceRun, MaintenanceRunId, Meta, Network, NetworkId, Node,
+    NodeId, PortProtocol, ProjectRecord, ProjectRecordId, Role, SecretOrConfig, SecretOrConfigId, Service, ServiceId,
+    Task, TaskId, TaskSpec, Timestamp, Version,
 };
 
 use super::alerts::Alerts;
@@ -41,6 +41,7 @@ pub struct Tables {
     pub(super) floating_addresses: CowMap<FloatingAddressId, Arc<FloatingAddress>>,
     pub(super) homes: Homes,
     pub(super) project_records: CowMap<ProjectRecordId, Arc<ProjectRecord>>,
+    pub(super) maintenance_runs: CowMap<MaintenanceRunId, Arc<MaintenanceRun>>,
     pub(super) moves: Moves,
     pub(super) backup_records: BackupRecords,
     pub(super) users: Users,

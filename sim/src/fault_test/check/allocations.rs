@@ -182,6 +182,7 @@ impl CommittedState {
             | Change::FloatingAddress(_)
             | Change::User(_)
             | Change::ProjectRecord(_)
+            | Change::MaintenanceRun(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_) => {}
             Change::Node(difference) => return self.node(difference, request_log),
@@ -219,6 +220,7 @@ impl CommittedState {
             | Change::FloatingAddress(_)
             | Change::User(_)
             | Change::ProjectRecord(_)
+            | Change::MaintenanceRun(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_)
             | Change::Move(_) => None,

@@ -140,6 +140,7 @@ impl History {
             Change::FloatingAddress(difference) => difference.after.as_deref().map(digest),
             Change::User(difference) => difference.after.as_deref().map(digest),
             Change::ProjectRecord(difference) => difference.after.as_deref().map(digest),
+            Change::MaintenanceRun(difference) => difference.after.as_deref().map(digest),
             Change::StackPolicy(difference) => difference.after.as_deref().map(digest),
             Change::BackupRecord(difference) => difference.after.as_deref().map(digest),
             Change::Certificate(difference) => difference.after.as_deref().map(digest),

@@ -142,6 +142,7 @@ checked_fields! {
     SilenceScope { problem, stack, service, node }
     FloatingAddress { id, meta, address, holder, previous }
     ProjectRecord { id, meta, stack, directories }
+    MaintenanceRun { id, meta, owner, purpose, arguments, driver, renewed_at, granted }
     StackPolicy { id, meta, stack, allowed }
     Standby { copy, point }
     StagedCopy { id, node }
