@@ -31,6 +31,7 @@ mod labels;
 mod leader;
 pub mod limits;
 mod lookup;
+mod maintenance;
 mod moves;
 mod names;
 mod objects;

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use super::{
     AccessRequest, AlertChannel, AlertRequest, Availability, BackupAction, BackupView, Certificate, CertificateId,
     Cluster, ClusterSpec, CronStatus, CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostPause,
-    HostVerification, MoveRequest, MoveView, Network, NetworkId, NetworkSpec, Node, NodeId, NodeSpec, OneOff,
-    ProblemView, Reachability, Release, RevisionView, Rotation, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
-    SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec, Silence, Survival, Task, TaskEndpoint,
-    TaskExplanation, TaskState, Timestamp, Version, Volume, VolumeId, VolumeOperation, VolumeOutcome, VolumeRecordView,
-    VolumeSpec, WhatIf,
+    HostVerification, MaintenanceRequest, MaintenanceView, MoveRequest, MoveView, Network, NetworkId, NetworkSpec,
+    Node, NodeId, NodeSpec, OneOff, ProblemView, Reachability, Release, RevisionView, Rotation, SecretOrConfig,
+    SecretOrConfigId, SecretOrConfigKind, SecretOrConfigSpec, Service, ServiceExplanation, ServiceId, ServiceSpec,
+    Silence, Survival, Task, TaskEndpoint, TaskExplanation, TaskState, Timestamp, Version, Volume, VolumeId,
+    VolumeOperation, VolumeOutcome, VolumeRecordView, VolumeSpec, WhatIf,
 };
 
 /// How a user refers to an object: its ID, its name, or an unambiguous ID prefix.
@@ -215,6 +215,10 @@ pub enum ControlRequest {
     GetProjectDirectories { stack: String },
     /// Replaces the content of a stack's [`ProjectRecord`](super::ProjectRecord). Reply: `Done`.
     SetProjectDirectories { stack: String, directories: String },
+    /// Reply: `Maintenance`.
+    GetMaintenance,
+    /// Reply: `Maintenance`, with the run as it is afterwards.
+    Maintain { request: Box<MaintenanceRequest> },
 }
 
 /// Selects the spec that an update applies.
@@ -308,6 +312,8 @@ pub enum ControlReply {
     Homes(Vec<HomeView>),
     /// `None` if the stack has no record.
     ProjectDirectories(Option<String>),
+    /// `None` if the swarm has no run.
+    Maintenance(Option<Box<MaintenanceView>>),
     Problems(Vec<ProblemView>),
     Floating(Box<FloatingStatus>),
     Alerts {

@@ -14,7 +14,7 @@ const LAYERS: &[&[&str]] = &[
     &["control", "reconcile_round"],
     &["problems"],
     &["access", "explain", "traffic", "dirty"],
-    &["releases", "moves"],
+    &["releases", "moves", "maintenance"],
     &["objects"],
     &["admission"],
     &["floating"],

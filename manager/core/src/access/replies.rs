@@ -64,6 +64,10 @@ pub(super) fn may_see_secret_or_config(tables: &Tables, rights: &Rights, object:
 
 /// Drops the objects that the reader may not see from lists, and redacts the rest. `rights` is `None` for an
 /// administrator, whose reply is unchanged.
+#[expect(
+    clippy::too_many_lines,
+    reason = "one exhaustive match, so that a new reply does not compile without a rule"
+)]
 pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: ControlReply) -> ControlReply {
     let Some(rights) = rights else { return reply };
     let may_view = |labels: &Labels| rights.has(Right::View, stack_of(labels));
@@ -143,6 +147,7 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
         // every user, or about an object that was checked when the request was authorized.
         ControlReply::Revisions(_)
         | ControlReply::Homes(_)
+        | ControlReply::Maintenance(_)
         | ControlReply::ProjectDirectories(_)
         | ControlReply::Floating(_)
         | ControlReply::Done

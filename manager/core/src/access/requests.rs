@@ -138,6 +138,7 @@ impl Check<'_> {
             | Request::ReportVolume { .. }
             | Request::ForgetVolume { .. }
             | Request::ForgetHome { .. }
+            | Request::Maintain { .. }
             | Request::DrainWithVolumes { .. }
             | Request::CreateMove {
                 subject: MoveRequest::Container { .. },
@@ -145,7 +146,7 @@ impl Check<'_> {
             }
             | Request::PutCertificate { .. }
             | Request::RemoveCertificate { .. } => self.whole_swarm(Right::Administer),
-            Request::Survive { .. } => self.whole_swarm(Right::View),
+            Request::Survive { .. } | Request::GetMaintenance => self.whole_swarm(Right::View),
             Request::GetService { reference }
             | Request::ExplainService { reference }
             | Request::ListEndpoints { reference } => self.service(Right::View, find_service(tables, reference)?),

@@ -23,7 +23,7 @@ use crate::store::Tables;
 use crate::traffic::controller::Controller;
 use crate::volumes::groups;
 use crate::volumes::reports::ReportedVolumes;
-use crate::{alerts, backups, moves};
+use crate::{alerts, backups, maintenance, moves};
 
 /// Returns whether `Reader` serves the request.
 pub(crate) fn is_read(request: &ControlRequest) -> bool {
@@ -49,6 +49,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ListProblems { .. }
         | Request::ListAlerts
         | Request::GetFloating
+        | Request::GetMaintenance
         | Request::ListMoves
         | Request::ListBackupRecords { .. }
         | Request::CheckRelease { .. }
@@ -75,6 +76,7 @@ pub(crate) fn is_read(request: &ControlRequest) -> bool {
         | Request::ReportVolume { .. }
         | Request::ForgetVolume { .. }
         | Request::ForgetHome { .. }
+        | Request::Maintain { .. }
         | Request::SetProjectDirectories { .. }
         | Request::PauseHost { .. }
         | Request::Alert { .. }
@@ -171,6 +173,9 @@ impl Reader<'_> {
             ControlRequest::ListVolumeRecords => ControlReply::VolumeRecords(volume_records::list(tables)),
             ControlRequest::GetProjectDirectories { stack } => {
                 ControlReply::ProjectDirectories(tables.project_of(stack).map(|record| record.directories.clone()))
+            }
+            ControlRequest::GetMaintenance => {
+                ControlReply::Maintenance(maintenance::view(tables, self.now).map(Box::new))
             }
             ControlRequest::ListHomes { stack } => ControlReply::Homes(groups::list(tables, stack)),
             ControlRequest::CheckRelease { release } => admit::check(tables, self.volumes, self.now, release)?,

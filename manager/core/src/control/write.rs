@@ -20,7 +20,7 @@ use crate::releases::{admit, direct, history, one_off, services};
 use crate::store::{PendingState, required};
 use crate::versions::{check_managers, check_new_manager, in_use};
 use crate::volumes::reports::ReportedVolumes;
-use crate::{ObjectKey, alerts, backups, moves};
+use crate::{ObjectKey, alerts, backups, maintenance, moves};
 
 /// Validates and applies a write request.
 pub(crate) fn write(
@@ -101,6 +101,7 @@ fn apply(
         ControlRequest::SetProjectDirectories { stack, directories } => {
             projects::set(pending_state, random, stack, directories)
         }
+        ControlRequest::Maintain { request } => maintenance::requests::apply(pending_state, random, members, *request),
         ControlRequest::RequestBackupAction { reference, request } => {
             backups::requests::apply(pending_state, random, &reference, &request)
         }
@@ -225,7 +226,14 @@ fn update_node(
         return Ok(ControlReply::Done);
     }
     version_check.map_err(|error| with_fields(error, &conflict_diff::node_conflict(&node.spec, &spec)))?;
-    check_node_update(node, &spec, members)?;
+    let tables = pending_state.tables();
+    let now = pending_state.now();
+    check_node_update(
+        node,
+        &spec,
+        &maintenance::members_during_maintenance(tables, members, now),
+    )?;
+    maintenance::labels::check_update(tables, members, node, &spec, now)?;
     if (node.spec.role, spec.role) == (Role::Worker, Role::Manager) {
         check_new_manager(pending_state.tables(), node, node.description.format_version)?;
     }

@@ -8,7 +8,7 @@ use crate::limits::{DRY_RUN_TIMEOUT, PROBLEM_WORK_PER_TICK, SURVIVAL_TASKS_MAX};
 use crate::plan::Plan;
 use crate::raft::RaftNode;
 use crate::reconcile::membership::MembersView;
-use crate::{Output, SessionId};
+use crate::{Output, SessionId, maintenance};
 
 impl LeaderState {
     /// Handles a worker's report of the conditions on its host.
@@ -22,7 +22,8 @@ impl LeaderState {
         rejection
     }
 
-    /// Records the events that the last changes have completed and, once per tick, evaluates problems.
+    /// Records the events that the last changes have completed and, once per tick, follows the labels of maintenance and
+    /// evaluates problems.
     pub(super) fn advance_problems(
         &mut self,
         raft: &mut RaftNode,
@@ -32,6 +33,7 @@ impl LeaderState {
             .problems
             .take_events(self.pending_state.tables(), &mut self.random, self.now);
         if std::mem::take(&mut self.problems_due) {
+            maintenance::labels::reconcile(&mut self.pending_state, &mut self.random);
             self.analyze_survival(members);
             steps.extend(
                 self.problems

@@ -184,9 +184,12 @@ pub(super) fn should_migrate(tables: &Tables, service: &Service, task: &Task) ->
 
 /// Returns whether the task can start elsewhere first, and leaves no data behind.
 fn leaves_before_reboot(tables: &Tables, service: &Service, task: &Task) -> bool {
-    let has_data =
-        service.spec.has_home() || writes_local_data(&task.spec) || !records::needed_by(tables, task).is_empty();
-    may_start_first(service, &task.spec) && !has_data
+    may_start_first(service, &task.spec) && !has_local_data(tables, service, task)
+}
+
+/// Returns whether the task waits for its node during a reboot, because it has data there.
+pub(crate) fn has_local_data(tables: &Tables, service: &Service, task: &Task) -> bool {
+    service.spec.has_home() || writes_local_data(&task.spec) || !records::needed_by(tables, task).is_empty()
 }
 
 /// Keeps the tasks that a reboot must wait for: those that are stopping, and those that another node can take.

@@ -38,6 +38,7 @@ use node_set::NodeSet;
 use volume_affinity::{VolumeAffinity, lacks_home};
 
 pub(crate) use conflicts::{capacity_conflict, exclusive_conflict, fits_after};
+pub(crate) use filter::has_room_for;
 pub(crate) use filter_results::evaluate_filters;
 pub(crate) use home::{NoHome, Occasion, can_host, choose_home};
 pub(crate) use move_target::{MoveTargets, check_room};

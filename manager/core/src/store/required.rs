@@ -104,6 +104,7 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
         // An older leader would give the task the service's own volumes.
         Request::RunTask { one_off, .. } if one_off.fresh_volumes => V17,
         Request::GetProjectDirectories { .. } | Request::SetProjectDirectories { .. } => V17,
+        Request::GetMaintenance | Request::Maintain { .. } => V17,
         Request::PauseHost { .. } => V16,
         Request::GetFloating => FormatVersion::V15,
         Request::ListProblems { .. } | Request::ListAlerts | Request::Alert { .. } => V14,

@@ -115,6 +115,11 @@ impl Tables {
         !self.nodes.rebooted.is_empty()
     }
 
+    /// Returns the nodes that `node reboot` has marked.
+    pub(crate) fn rebooted_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.rebooted.iter().copied()
+    }
+
     /// Returns the next node ID after `last`.
     #[must_use]
     pub fn node_after(&self, last: Option<NodeId>) -> Option<NodeId> {

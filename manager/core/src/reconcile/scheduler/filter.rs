@@ -1,14 +1,14 @@
 //! The scheduling filters, in swarm mode's order. Their rejection reasons are in [`super::filter_reasons`].
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{Availability, GenericAmount, MountKind, NodeState, Task};
+use shoal_proto::model::{Availability, GenericAmount, MountKind, Node, NodeState, Task};
 
 use super::candidate::Candidate;
 use super::filter_reasons::FilterReason;
 use super::volumes::choose;
 use crate::constraint::first_unmet;
 use crate::predicates::is_awaited;
-use crate::store::{is_bridged, required};
+use crate::store::{Tables, is_bridged, required};
 
 /// A filter. It returns a reason if it rejects the node.
 type Check = for<'a> fn(&'a Task, &'a Candidate<'_>) -> Option<FilterReason<'a>>;
@@ -38,6 +38,13 @@ pub(super) fn rejections<'a>(
     node: &'a Candidate<'_>,
 ) -> impl Iterator<Item = FilterReason<'a>> + Clone {
     CHECKS.iter().filter_map(move |check| check(task, node))
+}
+
+/// Returns whether the node could take the replacement of a running task. Cluster volumes are not checked, because the
+/// task itself still has them.
+pub(crate) fn has_room_for(tables: &Tables, task: &Task, node: &Node) -> bool {
+    let candidate = Candidate::for_service(tables, node, task.service);
+    rejections(task, &candidate).all(|reason| matches!(reason, FilterReason::Volume(_)))
 }
 
 /// Rejects a node that is not ready, not active, or in maintenance.

@@ -1,0 +1,108 @@
+//! Applies the rules of maintenance to the labels that users and earlier clients set on nodes.
+//!
+//! `shoal.maintenance` takes a node out of service. `shoal.reboot-from` is set just before a reboot, and marks the node as
+//! done for the rest of the run. A client from before format version 17 asks for no grant, and only sets these labels.
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    ControlError, ControlErrorKind, MaintenancePurpose, MaintenanceRun, Meta, Node, NodeId, NodeSpec, RunDriver,
+    RunState, Timestamp,
+};
+use shoal_syntax::label::{MAINTENANCE, REBOOT_FROM};
+
+use super::runs::{describe, state};
+use super::spare;
+use crate::ObjectKey;
+use crate::names::display_name;
+use crate::predicates::is_in_maintenance;
+use crate::random::Random;
+use crate::reconcile::membership::MembersView;
+use crate::store::{PendingState, Tables};
+use crate::versions::can_store;
+
+/// Refuses an update that announces the node's reboot, unless the swarm can spare the node.
+pub(crate) fn check_update(
+    tables: &Tables,
+    members: &MembersView,
+    node: &Node,
+    spec: &NodeSpec,
+    now: Timestamp,
+) -> Result<(), ControlError> {
+    let has_label = spec.labels.get(MAINTENANCE).is_some_and(|value| value == "true");
+    let begins_maintenance = has_label && !is_in_maintenance(node);
+    let boot = spec.labels.get(REBOOT_FROM);
+    let is_about_to_reboot = boot.is_some() && boot != node.spec.labels.get(REBOOT_FROM);
+    if is_about_to_reboot
+        && !has_label
+        && let Some(run) = tables.current_run()
+    {
+        let text = format!(
+            "{} is no longer in maintenance; see {}",
+            display_name(node),
+            describe(run)
+        );
+        return Err(ControlError::new(ControlErrorKind::Conflict, text));
+    }
+    if begins_maintenance || is_about_to_reboot {
+        spare::check(tables, members, node, MaintenancePurpose::Reboot, now)?;
+    }
+    Ok(())
+}
+
+/// Keeps a record of an earlier client's run while it has labels, and removes the labels of a run that has expired.
+pub(crate) fn reconcile(pending: &mut PendingState, random: &mut Random) {
+    let tables = pending.tables();
+    let now = pending.now();
+    let has_labels = tables.has_rebooted_nodes();
+    let Some(run) = tables.current_run() else {
+        if has_labels && can_store(tables, FormatVersion::V17) {
+            let run = run_of_earlier_client(tables, random, now);
+            pending.put(run);
+        }
+        return;
+    };
+    let id = run.id;
+    if state(run, now) == RunState::Expired {
+        forget_reboots(pending);
+    } else if run.driver == RunDriver::EarlierClient {
+        let rebooting = node_in_maintenance(tables);
+        if !has_labels {
+            pending.remove(ObjectKey::MaintenanceRun(id));
+        } else if rebooting != run.granted {
+            pending.change(id, |run| {
+                run.granted = rebooting;
+                run.renewed_at = now;
+            });
+        }
+    }
+}
+
+fn run_of_earlier_client(tables: &Tables, random: &mut Random, now: Timestamp) -> MaintenanceRun {
+    MaintenanceRun {
+        id: random.id(),
+        meta: Meta {
+            created_at: now,
+            ..Meta::default()
+        },
+        owner: "an earlier client".to_owned(),
+        purpose: MaintenancePurpose::Reboot,
+        arguments: String::new(),
+        driver: RunDriver::EarlierClient,
+        renewed_at: now,
+        granted: node_in_maintenance(tables),
+    }
+}
+
+fn node_in_maintenance(tables: &Tables) -> Option<NodeId> {
+    tables.nodes().find(|node| is_in_maintenance(node)).map(|node| node.id)
+}
+
+/// Removes the labels that mark nodes as rebooted, so that no later run skips them.
+pub(super) fn forget_reboots(pending: &mut PendingState) {
+    let rebooted: Vec<NodeId> = pending.tables().rebooted_nodes().collect();
+    for id in rebooted {
+        pending.change(id, |node| {
+            node.spec.labels.remove(REBOOT_FROM);
+        });
+    }
+}

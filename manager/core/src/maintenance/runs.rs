@@ -1,0 +1,76 @@
+//! The state of a run, and the nodes that are out of service for maintenance.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{MaintenancePurpose, MaintenanceRun, MaintenanceView, NodeId, RunDriver, RunState, Timestamp};
+
+use crate::limits::{EARLIER_CLIENT_LEASE, INSTALLATION_TIME, RUN_EXPIRY, RUN_LEASE};
+use crate::names::utc;
+use crate::predicates::is_in_maintenance;
+use crate::reconcile::membership::MembersView;
+use crate::store::Tables;
+
+pub(crate) fn state(run: &MaintenanceRun, now: Timestamp) -> RunState {
+    let silence = now.since(run.renewed_at);
+    let is_running = match run.driver {
+        RunDriver::Client(_) => silence <= RUN_LEASE,
+        RunDriver::EarlierClient => silence <= EARLIER_CLIENT_LEASE,
+        RunDriver::Stopped => false,
+    };
+    if is_running {
+        RunState::Running
+    } else if silence <= RUN_EXPIRY {
+        RunState::Abandoned
+    } else {
+        RunState::Expired
+    }
+}
+
+pub(crate) fn view(tables: &Tables, now: Timestamp) -> Option<MaintenanceView> {
+    let run = tables.current_run()?;
+    Some(MaintenanceView {
+        run: MaintenanceRun::clone(run),
+        state: state(run, now),
+    })
+}
+
+/// Names a run in a message: "the reboot that alice@laptop began at TIME".
+pub(crate) fn describe(run: &MaintenanceRun) -> String {
+    format!(
+        "the {} that {} began at {}",
+        run.purpose,
+        run.owner,
+        utc(run.meta.created_at)
+    )
+}
+
+/// Returns whether a host may still be installing a package, although the run's client has gone.
+pub(super) fn may_be_installing(run: &MaintenanceRun, now: Timestamp) -> bool {
+    run.purpose == MaintenancePurpose::Upgrade && run.granted.is_some() && now.since(run.renewed_at) < INSTALLATION_TIME
+}
+
+/// Returns the nodes that may go down at any moment: those with the label of maintenance, and the one with a grant.
+pub(super) fn nodes_in_maintenance(tables: &Tables, now: Timestamp) -> BTreeSet<NodeId> {
+    let labelled = tables.nodes().filter(|node| is_in_maintenance(node));
+    let mut nodes: BTreeSet<NodeId> = labelled.map(|node| node.id).collect();
+    if let Some(run) = tables.current_run()
+        && run.driver != RunDriver::EarlierClient
+        && (state(run, now) == RunState::Running || may_be_installing(run, now))
+    {
+        nodes.extend(run.granted);
+    }
+    nodes
+}
+
+/// Returns the Raft members with the managers in maintenance marked as unreachable.
+pub(crate) fn members_during_maintenance(tables: &Tables, members: &MembersView, now: Timestamp) -> MembersView {
+    let mut members = members.clone();
+    for id in nodes_in_maintenance(tables, now) {
+        if let Some(manager) = tables.node(id).and_then(|node| node.manager.as_ref())
+            && let Some(health) = members.voters.get_mut(&manager.raft_id)
+        {
+            health.reachable = false;
+        }
+    }
+    members
+}
