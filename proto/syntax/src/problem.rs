@@ -16,6 +16,7 @@ pub enum Rule {
     QuorumAtRisk,
     RootCertificateExpiring,
     MixedVersions,
+    MaintenanceAbandoned,
     NodeDown,
     ManagerUnreachable,
     /// The node reports a network fault or clock skew.

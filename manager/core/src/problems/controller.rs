@@ -94,6 +94,7 @@ impl Controller {
                     .extend(versions.filter_map(|record| data_left_behind(record)));
             }
             Change::AlertChannel(channel) => self.dirty.extend(channel.id(|channel| Subject::Channel(channel.id))),
+            Change::MaintenanceRun(_) => self.dirty.extend([Subject::Swarm]),
             Change::Cluster(_) | Change::Certificate(_) => {
                 self.slow_pass_at = self.slow_pass_at.min(now + PROBLEM_PERIOD)
             }

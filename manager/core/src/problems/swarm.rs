@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{AlertChannelId, NodeId, Problem, ProblemSubject, Rule, Severity, SubjectKind, Timestamp};
+use shoal_proto::model::{
+    AlertChannelId, NodeId, Problem, ProblemSubject, Rule, RunState, Severity, SubjectKind, Timestamp,
+};
 use shoal_syntax::human::counted;
 
 use super::check::{Check, Key, Subject, problem, subject};
 use super::{data, nodes};
 use crate::limits::ROOT_EXPIRY_NOTICE;
+use crate::maintenance;
 use crate::names::{display_name, name_list, node_name, utc};
 use crate::routes::Leaf;
 use crate::store::Tables;
@@ -45,6 +48,7 @@ pub(super) fn check(check: &mut Check<'_>) {
     check_floating(check);
     check_root_certificate(check);
     check_versions(check);
+    check_maintenance(check);
     // The backups of the swarm's own state are recorded under an empty service name.
     data::check_copies(check, "");
 }
@@ -82,6 +86,28 @@ fn check_versions(check: &mut Check<'_>) {
             fix,
         );
     }
+}
+
+fn check_maintenance(check: &mut Check<'_>) {
+    let tables = check.tables;
+    let Some(run) = tables.current_run() else { return };
+    let command = run.purpose.command();
+    let repeat = match maintenance::state(run, check.now) {
+        RunState::Running => return,
+        RunState::Abandoned => format!("To resume it, run the same `{command}` again."),
+        RunState::Expired => format!("It is too old to be resumed, so `{command}` starts from the beginning."),
+    };
+    let mut cause = format!(
+        "The client of {} was last heard from at {}.",
+        maintenance::describe(run),
+        utc(run.renewed_at)
+    );
+    if let Some(node) = run.granted {
+        cause += &format!(" It was working on {}.", node_name(tables, node));
+    }
+    let title = format!("The {} by {} was not finished", run.purpose, run.owner);
+    let fix = format!("{repeat} To give it up, run `shoal swarm maintenance --cancel`.");
+    check.add(Rule::MaintenanceAbandoned, &title, &cause, &fix);
 }
 
 /// Reports floating addresses that are paused or not served, and failures of the DNS updates or of the command.
