@@ -35,12 +35,13 @@ use crate::types::{
     AuthConfig, AuthStatus, BackupRequest, BackupSummary, Config, ConfigSpec, ContainerInspect, ContainerSummary,
     DistributionInspect, DoctorReport, EventMessage, ExecCreateRequest, ExecInspect, ExecStartRequest, Filters,
     Forecast, HostVerification, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSummary, InitRequest,
-    JoinRequest, LocalNodeState, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource,
-    Node, NodeAvailability, NodeSpec, PlanRequest, ProgressMessage, ProjectFiles, RestoreQuery, Secret, SecretSpec,
-    Service, ServiceCreateResponse, ServiceExplanation, ServiceSpec, ServiceUpdateResponse, StringMap, Survival, Swarm,
-    SwarmSpec, SystemInfo, SystemVersion, Task, TaskEndpoint, TaskExplanation, Timestamp, Volume, VolumeCreateRequest,
-    VolumeListResponse,
+    JoinRequest, LocalNodeState, MaintenanceRequest, MaintenanceRun, NetworkCreateRequest, NetworkCreateResponse,
+    NetworkPruneResponse, NetworkResource, Node, NodeAvailability, NodeSpec, PlanRequest, ProgressMessage,
+    ProjectFiles, RestoreQuery, Secret, SecretSpec, Service, ServiceCreateResponse, ServiceExplanation, ServiceSpec,
+    ServiceUpdateResponse, StringMap, Survival, Swarm, SwarmSpec, SystemInfo, SystemVersion, Task, TaskEndpoint,
+    TaskExplanation, Timestamp, Volume, VolumeCreateRequest, VolumeListResponse,
 };
+
 pub use access::*;
 pub use alerts::*;
 pub use backups::*;
@@ -167,6 +168,14 @@ pub trait SwarmBackend: Send + Sync + 'static {
     async fn update_node(&self, id: &str, version: u64, spec: NodeSpec) -> Result<(), ApiError>;
 
     async fn remove_node(&self, id: &str, force: bool) -> Result<(), ApiError>;
+
+    /// Returns the unfinished run of maintenance.
+    async fn maintenance(&self) -> Result<Option<MaintenanceRun>, ApiError>;
+
+    /// Changes that run, and returns it as it is afterwards.
+    async fn maintain(&self, request: MaintenanceRequest) -> Result<Option<MaintenanceRun>, ApiError>;
+
+    async fn renew_maintenance(&self, token: String) -> Result<Option<MaintenanceRun>, ApiError>;
 }
 
 /// Services and tasks.

@@ -8,10 +8,11 @@ use shoal_api::{ApiError, Caller, CallerKind, ErrorKind};
 use shoal_manager::{LogLines, ManagerHandle, Tables, check_request_version, needs_version_check};
 use shoal_proto::model::{
     Actor, ActorKind, AlertChannel, BackupView, Cluster, ControlError, ControlErrorKind, ControlReply, ControlRequest,
-    CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget, MoveView,
-    Network, NetworkId, NodeView, ProblemView, RevisionView, SecretOrConfig, SecretOrConfigId, SecretOrConfigKind,
-    ServiceExplanation, ServiceId, ServiceView, Silence, Survival, Task, TaskEndpoint, TaskExplanation, TaskFilter,
-    Timestamp, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView, VolumeSpec, WhatIf,
+    CsiVolume, ErrorCode, FloatingStatus, Forecast, HomeView, HostVerification, Id, LogOptions, LogTarget,
+    MaintenanceView, MoveView, Network, NetworkId, NodeView, ProblemView, RevisionView, SecretOrConfig,
+    SecretOrConfigId, SecretOrConfigKind, ServiceExplanation, ServiceId, ServiceView, Silence, Survival, Task,
+    TaskEndpoint, TaskExplanation, TaskFilter, Timestamp, UserId, UserKey, Volume, VolumeOperation, VolumeRecordView,
+    VolumeSpec, WhatIf,
 };
 use shoal_syntax::access::Right;
 
@@ -282,6 +283,10 @@ impl ControlClient {
 
     pub(super) async fn floating(&self) -> Result<FloatingStatus, ApiError> {
         call!(self, ControlRequest::GetFloating, ControlReply::Floating(status) => *status)
+    }
+
+    pub(super) async fn maintenance(&self, request: ControlRequest) -> Result<Option<MaintenanceView>, ApiError> {
+        call!(self, request, ControlReply::Maintenance(view) => view.map(|view| *view))
     }
 
     pub(super) async fn homes(&self, stack: &str) -> Result<Vec<HomeView>, ApiError> {

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use rand::Rng;
 use shoal_api::types::{
-    BackupRequest, BackupSummary, Filters, InitRequest, JoinRequest, Node, NodeSpec, RestoreQuery, Swarm, SwarmSpec,
+    BackupRequest, BackupSummary, Filters, InitRequest, JoinRequest, MaintenanceRequest, MaintenanceRun, Node,
+    NodeSpec, RestoreQuery, Swarm, SwarmSpec,
 };
 use shoal_api::{ApiError, SwarmBackend, SwarmUpdateQuery};
 use shoal_boxed_async::boxed_async;
@@ -157,6 +158,35 @@ impl SwarmBackend for SwarmAdmin {
             spec: convert::node_spec(spec),
         };
         control.execute(request).await
+    }
+
+    async fn maintenance(&self) -> Result<Option<MaintenanceRun>, ApiError> {
+        let view = self
+            .swarm
+            .control()?
+            .maintenance(ControlRequest::GetMaintenance)
+            .await?;
+        Ok(view.map(convert::api_maintenance))
+    }
+
+    async fn maintain(&self, request: MaintenanceRequest) -> Result<Option<MaintenanceRun>, ApiError> {
+        let request = Box::new(convert::maintenance_request(request)?);
+        let view = self
+            .swarm
+            .control()?
+            .maintenance(ControlRequest::Maintain { request })
+            .await?;
+        Ok(view.map(convert::api_maintenance))
+    }
+
+    async fn renew_maintenance(&self, token: String) -> Result<Option<MaintenanceRun>, ApiError> {
+        let request = Box::new(shoal_proto::model::MaintenanceRequest::Renew { token });
+        let view = self
+            .swarm
+            .control()?
+            .maintenance(ControlRequest::Maintain { request })
+            .await?;
+        Ok(view.map(convert::api_maintenance))
     }
 
     async fn remove_node(&self, id: &str, force: bool) -> Result<(), ApiError> {

@@ -67,6 +67,9 @@ endpoints! {
     GET    "/nodes/{id}" View Stacks => nodes::inspect, Discovery;
     DELETE "/nodes/{id}" Administer Swarm => nodes::remove;
     POST   "/nodes/{id}/update" Administer Swarm => nodes::update;
+    GET    "/shoal/swarm/maintenance" View Swarm => nodes::maintenance;
+    POST   "/shoal/swarm/maintenance" Administer Swarm => nodes::maintain;
+    POST   "/shoal/swarm/maintenance/renew" Administer Swarm => nodes::renew_maintenance, Quiet;
     GET    "/shoal/stats" View Stacks => swarm_usage::swarm_stats;
     GET    "/shoal/node/stats" Administer Node => swarm_usage::node_stats;
     GET    "/shoal/history" View Stacks => swarm_usage::swarm_history;

@@ -1,11 +1,11 @@
-//! Handlers for swarm nodes.
+//! Handlers for swarm nodes and their maintenance.
 
 use axum::http::StatusCode;
 
 use super::app::App;
 use super::call::Call;
 use super::response::{self, HandlerResult};
-use crate::types::NodeSpec;
+use crate::types::{MaintenanceRenewal, MaintenanceRequest, NodeSpec};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let filters = call
@@ -35,4 +35,18 @@ pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
         .remove_node(call.object(), call.params.flag("force"))
         .await?;
     response::empty(StatusCode::OK)
+}
+
+pub(super) async fn maintenance(app: &App, _: &Call) -> HandlerResult {
+    response::json(&app.backend.swarm.maintenance().await?)
+}
+
+pub(super) async fn maintain(app: &App, call: &Call) -> HandlerResult {
+    let request: MaintenanceRequest = call.json()?;
+    response::json(&app.backend.swarm.maintain(request).await?)
+}
+
+pub(super) async fn renew_maintenance(app: &App, call: &Call) -> HandlerResult {
+    let renewal: MaintenanceRenewal = call.json()?;
+    response::json(&app.backend.swarm.renew_maintenance(renewal.token).await?)
 }

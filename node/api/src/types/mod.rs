@@ -30,6 +30,7 @@ mod info;
 mod json;
 #[cfg(test)]
 mod key_case_tests;
+mod maintenance;
 mod mount;
 mod moves;
 mod network;
@@ -92,6 +93,7 @@ pub use image::{
 };
 pub use info::{AddressPool, Commit, DeviceInfo, IndexConfig, PluginsInfo, RegistryConfig, RuntimeInfo, SystemInfo};
 pub use json::{DecodeError, decode, decode_exact, decode_partial, invalid_enum_message};
+pub use maintenance::*;
 pub use mount::{BindOptions, ClusterOptions, ImageOptions, Mount, MountType, TmpfsOptions, VolumeOptions};
 pub use moves::{Move, MovePhase, MoveProgress};
 pub use network::{

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use shoal_api::types::{
     BackupRequest, BackupSummary, EngineDescription, Filters, HostVerification, InitRequest, JoinRequest, JoinTokens,
-    ManagerStatus, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource, Node,
-    NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus, Platform, Reachability, RestoreQuery, Swarm, SwarmSpec,
-    Version, Volume, VolumeCreateRequest, VolumeListResponse,
+    MaintenanceRequest, MaintenanceRun, ManagerStatus, NetworkCreateRequest, NetworkCreateResponse,
+    NetworkPruneResponse, NetworkResource, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus, Platform,
+    Reachability, RestoreQuery, Swarm, SwarmSpec, Version, Volume, VolumeCreateRequest, VolumeListResponse,
 };
 use shoal_api::{
     ApiError, NetworkBackend, NetworkInspectQuery, PruneQuery, SwarmBackend, SwarmUpdateQuery, VolumeBackend,
@@ -140,6 +140,20 @@ impl SwarmBackend for Fake {
     async fn update_node(&self, id: &str, version: u64, spec: NodeSpec) -> Result<(), ApiError> {
         self.record(format!("update_node({id}, {version}, {spec:?})"));
         only_node(id)
+    }
+
+    async fn maintenance(&self) -> Result<Option<MaintenanceRun>, ApiError> {
+        Ok(None)
+    }
+
+    async fn maintain(&self, request: MaintenanceRequest) -> Result<Option<MaintenanceRun>, ApiError> {
+        self.record(format!("maintain({request:?})"));
+        Ok(None)
+    }
+
+    async fn renew_maintenance(&self, token: String) -> Result<Option<MaintenanceRun>, ApiError> {
+        self.record(format!("renew_maintenance({token})"));
+        Ok(None)
     }
 
     async fn remove_node(&self, id: &str, force: bool) -> Result<(), ApiError> {
