@@ -11,4 +11,4 @@ pub(crate) mod requests;
 mod runs;
 mod spare;
 
-pub(crate) use runs::{describe, members_during_maintenance, state, view};
+pub(crate) use runs::{describe, members_during_maintenance, members_during_run, state, view};

@@ -7,6 +7,7 @@ use shoal_syntax::access::Rights;
 use super::LeaderState;
 use crate::dry_run::{Budget, FailureAnalysis, PlanRun, Sandbox, SandboxInit};
 use crate::limits::{DRY_RUN_TASKS_MAX, DRY_RUN_TIMEOUT, DRY_RUN_WORK_PER_TICK, DRY_RUNS_MAX};
+use crate::maintenance::members_during_run;
 use crate::reconcile::membership::MembersView;
 use crate::store::Tables;
 use crate::{Answer, Output, RequestId, access};
@@ -119,7 +120,10 @@ impl LeaderState {
             let mut budget = Budget(DRY_RUN_WORK_PER_TICK);
             let is_done = match &mut run.kind {
                 DryRunKind::Plan(plan_run) => plan_run.advance(&self.cache, &mut budget),
-                DryRunKind::FailureAnalysis(analysis) => analysis.advance(&self.cache, members, &mut budget),
+                DryRunKind::FailureAnalysis(analysis) => {
+                    let members = members_during_run(tables, members, self.now);
+                    analysis.advance(&self.cache, &members, &mut budget)
+                }
             };
             if !is_done && self.now < run.deadline {
                 self.dry_runs.in_progress.push(run);
@@ -128,7 +132,7 @@ impl LeaderState {
             let reply = match run.kind {
                 DryRunKind::Plan(plan_run) => ControlReply::Planned(Box::new(plan_run.finish())),
                 DryRunKind::FailureAnalysis(analysis) => {
-                    let mut survival = analysis.finish(members);
+                    let mut survival = analysis.finish(&members_during_run(tables, members, self.now));
                     self.distribution.add_lost_images(&mut survival, tables);
                     ControlReply::FailuresAnalyzed(Box::new(survival))
                 }

@@ -64,8 +64,25 @@ pub(super) fn nodes_in_maintenance(tables: &Tables, now: Timestamp) -> BTreeSet<
 
 /// Returns the Raft members with the managers in maintenance marked as unreachable.
 pub(crate) fn members_during_maintenance(tables: &Tables, members: &MembersView, now: Timestamp) -> MembersView {
+    as_unreachable(tables, members, nodes_in_maintenance(tables, now))
+}
+
+/// Like [`members_during_maintenance`], but only for the grant of a running client. An earlier client decides by the
+/// analysis of failures, and must be able to resume its own work on a node that has only the label.
+pub(crate) fn members_during_run(tables: &Tables, members: &MembersView, now: Timestamp) -> MembersView {
+    let running = tables
+        .current_run()
+        .filter(|run| run.driver != RunDriver::EarlierClient && state(run, now) == RunState::Running);
+    as_unreachable(
+        tables,
+        members,
+        running.and_then(|run| run.granted).into_iter().collect(),
+    )
+}
+
+fn as_unreachable(tables: &Tables, members: &MembersView, nodes: BTreeSet<NodeId>) -> MembersView {
     let mut members = members.clone();
-    for id in nodes_in_maintenance(tables, now) {
+    for id in nodes {
         if let Some(manager) = tables.node(id).and_then(|node| node.manager.as_ref())
             && let Some(health) = members.voters.get_mut(&manager.raft_id)
         {
