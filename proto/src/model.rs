@@ -100,7 +100,7 @@ pub use dry_run::{
 pub use endpoint_options::{EndpointOptionError, EndpointOptions, InterfaceSysctl};
 pub use explanation::{NodeFilterResult, NodeRejection, PlacementFilter, ServiceExplanation, Stage, TaskExplanation};
 pub use floating::{
-    FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingRole, FloatingStatus,
+    FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingRole, FloatingStatus, HoldTerms,
 };
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;

@@ -9,6 +9,7 @@
 
 mod command;
 pub(crate) mod controller;
+mod reach;
 mod records;
 mod runs;
 
@@ -66,7 +67,13 @@ pub(crate) fn node_roles(tables: &Tables, node: NodeId) -> BTreeMap<IpAddr, Floa
             let previous = record
                 .previous
                 .and_then(|id| tables.node(id)?.data_path_address.parse().ok());
-            roles.insert(record.address, FloatingRole::Hold { previous });
+            roles.insert(
+                record.address,
+                FloatingRole::Hold {
+                    previous,
+                    terms: record.terms,
+                },
+            );
         } else if record.previous == Some(node) {
             roles.insert(record.address, FloatingRole::HandOver);
         }

@@ -19,6 +19,31 @@ pub struct FloatingAddress {
     pub holder: NodeId,
     /// The node that is handing the address over. The handover began at `meta.updated_at`.
     pub previous: Option<NodeId>,
+    #[serde(default, skip_serializing_if = "HoldTerms::is_default")]
+    pub terms: HoldTerms,
+}
+
+/// The precautions with which a node holds an address. A node from before format version 17 takes none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HoldTerms {
+    /// No node has had the address yet, so any machine that answers for it is its owner. The node takes the address only
+    /// after a probe has gone unanswered.
+    pub probes_first: bool,
+    /// Another node would take over, so the kernel drops the address soon after the daemon has stopped renewing it.
+    pub expires: bool,
+}
+
+impl HoldTerms {
+    pub const NONE: Self = Self {
+        probes_first: false,
+        expires: false,
+    };
+
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == Self::NONE
+    }
 }
 
 /// A node's role for one floating address. A node without a role must not have the address.
@@ -28,9 +53,19 @@ pub enum FloatingRole {
     Hold {
         /// During a planned handover, the host of the previous holder, which still has connections to the address.
         previous: Option<IpAddr>,
+        #[serde(default, skip_serializing_if = "HoldTerms::is_default")]
+        terms: HoldTerms,
     },
     /// Another node has just taken the address. This one finishes its connections, and announces nothing.
     HandOver,
+}
+
+impl FloatingRole {
+    /// Holds the address without a handover or any precaution.
+    pub const HOLD: Self = Self::Hold {
+        previous: None,
+        terms: HoldTerms::NONE,
+    };
 }
 
 /// The floating addresses, the serving nodes and the command, as the leader sees them.
@@ -56,6 +91,9 @@ pub struct FloatingAddressView {
     pub previous: Option<FloatingNode>,
     /// Why the address does not answer.
     pub fault: Option<String>,
+    /// Why clients may not reach the address, although it is held.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,8 @@
 //! The conditions that only a node can observe, from which the leader derives problems. They are never stored.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use super::{ServiceId, Timestamp};
@@ -24,6 +27,9 @@ pub struct HealthReport {
     /// Why the node failed to take or announce a floating address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub floating_error: Option<String>,
+    /// The node's floating addresses that another machine has too, each with a description of that machine.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub floating_conflicts: BTreeMap<IpAddr, String>,
 }
 
 /// The owner of a container.

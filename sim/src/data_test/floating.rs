@@ -57,7 +57,9 @@ fn a_lost_holder_is_replaced_and_does_not_get_the_address_back() {
             // Simulated nodes probe once a second, and leave a silent leader only when their session times out.
             lan.run_until(if is_leader { 12 } else { 2 }, |lan| lan.server().is_some());
             let successor = lan.server().unwrap();
-            assert_eq!(lan.role(successor), Some(FloatingRole::Hold { previous: None }));
+            assert!(
+                matches!(lan.role(successor), Some(FloatingRole::Hold { previous: None, terms }) if !terms.probes_first)
+            );
             lan.run_for(5);
             lan.must_serve = true;
             lan.repair(holder);
@@ -165,7 +167,8 @@ fn a_drain_and_maintenance_end_only_after_the_handover() {
             lan.role(holder) == Some(FloatingRole::HandOver) && lan.server() != Some(holder)
         });
         let previous = Some(lan.swarm.world.hosts[holder.0].ip());
-        assert_eq!(lan.role(lan.server().unwrap()), Some(FloatingRole::Hold { previous }));
+        let role = lan.role(lan.server().unwrap());
+        assert!(matches!(role, Some(FloatingRole::Hold { previous: found, .. }) if found == previous));
         lan.run_until(7, |lan| lan.message(holder).starts_with(finished));
         assert!(lan.now().since(began).as_secs() >= 5);
         assert_ne!(lan.settle(), [holder]);

@@ -37,10 +37,7 @@ pub(crate) struct Floating {
 impl Floating {
     /// Keeps the addresses that the kernel has at startup, until a leader assigns the roles.
     pub(crate) fn adopt(&mut self, found: BTreeSet<IpAddr>) {
-        self.roles = found
-            .iter()
-            .map(|address| (*address, FloatingRole::Hold { previous: None }))
-            .collect();
+        self.roles = found.iter().map(|address| (*address, FloatingRole::HOLD)).collect();
         self.found = found;
     }
 

@@ -8,7 +8,7 @@ use shoal_proto::model::{AssignmentDiff, FloatingRole, Id, NodeDescription, Node
 use shoal_worker_core::{Action, CoreConfig, Failure, FailureKind, Input, PersistedState, WorkerCore};
 
 const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100));
-const HOLD: FloatingRole = FloatingRole::Hold { previous: None };
+const HOLD: FloatingRole = FloatingRole::HOLD;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kernel {

@@ -13,6 +13,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::PUBLIC_ADDRESS;
 
+use super::reach::{can_probe, hold_terms, is_on_link, routing_warning};
 use super::runs::Runs;
 use super::{advertised_address, command, published_hosts, records, settings};
 use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER};
@@ -47,7 +48,9 @@ pub(crate) struct Controller {
     without_proxy: BTreeSet<NodeId>,
     /// Why each of these nodes cannot hold an address.
     errors: BTreeMap<NodeId, String>,
-    /// When each node last reported such an error, for `FAILED_HOLDER_PAUSE`.
+    /// The addresses for which each of these nodes has found another owner.
+    conflicts: BTreeMap<NodeId, BTreeMap<IpAddr, String>>,
+    /// When each node last reported an error, for `FAILED_HOLDER_PAUSE`.
     failed_at: BTreeMap<NodeId, Timestamp>,
     /// The runs of the administrator's command.
     pub(crate) command: Runs<FloatingCommand>,
@@ -64,6 +67,7 @@ impl Controller {
             is_waiting: false,
             without_proxy: BTreeSet::new(),
             errors: BTreeMap::new(),
+            conflicts: BTreeMap::new(),
             failed_at: BTreeMap::new(),
             command: Runs::new(now),
             records: Runs::new(now),
@@ -86,6 +90,7 @@ impl Controller {
         {
             self.without_proxy.remove(&removed.id);
             self.errors.remove(&removed.id);
+            self.conflicts.remove(&removed.id);
         }
     }
 
@@ -100,6 +105,22 @@ impl Controller {
             self.errors.insert(node, error.clone());
             self.failed_at.insert(node, now);
         }
+        let last_conflicts = self.conflicts.remove(&node).unwrap_or_default();
+        self.is_due |= last_conflicts != report.floating_conflicts;
+        if !report.floating_conflicts.is_empty() {
+            self.conflicts.insert(node, report.floating_conflicts.clone());
+        }
+    }
+
+    /// Describes the other machine that the holder has found on its address.
+    fn conflict(&self, record: &FloatingAddress) -> Option<&String> {
+        self.conflicts.get(&record.holder)?.get(&record.address)
+    }
+
+    /// Returns whether the next holder must probe an address. A former holder answers as an owner would, so only an
+    /// address that no node has taken yet is probed.
+    fn is_untaken(&self, record: Option<&FloatingAddress>) -> bool {
+        record.is_none_or(|record| record.terms.probes_first && self.conflict(record).is_some())
     }
 
     /// Plans the changes of holders, and the ends of handovers.
@@ -145,7 +166,14 @@ impl Controller {
             let ready = successors.into_iter().filter(|node| contact.is_current(*node));
             let next = ready.min_by_key(|node| (*node == self.leader, held_by(node)));
             let id = floating_id(address);
+            let stored = tables
+                .floating_address(id)
+                .map(AsRef::as_ref)
+                .filter(|record| is_valid(record));
             if let Some(next) = next {
+                // The record of a removed holder counts too, because its host may still have the address.
+                let is_untaken = self.is_untaken(tables.floating_address(id).map(AsRef::as_ref));
+                let terms = hold_terms(tables, address, next, &candidates, is_untaken);
                 holders.insert(address, next);
                 let previous = holder.filter(|node| is_running(tables, contact, *node));
                 let meta = Meta {
@@ -158,9 +186,17 @@ impl Controller {
                     address,
                     holder: next,
                     previous,
+                    terms,
                 })));
                 self.command.hurry(now);
-            } else if let Some(record) = tables.floating_address(id).filter(|record| is_valid(record)) {
+            } else if let Some(record) = stored {
+                let terms = hold_terms(tables, address, record.holder, &candidates, record.terms.probes_first);
+                if record.previous.is_none() && terms != record.terms {
+                    steps.push(Step::SetFloatingAddress(Box::new(FloatingAddress {
+                        terms,
+                        ..record.clone()
+                    })));
+                }
                 steps.extend(self.end_handover(tables, contact, record, now));
             }
         }
@@ -269,13 +305,9 @@ impl Controller {
         let settings = settings(tables);
         let view = |address: &IpAddr| {
             let record = tables.floating_address(floating_id(*address));
-            let fault = match record.map(|record| record.holder) {
+            let fault = match record {
+                Some(record) => self.fault(tables, contact, record),
                 None => Some("no node holds it".to_owned()),
-                Some(holder) if is_running(tables, contact, holder) => self
-                    .errors
-                    .get(&holder)
-                    .map(|error| format!("{}: {error}", node_name(tables, holder))),
-                Some(holder) => Some(format!("its holder {} is unreachable", node_name(tables, holder))),
             };
             let holder = record.and_then(|record| describe(tables.node(record.holder)?));
             let previous = record.and_then(|record| describe(tables.node(record.previous?)?));
@@ -284,6 +316,7 @@ impl Controller {
                 holder,
                 previous,
                 fault,
+                warning: routing_warning(tables, *address),
             }
         };
         FloatingStatus {
@@ -293,6 +326,19 @@ impl Controller {
             records: self.records_status(tables),
             is_paused: settings.is_paused,
         }
+    }
+
+    fn fault(&self, tables: &Tables, contact: &dyn Contact, record: &FloatingAddress) -> Option<String> {
+        let holder = node_name(tables, record.holder);
+        if !is_running(tables, contact, record.holder) {
+            return Some(format!("its holder {holder} is unreachable"));
+        }
+        if let Some(owner) = self.conflict(record).filter(|_| can_probe(tables, record.address)) {
+            return Some(format!("{holder} finds it in use by {owner}"));
+        }
+        self.errors
+            .get(&record.holder)
+            .map(|error| format!("{holder}: {error}"))
     }
 
     fn records_status(&self, tables: &Tables) -> Option<FloatingCommandStatus> {
@@ -333,11 +379,4 @@ fn is_running(tables: &Tables, contact: &dyn Contact, id: NodeId) -> bool {
         .node(id)
         .is_some_and(|node| node.status.state != NodeState::Down || node.status.is_shutting_down());
     is_up && !contact.is_suspect(id)
-}
-
-/// Returns whether the node has a direct route to a subnet that contains the address. A host route for the address does
-/// not count, because it only shows that the node has held the address.
-fn is_on_link(node: &Node, address: IpAddr) -> bool {
-    let mut routes = node.description.routes.iter();
-    routes.any(|route| route.is_direct && route.subnet.contains(address) && route.subnet != Cidr::host(address))
 }

@@ -113,6 +113,10 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
     if let Some(error) = &mut report.proxy_error {
         truncate_text(error);
     }
+    report.floating_conflicts = report.floating_conflicts.into_iter().take(HEALTH_ENTRIES_MAX).collect();
+    for owner in report.floating_conflicts.values_mut() {
+        truncate_text(owner);
+    }
     if let Some(error) = &mut report.floating_error {
         truncate_text(error);
     }

@@ -133,13 +133,26 @@ fn check_floating(check: &mut Check<'_>) {
         .filter_map(|view| Some(format!("{}: {}.", view.address, view.fault.as_ref()?)));
     let cause = faults.collect::<Vec<_>>().join(" ");
     if !cause.is_empty() {
-        let fix = "Run `shoal swarm addresses`. A holder must be reachable, upgraded, not drained, and serve routes.";
+        let fix = "Run `shoal swarm addresses`. A holder must be reachable, upgraded, not drained, and serve routes. If \
+                   another machine has the address, remove it with `shoal swarm update --floating-address-rm ADDRESS`.";
         check.add(
             Rule::FloatingAddressDown,
             "A floating address is not served",
             &cause,
             fix,
         );
+    }
+    if let Some(view) = status.addresses.iter().find(|view| view.warning.is_some()) {
+        let cause = format!("{}: {}.", view.address, view.warning.as_deref().unwrap_or_default());
+        let fix = "Choose an address of the nodes' subnet, or run `shoal swarm update --floating-command COMMAND`. If \
+                   something else routes the address, set that command to `true`.";
+        let finding = check.add(
+            Rule::FloatingAddressDown,
+            "A floating address may be unreachable",
+            &cause,
+            fix,
+        );
+        finding.problem.severity = Severity::Warning;
     }
     if let Some(records) = &status.records {
         if let Some(error) = &records.error {

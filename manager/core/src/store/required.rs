@@ -224,6 +224,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             for_service(&object.spec).max(V11)
         }
         Write::ProjectRecord { .. } | Write::MaintenanceRun { .. } => V17,
+        Write::FloatingAddress { object, .. } if !object.terms.is_default() => V17,
         Write::FloatingAddress { .. } => FormatVersion::V15,
         Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,

@@ -623,7 +623,7 @@ fn a_missing_report_resolves_nothing() {
             url: "http://a.example".to_owned(),
             error_percent: 9,
         }],
-        floating_error: None,
+        ..HealthReport::default()
     });
     swarm.wait(5);
     let rules = [

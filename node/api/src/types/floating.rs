@@ -29,6 +29,9 @@ pub struct FloatingAddress {
     pub previous: Option<FloatingNode>,
     /// Why the address does not answer.
     pub fault: String,
+    /// Why clients may not reach the address, although it is held.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub warning: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

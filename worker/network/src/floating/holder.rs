@@ -33,7 +33,7 @@ impl Wanted {
     /// Returns each address that this host is taking over, with its previous holder.
     fn handovers(&self) -> impl Iterator<Item = (IpAddr, IpAddr)> {
         self.roles.iter().filter_map(|(address, role)| match role {
-            FloatingRole::Hold { previous } => Some((*address, (*previous)?)),
+            FloatingRole::Hold { previous, .. } => Some((*address, (*previous)?)),
             FloatingRole::HandOver => None,
         })
     }

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use shoal_proto::model::{FloatingRole, HostBinding};
+use shoal_proto::model::{FloatingRole, HoldTerms, HostBinding};
 
 use super::fabric::{Fabric, TestHost, connect, query_udp, within};
 use super::mesh::{Mesh, at};
@@ -18,7 +18,7 @@ const ADDRESSES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 168, 77, 100)),
     IpAddr::V6(Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x100)),
 ];
-const HOLD: FloatingRole = FloatingRole::Hold { previous: None };
+const HOLD: FloatingRole = FloatingRole::HOLD;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 struct Node<'a> {
@@ -114,6 +114,7 @@ async fn hand_over(mesh_forwarding: Mechanism) {
         &ADDRESSES,
         FloatingRole::Hold {
             previous: Some(old.host.address().into()),
+            terms: HoldTerms::NONE,
         },
     );
     new.await_client(client);

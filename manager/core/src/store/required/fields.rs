@@ -140,7 +140,8 @@ checked_fields! {
     AlertChannelSpec { name, kind, url, secret, destination, ca_pem, stacks, severity, releases }
     Silence { id, meta, scope, until, author, comment }
     SilenceScope { problem, stack, service, node }
-    FloatingAddress { id, meta, address, holder, previous }
+    FloatingAddress { id, meta, address, holder, previous, terms }
+    HoldTerms { probes_first, expires }
     ProjectRecord { id, meta, stack, directories }
     MaintenanceRun { id, meta, owner, purpose, arguments, driver, renewed_at, granted }
     StackPolicy { id, meta, stack, allowed }

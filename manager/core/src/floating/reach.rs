@@ -1,0 +1,59 @@
+//! Judges how an address reaches the swarm, and which precautions its holder therefore takes.
+
+use std::net::IpAddr;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{Cidr, HoldTerms, Node, NodeId};
+
+use super::settings;
+use crate::store::Tables;
+use crate::versions::can_store;
+
+/// The fewest managers that keep their quorum without one of them.
+const FAULT_TOLERANT_MANAGERS: usize = 3;
+
+/// Returns the terms for a `holder`. The `candidates` are the nodes that could hold the address, and `is_untaken` says
+/// that no node has had it.
+pub(super) fn hold_terms(
+    tables: &Tables,
+    address: IpAddr,
+    holder: NodeId,
+    candidates: &[&Node],
+    is_untaken: bool,
+) -> HoldTerms {
+    if !can_store(tables, FormatVersion::V17) {
+        return HoldTerms::NONE;
+    }
+    // Without a successor, or a leader to choose it, a holder whose daemon has stopped is the only one that can serve.
+    let is_manager = tables.node(holder).is_some_and(|node| node.manager.is_some());
+    let keeps_leader = !is_manager || tables.managers().count() >= FAULT_TOLERANT_MANAGERS;
+    let has_successor = candidates.iter().any(|node| node.id != holder);
+    HoldTerms {
+        probes_first: is_untaken && can_probe(tables, address),
+        expires: keeps_leader && has_successor,
+    }
+}
+
+/// Returns whether an answer to a probe comes from the address's owner. In a cloud, and for an address of another
+/// subnet, a router may answer instead. Nodes report only their IPv4 subnets.
+pub(super) fn can_probe(tables: &Tables, address: IpAddr) -> bool {
+    let may_be_on_link = address.is_ipv6() || tables.nodes().any(|node| is_on_link(node, address));
+    may_be_on_link && settings(tables).command.is_none()
+}
+
+/// Warns of an IPv4 address that nothing is known to route to its holder.
+pub(super) fn routing_warning(tables: &Tables, address: IpAddr) -> Option<String> {
+    let knows_subnets = tables.nodes().any(|node| !node.description.routes.is_empty());
+    let is_on_a_subnet = tables.nodes().any(|node| is_on_link(node, address));
+    if address.is_ipv6() || !knows_subnets || is_on_a_subnet || settings(tables).command.is_some() {
+        return None;
+    }
+    Some("it is on no node's subnet, and no floating command routes it to its holder".to_owned())
+}
+
+/// Returns whether the node has a direct route to a subnet that contains the address. A host route for the address does
+/// not count, because it only shows that the node has held the address.
+pub(super) fn is_on_link(node: &Node, address: IpAddr) -> bool {
+    let mut routes = node.description.routes.iter();
+    routes.any(|route| route.is_direct && route.subnet.contains(address) && route.subnet != Cidr::host(address))
+}
