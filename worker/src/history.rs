@@ -3,6 +3,8 @@
 //!
 //! A reading is the raw counters at one time. A frame is what the recorder makes of it: the usage during one period.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -102,6 +104,7 @@ pub(crate) struct HistorySampler {
     pub(crate) assignments: watch::Receiver<Arc<AssignmentSet>>,
     pub(crate) disks: watch::Receiver<Vec<Disk>>,
     pub(crate) floating_error: watch::Receiver<Option<String>>,
+    pub(crate) floating_conflicts: watch::Receiver<BTreeMap<IpAddr, String>>,
     /// `None` until the previous daemon's report has been read.
     pub(crate) health: watch::Sender<Option<HealthReport>>,
 }
@@ -236,9 +239,13 @@ impl HistorySampler {
     /// Passes each change of the health report to the session, and saves it for the next daemon.
     async fn publish(&self, recorder: &Mutex<Recorder>, changed: &Notify) {
         let mut floating_error = self.floating_error.clone();
+        let mut floating_conflicts = self.floating_conflicts.clone();
         loop {
             let mut report = lock(recorder).report().clone();
             report.floating_error.clone_from(&floating_error.borrow_and_update());
+            report
+                .floating_conflicts
+                .clone_from(&floating_conflicts.borrow_and_update());
             if self.health.borrow().as_ref() != Some(&report) {
                 self.health.send_replace(Some(report.clone()));
                 // A failure is ignored here, because writing the next frame will fail too, and warn.
@@ -250,6 +257,7 @@ impl HistorySampler {
             tokio::select! {
                 () = changed.notified() => {}
                 Ok(()) = floating_error.changed() => {}
+                Ok(()) = floating_conflicts.changed() => {}
             }
         }
     }

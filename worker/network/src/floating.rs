@@ -7,6 +7,7 @@
 //! Invariant: only an address that carries this daemon's [`Tag`] is removed.
 
 mod announcer;
+mod conflicts;
 mod holder;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ pub struct FloatingAddresses {
     exec_root: PathBuf,
     mailbox: Arc<Mutex<Mailbox>>,
     error: watch::Sender<Option<String>>,
+    conflicts: watch::Sender<BTreeMap<IpAddr, String>>,
 }
 
 /// How changes get to the thread.
@@ -48,6 +50,7 @@ impl FloatingAddresses {
             exec_root,
             mailbox: Arc::default(),
             error: watch::Sender::default(),
+            conflicts: watch::Sender::default(),
         }
     }
 
@@ -71,6 +74,12 @@ impl FloatingAddresses {
         self.error.subscribe()
     }
 
+    /// Watches the wanted addresses that another machine has, each with a description of that machine.
+    #[must_use]
+    pub fn conflicts(&self) -> watch::Receiver<BTreeMap<IpAddr, String>> {
+        self.conflicts.subscribe()
+    }
+
     /// Replaces the addresses in the caller's network namespace, without waiting. `announced` has the addresses that
     /// this host announces to its neighbours. `on_rival_announcement` is called when another host announces one of this
     /// host's addresses.
@@ -88,9 +97,10 @@ impl FloatingAddresses {
         let holder = Holder::new(self.exec_root.clone());
         let thread_mailbox = Arc::clone(&self.mailbox);
         let error = self.error.clone();
+        let conflicts = self.conflicts.clone();
         let spawned = std::thread::Builder::new()
             .name("floating".to_owned())
-            .spawn(move || run(holder, &thread_mailbox, &error, &on_rival_announcement));
+            .spawn(move || run(holder, &thread_mailbox, &error, &conflicts, &on_rival_announcement));
         match spawned {
             Ok(thread) => mailbox.thread = Some(thread.thread().clone()),
             Err(error) => report(
@@ -106,6 +116,7 @@ fn run(
     mut holder: Holder,
     mailbox: &Arc<Mutex<Mailbox>>,
     error: &watch::Sender<Option<String>>,
+    conflicts: &watch::Sender<BTreeMap<IpAddr, String>>,
     on_rival_announcement: &dyn Fn(IpAddr),
 ) {
     loop {
@@ -121,6 +132,13 @@ fn run(
         drop(state);
         if let Some(outcome) = holder.tick(on_rival_announcement) {
             report(error, outcome);
+        }
+        let found = holder.conflicts();
+        if *conflicts.borrow() != found {
+            if !found.is_empty() {
+                tracing::error!(?found, "floating addresses are in use elsewhere");
+            }
+            conflicts.send_replace(found);
         }
         std::thread::park_timeout(FLOATING_TICK);
     }

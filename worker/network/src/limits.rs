@@ -289,6 +289,16 @@ pub(crate) const FLOATING_BURST_TICKS: u64 = 5;
 pub(crate) const FLOATING_HANDOVER_TICKS: u64 = 100;
 /// Ticks between later announcements, each of which also restores a deleted address.
 pub(crate) const FLOATING_PERIOD_TICKS: u64 = 20;
+/// The packets of one probe for an address's owner, one per tick. RFC 5227 sends as many.
+pub(crate) const FLOATING_PROBES: u64 = 3;
+/// Ticks after which a probe without an answer shows that the address is free. A LAN answers within milliseconds.
+pub(crate) const FLOATING_PROBE_TICKS: u64 = 5;
+/// Ticks between probes. A conflict is found, and its end is noticed, within ten seconds.
+pub(crate) const FLOATING_PROBE_PAUSE_TICKS: u64 = 90;
+/// The lifetime of an address that expires. It outlasts a restart of the daemon.
+pub(crate) const FLOATING_LIFETIME_SECONDS: u32 = 20;
+/// How often that lifetime is renewed. Each renewal notifies every program that watches the host's addresses.
+pub(crate) const FLOATING_RENEWAL: Duration = Duration::from_secs(5);
 /// ARP or ICMPv6 packets read per tick: about as many as a socket's buffer holds.
 pub(crate) const FLOATING_PACKETS_PER_TICK: usize = 512;
 

@@ -53,6 +53,10 @@ impl SwarmEndpoints {
         self.floating.error()
     }
 
+    pub(crate) fn floating_conflicts(&self) -> watch::Receiver<BTreeMap<IpAddr, String>> {
+        self.floating.conflicts()
+    }
+
     /// Changes this node's data path address.
     pub(crate) async fn set_data_path_address(&self, address: IpAddr) -> Result<(), NetworkError> {
         self.networks.actor().set_data_path_addr(address).await?;

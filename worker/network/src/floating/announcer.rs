@@ -13,9 +13,9 @@ use crate::MacAddress;
 use crate::limits::FLOATING_PACKETS_PER_TICK;
 use crate::netlink::FrameSocket;
 
-const ARP_ETHERTYPE: u16 = 0x0806;
+pub(super) const ARP_ETHERTYPE: u16 = 0x0806;
 /// Ethernet, IPv4, the lengths of their addresses, and the operation "request".
-const ARP_HEADER: [u8; 8] = [0, 1, 8, 0, 6, 4, 0, 1];
+pub(super) const ARP_HEADER: [u8; 8] = [0, 1, 8, 0, 6, 4, 0, 1];
 /// The type, the code, room for the checksum, and the flag "override".
 const ADVERTISEMENT_HEADER: [u8; 8] = [136, 0, 0, 0, 0x20, 0, 0, 0];
 /// The type and length of the option "target link-layer address".
@@ -24,13 +24,13 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// The fields of an ARP packet.
 const ARP_SENDER_MAC: Range<usize> = 8..14;
-const ARP_SENDER_ADDRESS: Range<usize> = 14..18;
+pub(super) const ARP_SENDER_ADDRESS: Range<usize> = 14..18;
 const ARP_TARGET_ADDRESS: Range<usize> = 24..28;
 
 /// The fields of a neighbour advertisement.
 const ICMP_TYPE: Range<usize> = 0..1;
-const ADVERTISED_ADDRESS: Range<usize> = 8..24;
-const ADVERTISED_MAC: Range<usize> = 26..32;
+pub(super) const ADVERTISED_ADDRESS: Range<usize> = 8..24;
+pub(super) const ADVERTISED_MAC: Range<usize> = 26..32;
 
 /// The announcements of one address on one interface.
 #[derive(Debug)]

@@ -3,6 +3,9 @@
 //! A *refresh* brings the kernel in line with the wanted addresses and announces them. After a change, every tick
 //! refreshes for a while (a *burst*), and later only one tick in each period.
 //!
+//! An address is probed now and then, to find another machine that has it. If its terms say so, it is only added after
+//! such a probe has gone unanswered.
+//!
 //! In a *handover*, an address moves from a host that is still running. The new holder forwards the packets of
 //! connections that it does not know to the previous holder, so that those connections can finish.
 
@@ -12,9 +15,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
-use shoal_proto::model::FloatingRole;
+use shoal_proto::model::{FloatingRole, HoldTerms};
 
 use super::announcer::{Announcer, Heard};
+use super::conflicts::{ConflictCheck, Usage};
 use super::failed;
 use crate::firewall::{IpFamily, NextHop, NextHops, floating_rules};
 use crate::limits::{FLOATING_BURST_TICKS, FLOATING_HANDOVER_TICKS, FLOATING_PERIOD_TICKS};
@@ -37,6 +41,21 @@ impl Wanted {
             FloatingRole::HandOver => None,
         })
     }
+
+    fn terms(&self, address: IpAddr) -> HoldTerms {
+        match self.roles.get(&address) {
+            Some(FloatingRole::Hold { terms, .. }) => *terms,
+            Some(FloatingRole::HandOver) | None => HoldTerms::NONE,
+        }
+    }
+
+    /// Returns whether no other machine should have the address. During a handover, two nodes have it.
+    fn is_exclusive(&self, address: IpAddr) -> bool {
+        match self.roles.get(&address) {
+            Some(FloatingRole::Hold { previous, terms }) => previous.is_none() || terms.probes_first,
+            Some(FloatingRole::HandOver) | None => false,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -47,6 +66,9 @@ pub(super) struct Holder {
     /// The ticks since the last change, or the last claim of another host.
     ticks: u64,
     held: BTreeMap<IpAddr, HeldAddress>,
+    checks: BTreeMap<IpAddr, ConflictCheck>,
+    /// The wanted addresses that this host has by other means.
+    permanent: BTreeSet<IpAddr>,
     /// The next hops in the nftables tables. `None` if unknown, because an earlier daemon may have left tables.
     next_hops: Option<NextHops>,
 }
@@ -67,12 +89,15 @@ impl Holder {
             wanted: Wanted::default(),
             ticks: 0,
             held: BTreeMap::new(),
+            checks: BTreeMap::new(),
+            permanent: BTreeSet::new(),
             next_hops: None,
         }
     }
 
     pub(super) fn want(&mut self, wanted: Wanted) {
         self.held.retain(|address, _| wanted.roles.contains_key(address));
+        self.checks.retain(|address, _| wanted.is_exclusive(*address));
         self.wanted = wanted;
         self.ticks = 0;
     }
@@ -81,8 +106,35 @@ impl Holder {
         self.wanted.roles.is_empty()
     }
 
+    /// Describes, by address, who else has it.
+    pub(super) fn conflicts(&self) -> BTreeMap<IpAddr, String> {
+        let mut conflicts = BTreeMap::new();
+        for (address, check) in &self.checks {
+            if let Usage::Taken(mac) = check.usage {
+                conflicts.insert(*address, format!("the machine with the MAC address {mac}"));
+            }
+        }
+        for address in &self.permanent {
+            conflicts.insert(*address, "its own host, as a permanent address".to_owned());
+        }
+        conflicts
+    }
+
+    /// Advances the probes. An address that turns out to be free is taken by a refresh in the same tick.
+    fn probe(&mut self) {
+        for (address, check) in &mut self.checks {
+            if let Err(error) = check.tick() {
+                tracing::debug!(%address, %error, "failed to probe a floating address");
+            }
+            if check.usage == Usage::Free && !self.held.contains_key(address) && self.ticks >= FLOATING_BURST_TICKS {
+                self.ticks = 0;
+            }
+        }
+    }
+
     /// Listens for other hosts. Returns the outcome of a refresh if one was due.
     pub(super) fn tick(&mut self, on_rival_announcement: &dyn Fn(IpAddr)) -> Option<Result<(), NetworkError>> {
+        self.probe();
         // During a handover the burst is longer. The previous holder still answers ARP and neighbour requests, so this
         // host must keep announcing to override those answers.
         let burst_ticks = if self.wanted.handovers().next().is_some() {
@@ -113,6 +165,11 @@ impl Holder {
             tracing::warn!(%error, "failed to set the rules for connections to a floating address that began on another host; a handover needs NFT_DUP_IPV4 and NFT_DUP_IPV6");
         }
         let found = routes.owned_addresses().map_err(failed("list addresses"))?;
+        let permanent = found.iter().filter(|owned| !owned.is_floating());
+        self.permanent = permanent
+            .map(|owned| owned.address)
+            .filter(|address| self.wanted.roles.contains_key(address))
+            .collect();
         let mut outcome = Ok(());
         for owned in &found {
             let is_wanted = self.wanted.roles.contains_key(&owned.address);
@@ -148,6 +205,11 @@ impl Holder {
             None => self.choose_link(routes, address)?,
         };
         let is_new = present_on.is_none();
+        let usage = self.usage(address, &link);
+        let is_first_attempt = is_new && !self.held.contains_key(&address);
+        if is_first_attempt && self.wanted.terms(address).probes_first && usage != Usage::Free {
+            return Ok(());
+        }
         if is_new {
             routes.add_floating(address, &link, self.tag)?;
             tracing::info!(%address, interface = link.name, "added a floating address");
@@ -167,6 +229,17 @@ impl Holder {
         }
         let announcer = self.held.get(&address).and_then(|held| held.announcer.as_ref());
         announcer.map_or(Ok(()), Announcer::announce)
+    }
+
+    /// Returns what the probes have found, and starts them if necessary. Only an Ethernet interface can be probed.
+    fn usage(&mut self, address: IpAddr, link: &FoundLink) -> Usage {
+        let Some(mac) = link.mac.filter(|_| self.wanted.is_exclusive(address)) else {
+            return Usage::Free;
+        };
+        self.checks
+            .retain(|checked, check| *checked != address || check.link == link.index);
+        let new_check = || ConflictCheck::new(address, link.index, mac);
+        self.checks.entry(address).or_insert_with(new_check).usage
     }
 
     /// Returns the interface of the address's subnet, else that of the default route, else that of the data path.

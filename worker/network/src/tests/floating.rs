@@ -235,3 +235,39 @@ fn a_failure_is_reported_until_a_retry_succeeds() {
     node.await_addresses(&ADDRESSES);
     until(|| error.borrow().is_none());
 }
+
+#[test]
+fn an_address_of_another_machine_is_left_alone_until_it_is_free() {
+    let fabric = Fabric::new(2);
+    let owner = &fabric.hosts[1];
+    owner.ip("addr add 192.168.77.100/24 dev up0");
+    owner.ip("addr add fd77::100/64 dev up0 nodad");
+    let node = Node::new(&fabric.hosts[0]);
+    let terms = HoldTerms {
+        probes_first: true,
+        expires: false,
+    };
+    let probing = FloatingRole::Hold { previous: None, terms };
+    node.set(&ADDRESSES, probing);
+    let conflicts = node.floating.conflicts();
+    until(|| conflicts.borrow().len() == 2);
+    let link = owner.ip("-br link show up0");
+    let mac = link.split_whitespace().nth(2).unwrap();
+    assert!(conflicts.borrow().values().all(|owner| owner.ends_with(mac)));
+    assert!(within(&node.host.namespace, floating_addresses).is_empty());
+
+    // A failover does not wait for a probe, but reports the second holder.
+    node.set(&[], HOLD);
+    until(|| conflicts.borrow().is_empty());
+    node.set(&ADDRESSES, HOLD);
+    node.await_addresses(&ADDRESSES);
+    until(|| conflicts.borrow().len() == 2);
+
+    node.set(&[], HOLD);
+    node.await_addresses(&[]);
+    owner.ip("addr del 192.168.77.100/24 dev up0");
+    owner.ip("addr del fd77::100/64 dev up0");
+    node.set(&ADDRESSES, probing);
+    node.await_addresses(&ADDRESSES);
+    assert!(conflicts.borrow().is_empty());
+}
