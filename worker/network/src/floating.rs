@@ -25,7 +25,8 @@ use crate::netlink::RouteChannel;
 use crate::{NetworkError, Tag};
 use holder::{Holder, Wanted};
 
-/// Maintains the floating addresses of one daemon. They stay in the kernel when it is dropped.
+/// Maintains the floating addresses of one daemon. They stay in the kernel when it is dropped, until they expire
+/// if their terms say so.
 #[derive(Debug)]
 pub struct FloatingAddresses {
     exec_root: PathBuf,

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Instant;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use shoal_proto::model::{FloatingRole, HoldTerms};
@@ -21,7 +22,9 @@ use super::announcer::{Announcer, Heard};
 use super::conflicts::{ConflictCheck, Usage};
 use super::failed;
 use crate::firewall::{IpFamily, NextHop, NextHops, floating_rules};
-use crate::limits::{FLOATING_BURST_TICKS, FLOATING_HANDOVER_TICKS, FLOATING_PERIOD_TICKS};
+use crate::limits::{
+    FLOATING_BURST_TICKS, FLOATING_HANDOVER_TICKS, FLOATING_LIFETIME_SECONDS, FLOATING_PERIOD_TICKS, FLOATING_RENEWAL,
+};
 use crate::netlink::{Channel, FoundLink, RouteChannel, commit};
 use crate::state::StateFiles;
 use crate::{NetworkError, Tag, tag_of_link};
@@ -45,7 +48,12 @@ impl Wanted {
     fn terms(&self, address: IpAddr) -> HoldTerms {
         match self.roles.get(&address) {
             Some(FloatingRole::Hold { terms, .. }) => *terms,
-            Some(FloatingRole::HandOver) | None => HoldTerms::NONE,
+            // Another node already holds the address.
+            Some(FloatingRole::HandOver) => HoldTerms {
+                expires: true,
+                ..HoldTerms::NONE
+            },
+            None => HoldTerms::NONE,
         }
     }
 
@@ -67,6 +75,8 @@ pub(super) struct Holder {
     ticks: u64,
     held: BTreeMap<IpAddr, HeldAddress>,
     checks: BTreeMap<IpAddr, ConflictCheck>,
+    /// Whether each address was last added with a lifetime, and when.
+    renewals: BTreeMap<IpAddr, (bool, Instant)>,
     /// The wanted addresses that this host has by other means.
     permanent: BTreeSet<IpAddr>,
     /// The next hops in the nftables tables. `None` if unknown, because an earlier daemon may have left tables.
@@ -90,6 +100,7 @@ impl Holder {
             ticks: 0,
             held: BTreeMap::new(),
             checks: BTreeMap::new(),
+            renewals: BTreeMap::new(),
             permanent: BTreeSet::new(),
             next_hops: None,
         }
@@ -97,6 +108,7 @@ impl Holder {
 
     pub(super) fn want(&mut self, wanted: Wanted) {
         self.held.retain(|address, _| wanted.roles.contains_key(address));
+        self.renewals.retain(|address, _| wanted.roles.contains_key(address));
         self.checks.retain(|address, _| wanted.is_exclusive(*address));
         self.wanted = wanted;
         self.ticks = 0;
@@ -210,8 +222,12 @@ impl Holder {
         if is_first_attempt && self.wanted.terms(address).probes_first && usage != Usage::Free {
             return Ok(());
         }
+        if is_new || self.needs_renewal(address) {
+            let expires = self.wanted.terms(address).expires;
+            routes.add_floating(address, &link, self.tag, expires.then_some(FLOATING_LIFETIME_SECONDS))?;
+            self.renewals.insert(address, (expires, Instant::now()));
+        }
         if is_new {
-            routes.add_floating(address, &link, self.tag)?;
             tracing::info!(%address, interface = link.name, "added a floating address");
         }
         if self.held.get(&address).is_none_or(|held| held.link != link) {
@@ -229,6 +245,19 @@ impl Holder {
         }
         let announcer = self.held.get(&address).and_then(|held| held.announcer.as_ref());
         announcer.map_or(Ok(()), Announcer::announce)
+    }
+
+    /// Returns whether the lifetime of an address that the host has must be set again.
+    fn needs_renewal(&self, address: IpAddr) -> bool {
+        if self.permanent.contains(&address) {
+            return false;
+        }
+        let expires = self.wanted.terms(address).expires;
+        match self.renewals.get(&address) {
+            Some((had_lifetime, at)) => *had_lifetime != expires || (expires && at.elapsed() >= FLOATING_RENEWAL),
+            // An earlier daemon has added it.
+            None => true,
+        }
     }
 
     /// Returns what the probes have found, and starts them if necessary. Only an Ethernet interface can be probed.

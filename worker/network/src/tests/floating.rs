@@ -271,3 +271,20 @@ fn an_address_of_another_machine_is_left_alone_until_it_is_free() {
     node.await_addresses(&ADDRESSES);
     assert!(conflicts.borrow().is_empty());
 }
+
+#[test]
+fn an_address_has_a_lifetime_only_while_another_node_could_take_it() {
+    let fabric = Fabric::new(1);
+    let node = Node::new(&fabric.hosts[0]);
+    let terms = HoldTerms {
+        probes_first: false,
+        expires: true,
+    };
+    let expiring = || node.host.ip("addr show up0").matches("dynamic").count();
+    node.set(&ADDRESSES, FloatingRole::Hold { previous: None, terms });
+    until(|| expiring() == 2);
+    node.set(&ADDRESSES, HOLD);
+    until(|| expiring() == 0);
+    node.await_addresses(&ADDRESSES);
+    assert!(node.host.ip("route get fd77::101").contains("src fd77::1 "));
+}

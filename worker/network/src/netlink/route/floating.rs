@@ -6,7 +6,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo};
 use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourMessage, NeighbourState};
 use netlink_packet_route::route::{RouteAttribute, RouteMessage};
@@ -24,6 +24,9 @@ use crate::firewall::NextHop;
 /// it.
 const FLOATING_METRIC: u32 = 0x5f00_0000;
 const FIRST_BYTE: u32 = 0xff00_0000;
+
+/// The lifetime of an address that does not expire.
+const FOREVER: u32 = u32::MAX;
 
 /// The prefix of IPv6 link-local addresses.
 const LINK_LOCAL: u128 = 0xfe80 << 112;
@@ -82,13 +85,24 @@ impl RouteChannel {
 
     /// Adds a floating address. It can move to another host, so the kernel must not choose it as the source of outgoing
     /// connections. An IPv4 address therefore gets host scope, and an IPv6 address is marked as deprecated.
-    pub(crate) fn add_floating(&mut self, address: IpAddr, link: &FoundLink, tag: Tag) -> io::Result<()> {
+    ///
+    /// The kernel removes the address after `lifetime` seconds, if that is given. Adding it again sets a new lifetime.
+    pub(crate) fn add_floating(
+        &mut self,
+        address: IpAddr,
+        link: &FoundLink,
+        tag: Tag,
+        lifetime: Option<u32>,
+    ) -> io::Result<()> {
         let mut message = address_message(address, link.index);
+        let mut lifetimes = CacheInfo::default();
+        lifetimes.ifa_valid = lifetime.unwrap_or(FOREVER);
         message
             .attributes
             .push(AddressAttribute::RoutePriority(FLOATING_METRIC | tag.number()));
         if address.is_ipv4() {
             message.header.scope = AddressScope::Host;
+            lifetimes.ifa_preferred = lifetimes.ifa_valid;
             // The kernel lists addresses of host scope first. The label keeps `ifconfig` and similar programs from
             // taking this one for the interface's own address.
             let label = format!("{}:f", link.name);
@@ -96,17 +110,15 @@ impl RouteChannel {
                 message.attributes.push(AddressAttribute::Label(label));
             }
         } else {
-            // Valid forever, but with no preferred lifetime, so deprecated.
-            let mut lifetimes = CacheInfo::default();
-            lifetimes.ifa_valid = u32::MAX;
-            message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+            // Its preferred lifetime stays zero, which makes it deprecated.
             message.attributes.push(AddressAttribute::Flags(
                 AddressFlags::Nodad | AddressFlags::Noprefixroute,
             ));
         }
+        message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
         self.perform_one(request(
             RouteNetlinkMessage::NewAddress(message),
-            NLM_F_CREATE | NLM_F_EXCL,
+            NLM_F_CREATE | NLM_F_REPLACE,
             &[],
         ))
     }
