@@ -22,7 +22,7 @@ use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::executor::{SERVICE_LABEL, task_of};
-use crate::limits::{CERTIFICATE_NOTICE, HEALTH_REPORT_GAP, SAMPLE_GAP};
+use crate::limits::{CERTIFICATE_NOTICE, FIREWALL_CHECK_PERIOD, HEALTH_REPORT_GAP, SAMPLE_GAP};
 use crate::proxy::ProxyHandle;
 
 /// The usage that this node has recorded in its present swarm. Clones share it.
@@ -122,10 +122,12 @@ impl HistorySampler {
         let recorder = Mutex::new(Recorder::new(saved_report));
         // Wakes `publish` when the health report may have changed.
         let changed = Notify::new();
+        let closed_ports = watch::Sender::default();
         tokio::join!(
+            self.watch_firewall(&closed_ports),
             self.sample(&recorder, &changed),
             self.follow(events, &recorder, &changed),
-            self.publish(&recorder, &changed)
+            self.publish(&recorder, &changed, closed_ports.subscribe())
         );
     }
 
@@ -236,12 +238,30 @@ impl HistorySampler {
         }
     }
 
+    /// Checks whether the host firewall closes the proxy's ports, while the node serves routes.
+    async fn watch_firewall(&self, closed_ports: &watch::Sender<Vec<u16>>) {
+        loop {
+            let mut closed = Vec::new();
+            if let Some(ports) = self.proxy.ports() {
+                match spawn_blocking(move || shoal_network::closed_ports(&ports)).await {
+                    Ok(Ok(found)) => closed = found,
+                    failure => tracing::debug!(?failure, "failed to read the host firewall"),
+                }
+            }
+            if *closed_ports.borrow() != closed {
+                closed_ports.send_replace(closed);
+            }
+            sleep(FIREWALL_CHECK_PERIOD).await;
+        }
+    }
+
     /// Passes each change of the health report to the session, and saves it for the next daemon.
-    async fn publish(&self, recorder: &Mutex<Recorder>, changed: &Notify) {
+    async fn publish(&self, recorder: &Mutex<Recorder>, changed: &Notify, mut closed_ports: watch::Receiver<Vec<u16>>) {
         let mut floating_error = self.floating_error.clone();
         let mut floating_conflicts = self.floating_conflicts.clone();
         loop {
             let mut report = lock(recorder).report().clone();
+            report.closed_route_ports.clone_from(&closed_ports.borrow_and_update());
             report.floating_error.clone_from(&floating_error.borrow_and_update());
             report
                 .floating_conflicts
@@ -256,6 +276,7 @@ impl HistorySampler {
             }
             tokio::select! {
                 () = changed.notified() => {}
+                Ok(()) = closed_ports.changed() => {}
                 Ok(()) = floating_error.changed() => {}
                 Ok(()) = floating_conflicts.changed() => {}
             }

@@ -160,6 +160,9 @@ pub(crate) const CERTIFICATE_NOTICE: Duration = Duration::from_hours(7 * 24);
 /// The least time between two health reports, because processes can be killed many times a second.
 pub(crate) const HEALTH_REPORT_GAP: Duration = Duration::from_secs(1);
 
+/// How often a node that serves routes reads the host firewall. A closed port is a problem only after a minute.
+pub(crate) const FIREWALL_CHECK_PERIOD: Duration = Duration::from_secs(30);
+
 /// How often a node checks whether a disk is full. It costs a read of the mount table, and a `statvfs` for each disk.
 pub(crate) const DISK_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 

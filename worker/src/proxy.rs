@@ -11,15 +11,15 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use shoal_proto::model::{RouteTable, TaskId};
+use shoal_proto::model::{RouteKey, RouteRecord, RouteTable, TaskId};
 use shoal_proxy::control::{Channel, ProxyRequest, Reply};
-
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::limits::{
     HELPER_POLL, HELPER_RETRY, HELPER_TIMEOUT, PROXY_APPLY_WAIT, PROXY_BUSY_POLL, REQUEST_QUEUE_CAPACITY,
 };
+
 pub(crate) use access_log::AccessLogFiles;
 pub use access_log::{LogVisitor, LogWalk};
 pub use process::PROXY_DIRECTORY;
@@ -88,6 +88,14 @@ impl ProxyHandle {
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.wanted.borrow().as_ref().is_some_and(|routes| !routes.0.is_empty())
+    }
+
+    /// Returns the ports of the proxy, if this node serves routes.
+    pub(crate) fn ports(&self) -> Option<[u16; 2]> {
+        match self.wanted.borrow().as_ref()?.0.get(&RouteKey::Settings)? {
+            RouteRecord::Settings(settings) => Some(settings.ports()),
+            RouteRecord::Service(_) | RouteRecord::Host(_) => None,
+        }
     }
 
     /// Sends a request to the proxy. If no proxy runs, the error says why.

@@ -30,6 +30,9 @@ pub struct HealthReport {
     /// The node's floating addresses that another machine has too, each with a description of that machine.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub floating_conflicts: BTreeMap<IpAddr, String>,
+    /// The ports of the node's proxy that its host firewall closes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub closed_route_ports: Vec<u16>,
 }
 
 /// The owner of a container.

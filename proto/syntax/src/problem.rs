@@ -26,6 +26,7 @@ pub enum Rule {
     DiskFillingUp,
     NodeCertificateExpiring,
     ProxyDown,
+    RoutePortClosed,
     OutOfMemory,
     CrashLoop,
     NoRunningTask,

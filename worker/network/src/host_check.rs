@@ -274,22 +274,7 @@ fn read_firewall() -> io::Result<(Vec<FoundChain>, Vec<FoundTable>)> {
 /// Checks whether the host firewall admits a port. The result is only advice, because the other nodes' addresses are
 /// unknown and not every rule is understood.
 fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, port): PortKey) -> HostCheck {
-    let found = verdicts(tables, (IpFamily::V4, key));
-    let is_denied = !found.is_empty() && found.iter().all(|verdict| verdict.denied);
-    let denies_by_default =
-        chains.iter().any(|chain| chain.input && chain.drops_by_policy) || tables.iter().any(has_deny_all_rule);
-    let is_accepted = tables
-        .iter()
-        .flat_map(|table| table.chains.values())
-        .flatten()
-        .any(|rule| accepts_port(rule, key));
-    let problem = if is_denied {
-        Some("a rule denies the port")
-    } else if denies_by_default && !is_accepted {
-        Some("input is denied by default, and no rule accepts the port")
-    } else {
-        None
-    };
+    let problem = port_problem(chains, tables, key, |rule| accepts_port(rule, key));
     let subject = CheckSubject::Port(protocol, port);
     let port = format!("{port}/{}", protocol_name(protocol));
     HostCheck {
@@ -298,6 +283,43 @@ fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, por
         required: false,
         problem: problem.map(str::to_owned),
         fix: format!("allow {port} from the other nodes"),
+    }
+}
+
+/// Returns those of the TCP `ports` that the host firewall seems to close to all clients. This blocks, and needs root.
+pub fn closed_ports(ports: &[u16]) -> io::Result<Vec<u16>> {
+    let (chains, tables) = read_firewall()?;
+    let is_closed = |port: &u16| {
+        let key = (PortProtocol::Tcp, *port);
+        // A rule for all ports of certain sources is probably meant for the other nodes, and not for visitors.
+        let admits_clients = |rule: &FoundRule| rule.conditions.ports.is_some() && accepts_port(rule, key);
+        port_problem(&chains, &tables, key, admits_clients).is_some()
+    };
+    Ok(ports.iter().copied().filter(is_closed).collect())
+}
+
+/// Says why the host firewall seems to close a port. `admits` recognizes the rules that open it.
+fn port_problem(
+    chains: &[FoundChain],
+    tables: &[FoundTable],
+    key: PortKey,
+    admits: impl Fn(&FoundRule) -> bool,
+) -> Option<&'static str> {
+    let found = verdicts(tables, (IpFamily::V4, key));
+    let is_denied = !found.is_empty() && found.iter().all(|verdict| verdict.denied);
+    let denies_by_default =
+        chains.iter().any(|chain| chain.input && chain.drops_by_policy) || tables.iter().any(has_deny_all_rule);
+    let is_accepted = tables
+        .iter()
+        .flat_map(|table| table.chains.values())
+        .flatten()
+        .any(admits);
+    if is_denied {
+        Some("a rule denies the port")
+    } else if denies_by_default && !is_accepted {
+        Some("input is denied by default, and no rule accepts the port")
+    } else {
+        None
     }
 }
 

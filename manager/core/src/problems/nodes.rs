@@ -12,7 +12,12 @@ use crate::store::Tables;
 use crate::volumes::{advice, records};
 
 /// The rules that need the node's health report.
-const REPORTED: [Rule; 3] = [Rule::DiskFillingUp, Rule::NodeCertificateExpiring, Rule::ProxyDown];
+const REPORTED: [Rule; 4] = [
+    Rule::DiskFillingUp,
+    Rule::NodeCertificateExpiring,
+    Rule::ProxyDown,
+    Rule::RoutePortClosed,
+];
 
 const FREE_SPACE: &str = "Run `shoal system df -v` on that host to see what uses the space. Limit large logs, remove \
                           unused images, move a service to another node, or enlarge the disk.";
@@ -190,6 +195,14 @@ fn check_report(check: &mut Check<'_>, report: &HealthReport, name: &str) {
             &format!("It is valid until {}.", utc(expiry)),
             fix,
         );
+    }
+    if !report.closed_route_ports.is_empty() {
+        let ports: Vec<String> = report.closed_route_ports.iter().map(u16::to_string).collect();
+        let ports = ports.join(",");
+        let cause = format!("It has no rule that admits TCP to {ports}, so visitors cannot reach the routes there.");
+        let fix = format!("Allow that on {name}, for example with `ufw allow {ports}/tcp`.");
+        let title = format!("The firewall of node {name} closes the ports of its routes");
+        check.add(Rule::RoutePortClosed, &title, &cause, &fix);
     }
     if let Some(error) = &report.proxy_error {
         let fix = "Run `shoal route ls`. Until this is fixed, take the node out of DNS or the load balancer.";
