@@ -95,3 +95,6 @@ pub(crate) const FILE_TIME_RESOLUTION: Duration = Duration::from_millis(50);
 pub(crate) const UNSENT_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first pause while a release is watched. Later ones grow to `POLL_INTERVAL`, so a quick release ends promptly.
 pub(crate) const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(15);
+/// The size of a Compose file or of Git's configuration, by which a project directory is recognized. A larger one is
+/// unlikely to be either.
+pub(crate) const MARKED_FILE_BYTES_MAX: u64 = 4 << 20;

@@ -72,6 +72,8 @@ pub const FILE_NAMES: [&str; 4] = [
 pub struct Stack {
     pub name: String,
     pub directory: PathBuf,
+    /// The absolute path of the first Compose file, if the caller has read one.
+    pub file: PathBuf,
     pub dialect: Dialect,
     /// The stack's own networks that its services use.
     pub networks: Vec<NetworkCreateRequest>,

@@ -8,6 +8,7 @@ use shoal_api::types::{
 use shoal_compose::Stack;
 use shoal_syntax::label::ONE_OFF_OF;
 
+use crate::claims::Claim;
 use crate::intent::Intent;
 use crate::sent_record::SentRecord;
 
@@ -62,6 +63,8 @@ pub struct SwarmFacts {
     pub tasks: Vec<Task>,
     /// The nodes that have the state of the stack's services, including removed ones.
     pub homes: Vec<Home>,
+    /// Which project directory each of the stack's paths belongs to.
+    pub claims: Vec<Claim>,
     /// The managers' records of which node has which volume, for all stacks.
     pub volumes: Vec<VolumeRecord>,
     /// The host paths that the services of other stacks can write to. Only a client on a node needs them.
@@ -95,6 +98,14 @@ impl SwarmFacts {
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.nodes_before(COMPOSE_VERSION).is_empty()
+    }
+
+    /// Returns whether the managers can store [claims](Self::claims).
+    #[must_use]
+    pub fn stores_claims(&self) -> bool {
+        let mut managers = self.nodes.iter().filter(|node| node.manager_status.is_some());
+        self.daemon_format >= COMPOSE_VERSION
+            && managers.all(|node| node.description.engine.format_version >= COMPOSE_VERSION)
     }
 
     /// Says how to make [`Self::is_current`] true.
@@ -207,6 +218,9 @@ pub trait Disk {
 
     /// Returns `None` unless the path is a regular file.
     fn file(&self, path: &Path) -> Option<FileInfo>;
+
+    /// Returns the content of a small text file.
+    fn read_text(&self, path: &Path) -> Option<String>;
 
     /// Follows the symlinks in the part of the path that exists.
     fn resolve(&self, path: &Path) -> PathBuf;

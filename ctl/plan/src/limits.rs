@@ -17,7 +17,10 @@ pub(crate) const FETCHING_CHECKOUTS_MAX: usize = 8;
 /// The origins that a record keeps for each copied path, by which another stack recognizes the path. Each new checkout
 /// adds one, so the list would otherwise grow without end.
 pub(crate) const ORIGINS_MAX: usize = 32;
-/// The directories above a project that recognize its paths. Compose files are rarely deeper in a checkout than that.
+/// The checkouts, and the versions of its Compose file, by which a project directory is recognized. Every pipeline adds
+/// one, and a clone that has been forgotten is still recognized by its position in Git.
+pub(crate) const MARKS_MAX: usize = 32;
+/// The directories above a project in which another one is looked for. Compose files are rarely deeper in a checkout than that.
 pub(crate) const OUTER_DIRECTORIES_MAX: usize = 3;
 /// The comparisons that a record remembers after a restore. A checkout that it has forgotten is asked about its edits again.
 pub(crate) const RECONCILED_MAX: usize = 256;

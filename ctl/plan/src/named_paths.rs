@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::claims::{Claim, Claims};
 use crate::copies::CopyVolume;
 use crate::directory::Directory;
 use crate::facts::Disk;
-use crate::origins::{Doubt, Origins};
+use crate::intent::Meaning;
 use crate::sent_record::SentRecord;
 
 /// The paths that some Compose files mount, in any profile.
@@ -14,6 +15,8 @@ pub struct NamedPaths {
     pub directory: Directory,
     /// The sources of the mounts, with their symlinks resolved.
     pub paths: Vec<PathBuf>,
+    /// The claims of the stack.
+    pub claims: Vec<Claim>,
 }
 
 impl NamedPaths {
@@ -27,20 +30,15 @@ impl NamedPaths {
         let Some(copy) = candidates.find(|copy| copy.name == volume) else {
             return false;
         };
-        let is_named = |local: &Path| self.paths.iter().any(|named| local.starts_with(named));
+        let claims = Claims::new(&self.claims, &self.directory, disk, Meaning::Compose);
+        let is_own = |local: &Path| {
+            let is_named = self.paths.iter().any(|named| local.starts_with(named));
+            is_named && claims.namesake(local).is_none()
+        };
         let Some(record) = record else {
-            return is_named(&copy.root);
+            return is_own(&copy.root);
         };
         let mut written = record.paths.iter().filter(|(_, mounted)| mounted.is_written);
-        let origins = Origins {
-            directory: &self.directory,
-            disk,
-        };
-        written.all(|(inner, mounted)| {
-            is_named(&copy.local_path(inner))
-                && origins
-                    .find_misplaced(volume, inner, mounted, Doubt::IsCheckout)
-                    .is_none()
-        })
+        written.all(|(inner, _)| is_own(&copy.local_path(inner)))
     }
 }

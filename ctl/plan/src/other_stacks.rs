@@ -10,7 +10,7 @@ use shoal_values::refusal::Refusal;
 use crate::directory::{Directory, overlap};
 use crate::facts::Input;
 use crate::intent::Meaning;
-use crate::origins::Origins;
+use crate::origins::origin_below;
 use crate::sent_record::SentRecord;
 
 /// The record of another stack's copy.
@@ -95,11 +95,10 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
 fn find_written_copy<'a>(input: Input<'_>, path: &Path, copies: &'a [OtherCopy]) -> Option<&'a OtherCopy> {
     // A record names the local path that it was copied from, its *origin*, relative to a directory above that path. The
     // other project's directory is unknown, so every directory above the path is tried.
-    let origins = Origins {
-        directory: &Directory::of(input.stack),
-        disk: input.disk,
-    };
-    let own_origins: Vec<String> = path.ancestors().filter_map(|base| origins.below(base, path)).collect();
+    let own_origins: Vec<String> = path
+        .ancestors()
+        .filter_map(|base| origin_below(input.disk, base, path))
+        .collect();
     let is_own_origin = |origin: &String| own_origins.iter().any(|own| overlap(Path::new(own), Path::new(origin)));
     copies.iter().find(|copy| {
         let mut written = copy.record.paths.values().filter(|mounted| mounted.is_written);

@@ -1,17 +1,18 @@
 //! The plan of one release: where the project's paths live, and what must be sent.
 //!
 //! This module makes the plan and refuses what would lose or hide data. [`adapt`] writes the plan into the release's
-//! services, and [`describe`] words it for the user.
+//! services, [`describe`] words it for the user, and [`directories`] compares it with the stack's other directories.
 
 mod adapt;
 mod describe;
+mod directories;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use shoal_values::refusal::Refusal;
 
-use crate::directory::{Directory, normalize};
+use crate::directory::Directory;
 use crate::facts::Input;
 use crate::held_binds::HeldBinds;
 use crate::homes::SocketGroup;
@@ -23,7 +24,9 @@ use crate::questions::existing_copies;
 use crate::sent_paths::{Deployment, Refreshed};
 use crate::transfers::{Transfers, is_needed};
 use crate::uses::Uses;
-use crate::{moved_paths, one_off, other_directories};
+use crate::{moved_paths, one_off};
+
+pub use directories::check_namesake;
 
 /// The decisions for one release.
 #[derive(Debug)]
@@ -99,45 +102,6 @@ impl<'a> Plan<'a> {
             }
         }
         refusals
-    }
-
-    /// Refuses the paths that would get the wrong data, because the stack was released from another project directory.
-    fn check_directory(&self) -> Result<(), Refusal> {
-        let input = self.input;
-        if input.intent.uses_checkout {
-            return Ok(());
-        }
-        let new_paths: Vec<&PathBuf> = self.new_paths().collect();
-        for update in &self.transfers.copies {
-            let copied_at = update
-                .volume
-                .on_nodes(input.swarm)
-                .map(other_directories::chosen_at)
-                .max();
-            for path in update.paths.keys() {
-                other_directories::check_namesake(input, &update.volume, path)?;
-                if !new_paths.contains(&path) {
-                    other_directories::check_missed(input, path, copied_at)?;
-                }
-            }
-        }
-        let trees = self.transfers.trees.iter().map(|tree| &tree.root);
-        let immutable = trees.chain(self.transfers.inline_files.keys());
-        for path in new_paths.into_iter().chain(immutable) {
-            other_directories::check_missed(input, path, None)?;
-        }
-        for (path, storage) in &self.decisions {
-            if let Storage::Bind { source, reason, .. } = storage
-                && *reason == BindReason::Kept
-                && self.is_needed(path)
-            {
-                other_directories::check_earlier_place(input, path, &normalize(Path::new(source)))?;
-            }
-        }
-        for path in &self.uses.host_paths {
-            other_directories::check_host_path(input, path)?;
-        }
-        Ok(())
     }
 
     /// Returns whether a service that the command releases mounts the path.

@@ -1,10 +1,10 @@
 //! Lists the facts that a plan needs from the nodes themselves: the records in the volumes that hold copies of the
 //! project's paths, and which nodes have each new host path.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use crate::copies::{CopyVolume, stack_of_copy};
+use crate::copies::CopyVolume;
 use crate::directory::Directory;
 use crate::facts::Input;
 use crate::held_binds::HeldBinds;
@@ -17,9 +17,6 @@ use crate::uses::Uses;
 pub struct Questions {
     /// The volumes whose records are needed, from each of their [nodes](CopyVolume::nodes).
     pub copies: Vec<CopyVolume>,
-    /// The stack's other copies, which no mounted path leads to, each with the ID of a node that has it. Their records
-    /// show whether they were made from another project directory.
-    pub unnamed_copies: BTreeMap<String, String>,
     /// The host paths to look for on all nodes.
     pub host_paths: Vec<PathBuf>,
 }
@@ -38,23 +35,8 @@ impl Questions {
             .into_iter()
             .map(|mount| mount.path);
         let copies = existing_copies(input, &uses);
-        let mut unnamed_copies = BTreeMap::new();
-        if !uses.all.is_empty() || !uses.host_paths.is_empty() {
-            for record in input
-                .swarm
-                .volumes
-                .iter()
-                .filter(|record| record.current && !record.node_removed)
-            {
-                let is_own = stack_of_copy(&record.name) == Some(&input.stack.name);
-                if is_own && copies.iter().all(|copy| copy.name != record.name) {
-                    unnamed_copies.insert(record.name.clone(), record.node_id.clone());
-                }
-            }
-        }
         Self {
             copies,
-            unnamed_copies,
             host_paths: new_paths.collect::<BTreeSet<_>>().into_iter().collect(),
         }
     }

@@ -46,15 +46,6 @@ pub struct MountedPath {
     /// The local paths from which it was copied, the latest last. Each is a directory's identity, and the rest of the path below
     /// that directory.
     pub origins: Vec<String>,
-    /// The path as the latest sender's files would write it, such as `./data`.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub sent_as: String,
-    /// Where that sender's project directory is, below each of the anchors that `origins.rs` describes.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub positions: BTreeMap<String, String>,
-    /// When `--use-checkout` last chose this copy of the path.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub chosen_at: Option<Timestamp>,
 }
 
 /// What a checkout is compared with, to find its edits of one path.

@@ -16,7 +16,7 @@ use crate::intent::Meaning;
 use crate::limits::{
     INLINE_FILE_BYTES_MAX, INLINE_FILES_BYTES_MAX, INLINE_FILES_MAX, SECRET_OR_CONFIG_NAME_LENGTH_MAX,
 };
-use crate::origins::Origins;
+use crate::origins::origin_of;
 use crate::paths::{BindReason, Decisions, Storage, has_state};
 use crate::sent_label::checkout;
 use crate::sent_record::MountedPath;
@@ -249,15 +249,12 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     let mut left_out = state_elsewhere;
     left_out.retain(|elsewhere| included.iter().any(|path| elsewhere.starts_with(path)));
     let mut paths = BTreeMap::new();
-    let origins = Origins {
-        directory: &Directory::of(input.stack),
-        disk: input.disk,
-    };
+    let directory = Directory::of(input.stack);
     for path in included {
-        let mut mounted = origins.describe(&path, uses.is_written(&path));
-        if input.intent.uses_checkout {
-            mounted.chosen_at = Some(input.swarm.now);
-        }
+        let mounted = MountedPath {
+            is_written: uses.is_written(&path),
+            origins: origin_of(input.disk, &directory, &path).into_iter().collect(),
+        };
         paths.insert(path, mounted);
     }
     Some(CopyUpdate {
@@ -280,11 +277,8 @@ pub(crate) fn is_of_other_checkout(input: Input<'_>, volume: &CopyVolume, path: 
         .record(input.swarm)
         .and_then(|record| record.paths.get(&volume.key(path)));
     let latest = recorded.and_then(|mounted| mounted.origins.last());
-    let origins = Origins {
-        directory: &Directory::of(input.stack),
-        disk: input.disk,
-    };
-    latest.is_some_and(|latest| Some(latest) != origins.of(path).as_ref())
+    let own = origin_of(input.disk, &Directory::of(input.stack), path);
+    latest.is_some_and(|latest| Some(latest) != own.as_ref())
 }
 
 /// Returns whether the release needs a new fill image, because a task may start on a node that lacks the volume.

@@ -19,7 +19,7 @@ use shoal_plan::{CopyUpdate, Directory, Disk, FileInfo, Found, SentRecord};
 use time::OffsetDateTime;
 
 use super::tree::{Hasher, Tree};
-use crate::limits::{FILE_TIME_RESOLUTION, PROJECT_FILE_HEAD_BYTES};
+use crate::limits::{FILE_TIME_RESOLUTION, MARKED_FILE_BYTES_MAX, PROJECT_FILE_HEAD_BYTES};
 
 const NANOSECONDS_PER_SECOND: i128 = 1_000_000_000;
 /// The length of a fingerprint in hexadecimal digits.
@@ -153,6 +153,11 @@ impl Disk for LocalDisk {
             uid: file.uid(),
             gid: file.gid(),
         })
+    }
+
+    fn read_text(&self, path: &Path) -> Option<String> {
+        let is_small = self.file(path)?.size <= MARKED_FILE_BYTES_MAX;
+        if is_small { fs::read_to_string(path).ok() } else { None }
     }
 
     fn resolve(&self, path: &Path) -> PathBuf {

@@ -26,7 +26,7 @@ use super::project::ProjectFlags;
 use super::remove::{RemoveArgs, other_members, remove};
 use super::stop::{Ending, end_services};
 use super::wait::check_timeout;
-use super::{edits, select};
+use super::{edits, facts, select};
 use images::Images;
 use volumes::Deletion;
 
@@ -88,7 +88,7 @@ pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
     } else {
         None
     };
-    let paths = flags.named_paths(&project, &Names::new())?;
+    let paths = flags.named_paths(client, &project, &Names::new()).await?;
     let services = stack_services(client, &stack).await?;
     check_timeout(flags.timeout, &services)?;
     let removal = RemoveArgs {
@@ -123,7 +123,12 @@ impl DownFlags {
     }
 
     /// Returns the paths to which `--project-files` is limited: those of the named services, or of all in the files.
-    fn named_paths(&self, project: &ProjectFlags, named: &Names) -> Result<Option<NamedPaths>, Error> {
+    async fn named_paths(
+        &self,
+        client: &Client,
+        project: &ProjectFlags,
+        named: &Names,
+    ) -> Result<Option<NamedPaths>, Error> {
         if !self.project_files {
             return Ok(None);
         }
@@ -139,6 +144,7 @@ impl DownFlags {
         Ok(Some(NamedPaths {
             directory: disk.directory,
             paths,
+            claims: facts::claims(client, &stack.name).await?,
         }))
     }
 }
@@ -171,7 +177,7 @@ impl ComposeDownArgs {
                 ..self.flags.deletes()
             },
         };
-        let paths = self.flags.named_paths(project, &named)?;
+        let paths = self.flags.named_paths(client, project, &named).await?;
         let removal = Removal {
             paths,
             ..Removal::plan(client, down).await?

@@ -7,13 +7,14 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
+use hyper::Method;
 use shoal_api::types::{MountType, Node, NodeHostPaths, NodeState, Service, SystemInfo};
 use shoal_client::Client;
 use shoal_compose::{STACK_LABEL, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
-    CopyOnNode, CopyVolume, HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SwarmFacts,
+    Claim, CopyOnNode, CopyVolume, HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SwarmFacts,
     UnreachableCopy, normalize, stack_of_copy,
 };
 use tokio::net::UnixStream;
@@ -63,6 +64,9 @@ pub(super) async fn gather(
             .fetch(),
         client.get("/shoal/volume-records", "find the volumes").fetch(),
     )?;
+    if swarm.stores_claims() && !stack.binds.is_empty() {
+        swarm.claims = claims(client, &stack.name).await?;
+    }
     if swarm.client_node.is_some() && !stack.binds.is_empty() {
         swarm.written_by_others = written_by_other_stacks(client, &stack.name).await?;
     }
@@ -76,18 +80,23 @@ pub(super) async fn gather(
         let answers = describe_on_nodes(client, &stack.name, volume, &swarm).await;
         swarm.copies.extend(answers);
     }
-    for (volume, node) in &questions.unnamed_copies {
-        let copy = RemoteCopy {
-            client,
-            stack: &stack.name,
-            volume,
-            node,
-        };
-        let answer = copy.describe(&swarm).await;
-        swarm.copies.extend(answer);
-    }
     swarm.host_paths = find_host_paths(client, &stack.name, &questions.host_paths).await?;
     Ok((swarm, questions))
+}
+
+/// Fetches the stack's claims. An older daemon has none.
+pub(super) async fn claims(client: &Client, stack: &str) -> Result<Vec<Claim>, Error> {
+    let call = client.get(claims_path(stack), "find the project's directory");
+    Ok(call.fetch_if_any().await?.unwrap_or_default())
+}
+
+pub(super) async fn store_claims(client: &Client, stack: &str, claims: &[Claim]) -> Result<(), Error> {
+    let call = client.call(Method::PUT, claims_path(stack), "record the project's directory");
+    call.json(&claims).done().await
+}
+
+fn claims_path(stack: &str) -> String {
+    format!("/shoal/stacks/{stack}/directories")
 }
 
 /// Asks each node on which services use the volume what it has of it.

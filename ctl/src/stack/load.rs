@@ -145,6 +145,7 @@ impl FileFlags {
         Ok((
             document,
             Stack {
+                file: self.first_file(),
                 inactive_services,
                 built_images,
                 binds,
@@ -178,6 +179,13 @@ impl FileFlags {
             path: directory.into(),
             source,
         })
+    }
+
+    fn first_file(&self) -> PathBuf {
+        let first = self.compose_file.first();
+        first
+            .and_then(|file| std::path::absolute(file).ok())
+            .unwrap_or_default()
     }
 
     fn error(&self, source: StackError) -> Error {

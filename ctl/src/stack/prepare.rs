@@ -165,6 +165,10 @@ impl Preparation<'_> {
         if has_edits && !is_dry_run {
             check_release(client, &stack.name, &prepared.request).await?;
         }
+        let can_claim = swarm.stores_claims() && !stack.binds.is_empty() && !is_dry_run;
+        if can_claim && let Some(claims) = plan.new_claims() {
+            facts::store_claims(client, &stack.name, &claims).await?;
+        }
         // `run`, `start` and `restart` hide the release's progress, but an edit overwrites a file.
         let hides_release = intent.one_off.is_some() || !intent.started.is_empty();
         let sends_in_passing = hides_release && !is_dry_run;

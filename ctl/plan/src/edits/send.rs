@@ -9,7 +9,6 @@ use shoal_values::refusal::Refusal;
 use super::changes::Change;
 use super::{ALL_EXECUTE, Comparison, LocalFile, OWNER_EXECUTES, Outcome, RemoteFiles};
 use crate::limits::ORIGINS_MAX;
-use crate::origins::GIT_ANCHOR;
 use crate::sent_record::{SentRecord, Version};
 
 /// The mode with which Docker creates the missing source of a bind mount.
@@ -155,16 +154,9 @@ impl Comparison<'_> {
         for (path, mounted) in &self.update.paths {
             let known = record.paths.entry(self.update.volume.key(path)).or_default();
             known.is_written |= mounted.is_written;
-            known.chosen_at = known.chosen_at.max(mounted.chosen_at);
             for origin in &mounted.origins {
                 known.origins.retain(|other| other != origin);
                 known.origins.push(origin.clone());
-            }
-            if !mounted.positions.is_empty() {
-                // An export of the repository does not know its position in it.
-                known.positions.retain(|anchor, _| anchor == GIT_ANCHOR);
-                known.positions.extend(mounted.positions.clone());
-                known.sent_as.clone_from(&mounted.sent_as);
             }
             let excess = known.origins.len().saturating_sub(ORIGINS_MAX);
             known.origins.drain(..excess);

@@ -19,7 +19,7 @@ use crate::mounts::Mounter;
 use crate::sent_paths::{self, Refreshed};
 use crate::spec::{mounts, volume_label};
 use crate::transfers::Images;
-use crate::{anonymous, other_directories, secret_files, sent_label};
+use crate::{anonymous, secret_files, sent_label};
 
 impl Plan<'_> {
     /// Adapts the request, which has the selected services with their images and variables. It adds the deployed
@@ -150,7 +150,6 @@ impl Plan<'_> {
         if let Some(warning) = homes::set_labels(spec, input, bound) {
             notes.push(warning);
         }
-        other_directories::set_position_label(spec, input);
         notes.extend(homes::warn_of_uncopied(spec, input));
         mounter.allow_creation(spec, &self.held);
     }

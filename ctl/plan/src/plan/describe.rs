@@ -25,6 +25,7 @@ impl Plan<'_> {
         }
         lines.extend(self.warn_of_one_off_output());
         lines.extend(self.warn_of_other_checkout());
+        lines.extend(self.warn_of_abandoned_copies());
         if let Some(warning) = &self.socket_group.warning {
             lines.push(warning.clone());
         }

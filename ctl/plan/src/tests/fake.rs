@@ -19,7 +19,9 @@ const DECLARATIONS: &str = "volumes: {named: , scratch: }\nsecrets: {token: {fil
 pub(super) struct FakeDisk {
     pub(super) entries: BTreeMap<PathBuf, Found>,
     pub(super) symlinks: Vec<(PathBuf, PathBuf)>,
-    /// Stands for the contents of all files.
+    /// The files that can be read.
+    pub(super) texts: BTreeMap<PathBuf, String>,
+    /// Stands for the contents of all other files.
     pub(super) version: u32,
 }
 
@@ -34,6 +36,10 @@ impl Disk for FakeDisk {
             mode: 0o644,
             ..FileInfo::default()
         })
+    }
+
+    fn read_text(&self, path: &Path) -> Option<String> {
+        self.texts.get(&self.resolve(path)).cloned()
     }
 
     fn resolve(&self, path: &Path) -> PathBuf {
@@ -117,6 +123,11 @@ impl World {
         self.disk.entries.insert(path.into(), found);
     }
 
+    pub(super) fn write(&mut self, path: &str, text: &str) {
+        self.put(path, Found::TextFile);
+        self.disk.texts.insert(path.into(), text.to_owned());
+    }
+
     /// Reads services such as `db: {volumes: [./data:/d]}`, one on each line. All get an image.
     pub(super) fn read(&self, services: &str) -> Stack {
         let lines = services
@@ -141,6 +152,7 @@ impl World {
             builds: false,
         };
         Stack {
+            file: Path::new(self.directory).join("compose.yaml"),
             binds,
             inactive_services,
             ..shoal_compose::read(document, context).unwrap()
@@ -223,6 +235,9 @@ impl World {
         let warnings = check_predecessors(input, &self.request, &all).map_err(|refusal| vec![refusal])?;
         self.notes.extend(warnings);
         let directories = plan.transfers.directories.clone();
+        if let Some(claims) = plan.new_claims() {
+            self.swarm.claims = claims;
+        }
         self.disk
             .entries
             .extend(directories.into_iter().map(|path| (path, Found::EmptyDirectory)));

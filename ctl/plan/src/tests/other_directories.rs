@@ -6,184 +6,271 @@ use super::fake::World;
 use crate::*;
 
 const DB: &str = "db: {volumes: [./data:/d]}";
-const ELSEWHERE: &str = "stack shop was released from another directory, so";
+const OUTSIDE: &str = "db: {volumes: [../data:/d]}";
+const NAMESAKE: &str = "stack shop was released from another directory, so ./data would get that directory's data";
 
-/// Returns a swarm whose stack was released from `first`, and a client in `then`.
-fn released(first: &'static str, services: &str, then: &'static str, repositories: &[&str]) -> World {
+fn missed(path: &str) -> String {
+    format!("stack shop was released from another directory, so {path} would lack what its services have written")
+}
+
+impl World {
+    fn clone_of(&mut self, repository: &str, root: &str) {
+        self.put(root, Found::Directory);
+        self.put(&format!("{root}/.git"), Found::Directory);
+        let config =
+            format!("[core]\n\tbare = false\n[remote \"origin\"]\n\turl = git@example.com:team/{repository}.git\n");
+        self.write(&format!("{root}/.git/config"), &config);
+    }
+
+    /// Gives a directory a Compose file with this `content`, and runs `up` there.
+    fn up_in(&mut self, directory: &'static str, content: &str, services: &str) -> String {
+        self.put(directory, Found::Directory);
+        self.write(&format!("{directory}/compose.yaml"), content);
+        self.directory = directory;
+        self.up(services)
+    }
+
+    fn adopt(&mut self, services: &str) -> String {
+        self.intent.uses_checkout = true;
+        let outcome = self.up(services);
+        self.intent.uses_checkout = false;
+        outcome
+    }
+
+    fn remove(&mut self, directory: &str) {
+        self.disk.entries.retain(|path, _| !path.starts_with(directory));
+        self.disk.texts.retain(|path, _| !path.starts_with(directory));
+    }
+}
+
+/// Returns a swarm whose stack was released from `first`, by a client whose disk has these clones.
+fn released(first: &'static str, services: &str, clones: &[&str]) -> World {
     let mut world = World::elsewhere();
     // A checkout usually lacks the data that services write.
-    world.disk.entries.remove(Path::new("/p/shop/data"));
-    for root in repositories {
-        world.put(root, Found::Directory);
-        world.put(&format!("{root}/.git"), Found::Directory);
+    world.remove("/p/shop/data");
+    for root in clones {
+        world.clone_of("shop", root);
     }
-    world.put(first, Found::Directory);
-    world.directory = first;
-    assert!(world.up(services).starts_with("shop_files-"));
-    world.directory = then;
+    assert!(is_copy(&world.up_in(first, "production", services)));
     world
 }
 
+fn is_copy(outcome: &str) -> bool {
+    outcome.starts_with("shop_files-")
+}
+
 #[test]
-fn a_directory_above_or_below_does_not_get_the_data_of_its_namesake() {
-    for (first, then, source) in [
-        ("/p/shop", "/p/shop/tests", "../data"),
-        ("/p/shop/deploy", "/p/shop", "./deploy/data"),
-    ] {
-        let mut world = released(first, DB, then, &[]);
-        assert_eq!(
-            world.up(DB),
-            format!("{ELSEWHERE} ./data would get the data of {source}")
-        );
-
-        let CopyOnNode { volume, record, .. } = &world.swarm.copies[0];
-        let named = NamedPaths {
-            directory: Directory::of(&world.read(DB)),
-            paths: vec![format!("{then}/data").into()],
-        };
-        assert!(!named.cover(&world.disk, volume, record.as_ref()));
-
-        world.intent.uses_checkout = true;
-        assert!(world.up(DB).starts_with("shop_files-"));
-        world.intent.uses_checkout = false;
-        assert!(world.up(DB).starts_with("shop_files-"));
+fn no_other_directory_gets_the_data_whatever_the_layout() {
+    let layouts = [
+        ("/p/shop", "/p/shop/tests"),
+        ("/p/shop/deploy", "/p/shop"),
+        ("/p/shop/deploy", "/p/shop/tests"),
+        ("/p/shop", "/ci/job/tests"),
+        ("/p/shop/deploy", "/ci/job"),
+        ("/p/shop", "/unrelated"),
+    ];
+    let gits: [&[&str]; 4] = [&[], &["/p/shop"], &["/ci/job"], &["/p/shop", "/ci/job"]];
+    for (first, then) in layouts {
+        for clones in gits {
+            for (is_on_node, is_down) in [(false, false), (false, true), (true, false), (true, true)] {
+                let mut world = if is_on_node {
+                    World::on_node()
+                } else {
+                    World::elsewhere()
+                };
+                for root in clones {
+                    world.clone_of("shop", root);
+                }
+                world.up_in(first, "production", DB);
+                world.swarm.client_node = None;
+                if is_down {
+                    world.down();
+                }
+                let case = format!("{first} {then} {clones:?} {is_on_node} {is_down}");
+                assert_eq!(world.up_in(then, "tests", DB), NAMESAKE, "{case}");
+            }
+        }
     }
+}
+
+#[test]
+fn a_checkout_shows_its_position_in_git_or_the_same_file() {
+    let mut world = released("/p/shop/deploy", DB, &["/p/shop", "/ci/job"]);
+    assert!(is_copy(&world.up_in("/ci/job/deploy", "edited", DB)));
+    assert!(is_copy(&world.up_in("/export", "edited", DB)));
+    assert!(is_copy(&world.up_in("/export", "edited again", DB)));
+    world.write("/worktree/.git", "gitdir: /p/shop/.git/worktrees/w\n");
+    world.write("/p/shop/.git/worktrees/w/commondir", "../..\n");
+    assert!(is_copy(&world.up_in("/worktree/deploy", "a branch", DB)));
+    assert_eq!(world.up_in("/ci/job/tests", "production", DB), NAMESAKE);
+    assert_eq!(world.up_in("/export/tests", "production", DB), NAMESAKE);
+}
+
+#[test]
+fn another_repository_is_no_checkout_and_neither_is_the_one_around_a_submodule() {
+    let mut world = World::elsewhere();
+    world.clone_of("shop", "/p/shop");
+    world.clone_of("deployment", "/p/shop/deploy");
+    world.clone_of("blog", "/p/blog");
+    world.up_in("/p/shop/deploy", "production", DB);
+    assert_eq!(world.up_in("/p/shop", "development", DB), NAMESAKE);
+    assert_eq!(world.up_in("/p/blog", "blog", DB), NAMESAKE);
+}
+
+#[test]
+fn shoal_up_accepts_a_new_release_directory_but_not_a_subdirectory() {
+    let mut world = released("/releases/1", DB, &[]);
+    assert_eq!(world.up_in("/releases/2", "edited", DB), NAMESAKE);
+    world.intent.meaning = Meaning::Swarm;
+    assert!(is_copy(&world.up(DB)));
+    world.remove("/releases");
+    world.write("/releases/3/compose.yaml", "edited again");
+    assert_eq!(world.up_in("/releases/3/tests", "tests", DB), NAMESAKE);
+}
+
+#[test]
+fn the_flag_hands_all_paths_to_the_new_directory() {
+    let services = "db: {volumes: [./data:/d]}\nbackup: {profiles: [b], volumes: [./dumps:/d]}";
+    let backup = "backup: {volumes: [./dumps:/d]}";
+    let mut world = released("/p/shop", &format!("{DB}\n{backup}"), &["/p/shop"]);
+    world.down();
+    assert_eq!(world.up_in("/p/shop/deploy", "moved", services), NAMESAKE);
+    assert!(is_copy(&world.adopt(services)));
+    assert!(is_copy(&world.up(backup)));
+    assert!(
+        world
+            .up_in("/p/shop", "development", backup)
+            .contains("./dumps would get")
+    );
+}
+
+#[test]
+fn a_one_off_task_only_borrows_the_data() {
+    let mut world = released("/p/shop", DB, &[]);
+    world.intent.one_off = Some("shop_db".to_owned());
+    assert_eq!(world.up_in("/p/shop/tests", "tests", DB), NAMESAKE);
+    assert!(is_copy(&world.adopt(DB)));
+    assert_eq!(world.up(DB), NAMESAKE);
+}
+
+#[test]
+fn a_directory_that_git_has_moved_needs_no_flag() {
+    let mut world = released("/p/shop/deploy", DB, &["/p/shop", "/ci/job"]);
+    assert!(is_copy(&world.up_in("/ci/job/production", "production", DB)));
+    assert_eq!(world.up_in("/ci/job/deploy", "tests", DB), NAMESAKE);
+}
+
+#[test]
+fn two_directories_each_keep_their_own_paths() {
+    let metrics = "metrics: {volumes: [./series:/d]}";
+    let mut world = released("/p/shop", DB, &[]);
+    for _ in 0..2 {
+        assert!(is_copy(&world.up_in("/p/shop/monitoring", "monitoring", metrics)));
+        assert!(is_copy(&world.up_in("/p/shop", "production", DB)));
+    }
+    let mut world = released("/p/shop/deploy", OUTSIDE, &["/p/shop"]);
+    assert!(is_copy(&world.up_in(
+        "/p/shop/ops",
+        "ops",
+        "backup: {volumes: [../data:/d:ro]}"
+    )));
 }
 
 #[test]
 fn a_path_that_another_directory_has_spelled_differently_does_not_start_again() {
-    let outside = "db: {volumes: [../data:/d]}";
-    for (first, services, then, later, source) in [
-        (
-            "/p/shop",
-            DB,
-            "/p/shop/ops",
-            "backup: {volumes: [../data:/d:ro]}",
-            "../data",
-        ),
-        ("/p/shop", DB, "/p/shop/deploy", outside, "../data"),
-        ("/p/shop/deploy", outside, "/p/shop", DB, "./data"),
-        (
-            "/p/shop/deploy",
-            outside,
-            "/p/shop",
-            "backup: {volumes: [./data:/d:ro]}",
-            "./data",
-        ),
-    ] {
-        let mut world = released(first, services, then, &[]);
-        let refusal = format!("{ELSEWHERE} {source} would lack what its services have written");
-        assert_eq!(world.up(later), refusal);
-    }
-}
-
-#[test]
-fn the_place_in_a_repository_tells_another_directory_from_another_checkout() {
-    let repositories = ["/p/shop", "/ci/job", "/p/shop/worktree"];
-    for same in ["/ci/job", "/p/shop/worktree"] {
-        assert!(
-            released("/p/shop", DB, same, &repositories)
-                .up(DB)
-                .starts_with("shop_files-")
-        );
-    }
-    assert_eq!(
-        released("/p/shop", DB, "/ci/job/tests", &repositories).up(DB),
-        format!("{ELSEWHERE} ./data would get the data of ../data")
-    );
-    let mut renamed = released("/p/shop/deploy", DB, "/ci/job/infra", &repositories);
-    assert_eq!(
-        renamed.up(DB),
-        format!("{ELSEWHERE} ./data would get the data of ../deploy/data")
-    );
-    renamed.intent.uses_checkout = true;
-    assert!(renamed.up(DB).starts_with("shop_files-"));
-    renamed.intent.uses_checkout = false;
-    renamed.directory = "/p/shop/deploy";
-    assert_eq!(
-        renamed.up(DB),
-        format!("{ELSEWHERE} ./data would get the data of ../infra/data")
-    );
-}
-
-#[test]
-fn a_file_that_has_left_its_directory_does_not_start_empty() {
-    for repositories in [&["/p/shop"][..], &[]] {
-        let mut world = released("/p/shop/docker", "db: {volumes: [../data:/d]}", "/p/shop", repositories);
-        world.disk.entries.remove(Path::new("/p/shop/docker"));
-        assert_eq!(
-            world.up(DB),
-            format!("{ELSEWHERE} ./data would lack what its services have written")
-        );
-    }
-}
-
-#[test]
-fn a_nested_path_and_an_export_leave_the_guard_in_place() {
-    let services = "db: {volumes: [./data/db:/d]}";
-    let refusal = format!("{ELSEWHERE} ./data/db would get the data of ../data/db");
-    let mut world = released("/p/shop", services, "/export", &["/p/shop", "/ci/job"]);
-    assert!(world.up(services).starts_with("shop_files-"));
-    world.directory = "/ci/job/tests";
-    assert_eq!(world.up(services), refusal);
-
-    let mut world = released("/p/shop", services, "/export/tests", &[]);
-    world.put("/export", Found::Directory);
-    world.put("/export/compose.yaml", Found::TextFile);
-    assert_eq!(world.up(services), refusal);
-}
-
-#[test]
-fn another_directory_does_not_get_the_real_directory_on_a_node() {
-    let mut world = World::on_node();
-    for path in [
-        "/p/shop/.git",
-        "/p/shop/deploy/data",
-        "/laptop/.git",
-        "/laptop/deploy/compose.yaml",
-    ] {
-        world.put(path, Found::Directory);
-    }
-    world.directory = "/p/shop/deploy";
-    world.up(DB);
-    world.swarm.client_node = None;
-    // The last round follows an `up` from the laptop, which must label the service again.
-    for is_down in [false, true, false] {
-        if is_down {
-            world.down();
-        }
-        for other in ["/laptop/tests", "/laptop"] {
-            world.directory = other;
+    for clones in [&["/p/shop"][..], &[]] {
+        for (first, services, then, later, source) in [
+            (
+                "/p/shop",
+                DB,
+                "/p/shop/ops",
+                "backup: {volumes: [../data:/d:ro]}",
+                "../data",
+            ),
+            ("/p/shop", DB, "/p/shop/deploy", OUTSIDE, "../data"),
+            ("/p/shop/deploy", OUTSIDE, "/p/shop", DB, "./data"),
+            (
+                "/p/shop/deploy",
+                OUTSIDE,
+                "/p/shop",
+                "backup: {volumes: [./data:/d:ro]}",
+                "./data",
+            ),
+            (
+                "/p/shop/deploy",
+                DB,
+                "/p/shop/ops",
+                "backup: {volumes: [../deploy/data:/d:ro]}",
+                "../deploy/data",
+            ),
+            (
+                "/p/shop/deploy",
+                DB,
+                "/p/shop/ops",
+                "backup: {volumes: ['/p/shop/deploy/data:/d:ro']}",
+                "../deploy/data",
+            ),
+        ] {
+            let mut world = released(first, services, clones);
             assert_eq!(
-                world.up(DB),
-                format!("{ELSEWHERE} ./data would get the data of /p/shop/deploy/data")
+                world.up_in(then, "other", later),
+                missed(source),
+                "{first} {then} {clones:?}"
             );
         }
-        world.directory = "/laptop/deploy";
-        assert_eq!(world.up(DB), "/p/shop/deploy/data");
+        let mut world = released("/p/shop/docker", OUTSIDE, clones);
+        world.remove("/p/shop/docker");
+        assert_eq!(world.up_in("/p/shop", "moved", DB), missed("./data"), "{clones:?}");
     }
 }
 
 #[test]
-fn a_subdirectory_of_a_project_does_not_get_the_directory_of_a_node_without_git() {
-    let mut world = World::on_node();
-    world.up(DB);
-    world.swarm.client_node = None;
-    world.put("/laptop/compose.yaml", Found::TextFile);
-    world.directory = "/laptop/tests";
+fn all_services_leave_a_respelled_copy_together_and_none_returns_to_it() {
+    let both = |path: &str| format!("db: {{volumes: [{path}:/d]}}\nweb: {{volumes: [{path}:/d]}}");
+    let mut world = released("/p/shop", &both("./data"), &["/p/shop", "/old"]);
     assert_eq!(
-        world.up(DB),
-        format!("{ELSEWHERE} ./data would get the data of /p/shop/data")
+        world.up_in("/p/shop/deploy", "moved", &both("../data")),
+        missed("../data")
     );
-    world.directory = "/laptop";
-    assert_eq!(world.up(DB), "/p/shop/data");
+    world.intent.selected = Some(["shop_db".to_owned()].into());
+    assert_eq!(
+        world.adopt(&both("../data")),
+        "service shop_web would stay on the old copy of ../data"
+    );
+    world.intent.selected = None;
+    assert!(is_copy(&world.adopt(&both("../data"))));
+    assert!(world.says("../data starts with the files here"));
+    assert!(is_copy(&world.up(&both("../data"))));
+    assert_eq!(world.up_in("/old", "production", &both("./data")), NAMESAKE);
 }
 
 #[test]
-fn a_sibling_or_an_absolute_path_does_not_read_a_frozen_copy() {
-    for volume in ["../deploy/data", "/p/shop/deploy/data"] {
-        let mut world = released("/p/shop/deploy", DB, "/p/shop/ops", &[]);
-        let refusal = format!("{ELSEWHERE} ../deploy/data would lack what its services have written");
-        assert_eq!(world.up(&format!("backup: {{volumes: ['{volume}:/d:ro']}}")), refusal);
-    }
+fn another_directory_does_not_delete_the_copy() {
+    let mut world = released("/p/shop", DB, &[]);
+    world.directory = "/p/shop/tests";
+    let named = NamedPaths {
+        directory: Directory::of(&world.read(DB)),
+        paths: vec![Path::new(world.directory).join("data")],
+        claims: world.swarm.claims.clone(),
+    };
+    let CopyOnNode { volume, record, .. } = &world.swarm.copies[0];
+    assert!(!named.cover(&world.disk, volume, record.as_ref()));
+}
+
+#[test]
+fn a_stack_without_claims_is_kept_from_the_tests_below_it() {
+    let mut world = released("/p/shop", DB, &[]);
+    world.swarm.claims.clear();
+    assert_eq!(
+        world.up_in("/p/shop/tests", "tests", &format!("{DB}\ntest: {{}}")),
+        NAMESAKE
+    );
+    assert!(is_copy(&world.up_in("/clone", "edited", DB)));
+}
+
+#[test]
+fn stored_claims_keep_their_form() {
+    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"git":{"repository":"shop","path":"deploy"},"nesting":"deploy"},"paths":["./data"],"written":["./data"]}]"#;
+    let claims: Vec<Claim> = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&claims).unwrap(), stored);
 }

@@ -448,6 +448,7 @@ fn files_cover_a_copy_only_if_they_mount_all_of_its_written_paths() {
     let named = |path: &str| NamedPaths {
         directory: directory.clone(),
         paths: vec![path.into()],
+        claims: world.swarm.claims.clone(),
     };
     assert!(named("/p/shop/data").cover(&world.disk, volume, record.as_ref()));
     assert!(!named("/p/shop/scratch").cover(&world.disk, volume, record.as_ref()));

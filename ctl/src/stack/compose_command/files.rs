@@ -137,7 +137,7 @@ impl<'a> Copies<'a> {
         check_readable(&updates, &swarm)?;
         for update in &updates {
             for path in update.paths.keys() {
-                check_namesake(input, &update.volume, path)?;
+                check_namesake(input, path)?;
             }
         }
         Ok(Self {

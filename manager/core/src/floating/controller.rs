@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Availability, Cidr, FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingStatus,
+    Availability, FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingStatus,
     HealthReport, Meta, Node, NodeId, NodeState, Timestamp,
 };
 use shoal_syntax::label::PUBLIC_ADDRESS;

@@ -107,6 +107,10 @@ impl Disk for MachineDisk {
         None
     }
 
+    fn read_text(&self, _: &Path) -> Option<String> {
+        None
+    }
+
     fn resolve(&self, path: &Path) -> PathBuf {
         path.to_owned()
     }

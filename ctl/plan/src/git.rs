@@ -1,0 +1,73 @@
+//! Finds a directory's place in its Git repository. It reads Git's files, because a pipeline's image may lack the program.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::directory::normalize;
+use crate::facts::{Disk, Found};
+
+/// A place that is the same in every clone and worktree.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GitPosition {
+    /// The last part of the URL of the remote `origin`, without `.git`. A repository without that remote has the name of
+    /// its directory, which is what its clones see.
+    pub(crate) repository: String,
+    /// The path from the root of the working tree.
+    pub(crate) path: PathBuf,
+}
+
+/// Returns the root of the working tree that contains the directory.
+pub(crate) fn working_tree<'a>(disk: &dyn Disk, directory: &'a Path) -> Option<&'a Path> {
+    directory
+        .ancestors()
+        .find(|root| disk.find(&root.join(".git")) != Found::Nothing)
+}
+
+pub(crate) fn position(disk: &dyn Disk, directory: &Path) -> Option<GitPosition> {
+    let root = working_tree(disk, directory)?;
+    let git_directory = common_directory(disk, root);
+    let config = disk.read_text(&git_directory.join("config")).unwrap_or_default();
+    let own_location = git_directory.to_string_lossy();
+    Some(GitPosition {
+        repository: repository_name(origin_url(&config).unwrap_or(&own_location)).to_owned(),
+        path: directory.strip_prefix(root).ok()?.to_owned(),
+    })
+}
+
+/// Returns the directory with the repository's configuration. In a worktree or a submodule, `.git` is a file that leads
+/// there.
+fn common_directory(disk: &dyn Disk, root: &Path) -> PathBuf {
+    let mut directory = root.join(".git");
+    if let Some(text) = disk.read_text(&directory)
+        && let Some(target) = text.trim().strip_prefix("gitdir: ")
+    {
+        directory = root.join(target);
+    }
+    if let Some(target) = disk.read_text(&directory.join("commondir")) {
+        directory = directory.join(target.trim());
+    }
+    normalize(&directory)
+}
+
+fn origin_url(config: &str) -> Option<&str> {
+    let after_header = config
+        .lines()
+        .map(str::trim)
+        .skip_while(|line| *line != "[remote \"origin\"]")
+        .skip(1);
+    let mut settings = after_header
+        .take_while(|line| !line.starts_with('['))
+        .filter_map(|line| line.split_once('='));
+    settings.find(|(key, _)| key.trim() == "url").map(|(_, url)| url.trim())
+}
+
+/// Returns `shop` for `git@example.com:team/shop.git`, and for `/home/alice/shop/.git`.
+fn repository_name(location: &str) -> &str {
+    let location = location
+        .trim_end_matches(['/', '.'])
+        .trim_end_matches(".git")
+        .trim_end_matches('/');
+    location.rsplit(['/', ':']).next().unwrap_or_default()
+}

@@ -1,0 +1,233 @@
+//! Recognizes a project directory again, on any machine.
+//!
+//! The swarm names a path's data by its spelling, such as `./data`, so that every checkout of a project finds it. But
+//! Compose files in two directories can have one project name, and then `./data` means two things. A directory therefore
+//! leaves *marks* in the swarm, and another one counts as its checkout only if it shows one of them:
+//!
+//! - It is the same directory on the same machine.
+//! - It has the same position in the same Git repository.
+//! - It has the same Compose file, byte for byte, and neither Git nor a directory around it says otherwise.
+//!
+//! `shoal up` has always served pipelines that unpack each release into a new directory. For it, a Compose file with the
+//! same name and the same surroundings is enough.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use shoal_compose::FILE_NAMES;
+
+use crate::directory::{normalize, overlap, short_digest};
+use crate::facts::{Disk, Found};
+use crate::git::{self, GitPosition};
+use crate::limits::{MARKS_MAX, OUTER_DIRECTORIES_MAX};
+
+/// What the checkouts of one project directory have shown. Its JSON form is stored data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Marks {
+    /// Digests of the checkouts' [identities](Disk::identity), the latest last.
+    identities: Vec<String>,
+    /// The versions of the Compose files that they have used, the latest last.
+    files: Vec<FileMark>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    git: Option<GitPosition>,
+    /// The path to the directory from the outermost one nearby that has a Compose file.
+    nesting: PathBuf,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct FileMark {
+    /// Relative to the project's directory.
+    name: PathBuf,
+    digest: String,
+}
+
+/// How well a directory matches some marks. A greater value is a better match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Likeness {
+    Other,
+    /// Nothing shows that it is another directory, and nothing that it is a checkout of the same.
+    Similar,
+    SameFile,
+    SameGitPosition,
+    SameDirectory,
+}
+
+/// A project directory on the client's machine.
+#[derive(Clone, Copy)]
+pub(crate) struct Checkout<'a> {
+    pub(crate) path: &'a Path,
+    pub(crate) disk: &'a dyn Disk,
+}
+
+impl<'a> Checkout<'a> {
+    pub(crate) fn likeness(self, marks: &Marks) -> Likeness {
+        if self.has_identity(marks) {
+            return Likeness::SameDirectory;
+        }
+        let mut is_at_other_position = false;
+        if let Some((own, marked)) = git::position(self.disk, self.path).zip(marks.git.as_ref()) {
+            if own == *marked {
+                return Likeness::SameGitPosition;
+            }
+            is_at_other_position = own.path != marked.path;
+        }
+        // If the marked directory is still at its position, this one is not the result of moving it.
+        if is_at_other_position
+            && self
+                .at_git_position(marks)
+                .is_some_and(|path| self.at(&path).has_file_name(marks))
+        {
+            return Likeness::Other;
+        }
+        if self
+            .find_nearby(marks, &[])
+            .is_some_and(|other| overlap(&other, self.path))
+        {
+            return Likeness::Other;
+        }
+        if self.has_file(marks) {
+            return Likeness::SameFile;
+        }
+        let has_similar_file = marks.files.is_empty() || self.has_file_name(marks);
+        let is_abandoned = marks.identities.is_empty();
+        if has_similar_file && self.nesting() == marks.nesting && !is_at_other_position && !is_abandoned {
+            Likeness::Similar
+        } else {
+            Likeness::Other
+        }
+    }
+
+    /// Adds this checkout's marks. `file` is its first Compose file.
+    pub(crate) fn leave_marks(self, marks: &mut Marks, file: &Path) {
+        if let Some(identity) = self.identity() {
+            push_latest(&mut marks.identities, identity);
+        }
+        if let Ok(name) = normalize(file).strip_prefix(self.path)
+            && let Some(mark) = self.file_mark(name)
+        {
+            push_latest(&mut marks.files, mark);
+        }
+        // An export has no position, and leaves that of the clones as it is.
+        if let Some(position) = git::position(self.disk, self.path) {
+            marks.git = Some(position);
+        }
+        marks.nesting = self.nesting().to_owned();
+    }
+
+    /// Returns where the marked directory is or was, as seen from this checkout. It is looked for at its position in
+    /// Git, around this directory, and above the `paths`.
+    pub(crate) fn locate(self, marks: &Marks, paths: &[&Path]) -> Option<PathBuf> {
+        let at_position = self.at_git_position(marks);
+        let by_nesting = || {
+            let path = normalize(&self.outermost_project().join(&marks.nesting));
+            (marks.nesting != self.nesting()).then_some(path)
+        };
+        at_position
+            .or_else(|| self.find_nearby(marks, paths))
+            .or_else(by_nesting)
+    }
+
+    /// Returns whether a directory just above this one has a Compose file too.
+    pub(crate) fn is_nested(self) -> bool {
+        self.outermost_project() != self.path
+    }
+
+    /// Finds another directory that has the marked identity or file.
+    fn find_nearby(self, marks: &Marks, paths: &[&Path]) -> Option<PathBuf> {
+        let nested = normalize(&self.outermost_project().join(&marks.nesting));
+        let above_paths = paths.iter().flat_map(|path| path.ancestors());
+        let mut candidates = self.nearby_directories().chain([nested.as_path()]).chain(above_paths);
+        let is_marked = |path: &&Path| {
+            let other = self.at(path);
+            *path != self.path && (other.has_identity(marks) || other.has_file(marks))
+        };
+        candidates.find(is_marked).map(Path::to_owned)
+    }
+
+    /// Returns the directory of this working tree that has the marked position.
+    pub(crate) fn at_git_position(self, marks: &Marks) -> Option<PathBuf> {
+        let marked = marks.git.as_ref()?;
+        let root = git::working_tree(self.disk, self.path)?;
+        let is_same_repository = git::position(self.disk, self.path)?.repository == marked.repository;
+        let path = normalize(&root.join(&marked.path));
+        // A repository with another name may be a fork, if it has the marked file there.
+        let is_fork = path != self.path && self.at(&path).has_file_name(marks);
+        (is_same_repository || is_fork).then_some(path)
+    }
+
+    fn at<'b>(self, path: &'b Path) -> Checkout<'b>
+    where
+        'a: 'b,
+    {
+        Checkout { path, disk: self.disk }
+    }
+
+    fn identity(self) -> Option<String> {
+        Some(short_digest(&self.disk.identity(self.path)?))
+    }
+
+    fn has_identity(self, marks: &Marks) -> bool {
+        self.identity()
+            .is_some_and(|identity| marks.identities.contains(&identity))
+    }
+
+    fn has_file(self, marks: &Marks) -> bool {
+        marks
+            .files
+            .iter()
+            .any(|mark| self.file_mark(&mark.name).as_ref() == Some(mark))
+    }
+
+    fn has_file_name(self, marks: &Marks) -> bool {
+        marks
+            .files
+            .iter()
+            .any(|mark| self.disk.find(&self.path.join(&mark.name)) != Found::Nothing)
+    }
+
+    /// Returns `None` for a link to another directory's file, which says nothing about this one.
+    fn file_mark(self, name: &Path) -> Option<FileMark> {
+        let file = self.path.join(name);
+        if !self.disk.resolve(&file).starts_with(self.disk.resolve(self.path)) {
+            return None;
+        }
+        Some(FileMark {
+            name: name.to_owned(),
+            digest: short_digest(&self.disk.read_text(&file)?),
+        })
+    }
+
+    fn nesting(self) -> &'a Path {
+        self.path.strip_prefix(self.outermost_project()).unwrap_or(self.path)
+    }
+
+    /// Returns the outermost of the nearby directories that has a Compose file, or else the project's own.
+    fn outermost_project(self) -> &'a Path {
+        let has_compose_file = |directory: &&Path| {
+            FILE_NAMES
+                .iter()
+                .any(|name| self.disk.find(&directory.join(name)) != Found::Nothing)
+        };
+        self.nearby_directories()
+            .filter(has_compose_file)
+            .last()
+            .unwrap_or(self.path)
+    }
+
+    /// Returns the project's directory, and then the next ones above it.
+    fn nearby_directories(self) -> impl Iterator<Item = &'a Path> {
+        self.path.ancestors().take(1 + OUTER_DIRECTORIES_MAX)
+    }
+}
+
+/// Adds an item to a list that lacks it, and drops the oldest beyond [`MARKS_MAX`].
+fn push_latest<T: PartialEq>(list: &mut Vec<T>, item: T) {
+    if list.contains(&item) {
+        return;
+    }
+    list.push(item);
+    let excess = list.len().saturating_sub(MARKS_MAX);
+    list.drain(..excess);
+}

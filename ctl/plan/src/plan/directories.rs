@@ -1,0 +1,341 @@
+//! Refuses a command whose paths would get the data of another project directory, or would miss it, and updates the
+//! stack's [claims](crate::claims).
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use shoal_values::refusal::Refusal;
+
+use super::Plan;
+use crate::claims::{Claim, Claims};
+use crate::copies::CopyVolume;
+use crate::directory::{Directory, normalize, overlap};
+use crate::facts::{Found, Input};
+use crate::intent::Names;
+use crate::marks::Marks;
+use crate::notes::WARNING;
+use crate::path_kinds::is_system_path;
+use crate::paths::{BindReason, Storage};
+
+/// A copy that services have written to, and that this checkout's files name by another spelling.
+struct Respelled {
+    /// The index of the claim.
+    claim: usize,
+    /// The path as the claim spells it.
+    claimed: PathBuf,
+    /// Where the claim's directory is, as seen from this checkout.
+    directory: PathBuf,
+    /// The local path.
+    path: PathBuf,
+}
+
+impl Plan<'_> {
+    /// Refuses the paths that would get the wrong data, because the stack was released from another project directory.
+    pub(super) fn check_directory(&self) -> Result<(), Refusal> {
+        let input = self.input;
+        let directory = Directory::of(input.stack);
+        let claims = claims_of(input, &directory);
+        let respelled = self.respelled(claims);
+        if input.intent.uses_checkout {
+            return respelled.iter().try_for_each(|found| self.check_all_follow(found));
+        }
+        for path in self.used_paths().filter(|path| self.has_data(path)) {
+            self.check_is_own(claims, path)?;
+        }
+        match respelled.first() {
+            Some(found) => Err(refuse_respelled(input, found)),
+            None => Ok(()),
+        }
+    }
+
+    fn check_is_own(&self, claims: Claims<'_>, path: &Path) -> Result<(), Refusal> {
+        if let Some(claim) = claims.namesake(path) {
+            return Err(refuse_namesake(
+                self.input,
+                path,
+                claims.checkout.locate(&claim.marks, &[]),
+            ));
+        }
+        if claims.own.is_some() {
+            return Ok(());
+        }
+        let is_same_path = |claim: &Claim| {
+            let there = claims.checkout.locate(&claim.marks, &[path]);
+            there.is_some_and(|there| claim.overlapping(&there, path).next().is_some())
+        };
+        if claims.all.iter().any(is_same_path) {
+            return Ok(());
+        }
+        // A bind on a node is found by the end of its path, which another directory's spelling may share by chance.
+        let is_bound = matches!(self.decisions.get(path), Some(Storage::Bind { .. }));
+        let is_guessed = is_bound && !claims.all.is_empty();
+        // A stack from before format version 17 has no claims. Other services in a subdirectory of a project are
+        // probably its tests.
+        let seems_to_be_tests = claims.checkout.is_nested() && self.has_other_services();
+        if is_guessed || seems_to_be_tests {
+            return Err(refuse_namesake(self.input, path, None));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the files and the swarm disagree on which services the stack has.
+    fn has_other_services(&self) -> bool {
+        let Input { stack, swarm, .. } = self.input;
+        let deployed: Names = swarm
+            .deployed_services()
+            .map(|service| service.spec.name.clone())
+            .collect();
+        let active: Names = stack.services.iter().map(|service| service.spec.name.clone()).collect();
+        let is_in_files = |name: &String| active.contains(name) || stack.inactive_services.contains(name);
+        let are_same = active.is_subset(&deployed) && deployed.iter().all(is_in_files);
+        !deployed.is_empty() && !are_same
+    }
+
+    /// Returns the paths that the command sends edits for, and those that its services mount. That includes a dependency
+    /// which is already running, since Compose would give it this directory's paths.
+    fn used_paths(&self) -> impl Iterator<Item = &PathBuf> {
+        self.decisions.keys().filter(|path| {
+            let is_of_selected =
+                self.uses.all.iter().any(|used| {
+                    used.path == **path && used.spec.is_some_and(|spec| self.input.is_selected(&spec.name))
+                });
+            let gets_edits = self
+                .transfers
+                .copies
+                .iter()
+                .any(|update| update.paths.contains_key(*path));
+            is_of_selected || gets_edits || self.is_needed(path)
+        })
+    }
+
+    /// Returns whether the path would get what an earlier release has left in the swarm.
+    fn has_data(&self, path: &Path) -> bool {
+        let swarm = self.input.swarm;
+        match self.decisions.get(path) {
+            Some(Storage::Bind { reason, .. }) => *reason == BindReason::Kept,
+            Some(Storage::Copy(volume)) => {
+                let mut recorded = volume.record(swarm).into_iter().flat_map(|record| record.paths.keys());
+                let is_recorded = recorded.any(|inner| overlap(&volume.local_path(inner), path));
+                volume.exists_in(swarm) && (is_recorded || volume.holds(path, swarm))
+            }
+            Some(Storage::Immutable { .. }) | None => false,
+        }
+    }
+
+    /// Finds the written copies that the files reach by another spelling, and would therefore miss.
+    fn respelled(&self, claims: Claims<'_>) -> Vec<Respelled> {
+        let here = claims.checkout.path;
+        // A bind on a node shows the real path. A host path is that of a node, where the copy is not.
+        let is_sent = |path: &&PathBuf| !matches!(self.decisions.get(*path), Some(Storage::Bind { .. }));
+        let host_paths = self.uses.host_paths.iter().filter(|path| !is_system_path(path));
+        let mut found = Vec::new();
+        for (index, claim) in claims.all.iter().enumerate() {
+            // A directory that has moved is checked as a whole, because its claim is about to follow it.
+            let project_paths: Vec<&PathBuf> = if claims.own == Some(index) {
+                self.decisions.keys().collect()
+            } else {
+                self.used_paths().collect()
+            };
+            let paths = project_paths.into_iter().filter(is_sent).chain(host_paths.clone());
+            let paths: Vec<&Path> = paths.map(PathBuf::as_path).collect();
+            // Only Git can show that this checkout's own directory was elsewhere.
+            let there = if claims.own == Some(index) {
+                claims.checkout.at_git_position(&claim.marks)
+            } else {
+                claims.checkout.locate(&claim.marks, &paths)
+            };
+            let Some(there) = there else { continue };
+            for claimed in &claim.written {
+                let real = normalize(&there.join(claimed));
+                let own_meaning = normalize(&here.join(claimed));
+                // A moved directory takes along the paths that its files spell as before.
+                let has_followed = claims.own == Some(index) && self.decisions.contains_key(&own_meaning);
+                let is_mounted = paths.iter().any(|path| overlap(path, &real));
+                if real != own_meaning && !has_followed && is_mounted && has_copy(self.input, &there, &real) {
+                    found.push(Respelled {
+                        claim: index,
+                        claimed: claimed.clone(),
+                        directory: there.clone(),
+                        path: real,
+                    });
+                }
+            }
+        }
+        found
+    }
+
+    /// Refuses to leave a deployed service on a copy that the command's other services give up.
+    fn check_all_follow(&self, respelled: &Respelled) -> Result<(), Refusal> {
+        let Input {
+            swarm, intent, stack, ..
+        } = self.input;
+        let unreleased = self
+            .uses
+            .all
+            .iter()
+            .filter(|used| !used.is_released && overlap(&used.path, &respelled.path));
+        let mut left_behind = unreleased
+            .filter_map(|used| used.spec)
+            .filter(|spec| swarm.deployed(&spec.name).is_some());
+        match left_behind.next() {
+            Some(spec) if intent.one_off.is_none() => Err(Refusal::new(
+                format!(
+                    "service {} would stay on the old copy of {}",
+                    spec.name,
+                    Directory::of(stack).relative(&respelled.path).display()
+                ),
+                "release it too, by its name or with its --profile, or remove it first",
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Warns of each copy that `--use-checkout` leaves behind.
+    pub(super) fn warn_of_abandoned_copies(&self) -> Vec<String> {
+        let directory = Directory::of(self.input.stack);
+        let warn = |found: Respelled| {
+            format!(
+                "{WARNING}{} starts with the files here; what services have written stays in the swarm's copy of {}",
+                directory.relative(&found.path).display(),
+                found.claimed.display()
+            )
+        };
+        self.respelled(claims_of(self.input, &directory))
+            .into_iter()
+            .map(warn)
+            .collect()
+    }
+
+    /// Returns the claims that the managers must store before the release, or `None` if they stay as they are.
+    #[must_use]
+    pub fn new_claims(&self) -> Option<Vec<Claim>> {
+        let Input {
+            stack, intent, swarm, ..
+        } = self.input;
+        let directory = Directory::of(stack);
+        let claims = claims_of(self.input, &directory);
+        let releases_nothing = intent.selected.as_ref().is_some_and(BTreeSet::is_empty);
+        // A one-off task may borrow data, but only `up` makes it this directory's.
+        let only_borrows = intent.one_off.is_some()
+            && (intent.uses_checkout || claims.own.is_none() && self.used_paths().any(|path| self.has_data(path)));
+        if releases_nothing || only_borrows {
+            return None;
+        }
+        let mut all = swarm.claims.clone();
+        let mut abandoned = Claim::default();
+        for found in self.respelled(claims) {
+            all[found.claim].give_up(&found.claimed);
+            abandoned.paths.insert(found.claimed);
+        }
+        let mut own = claims
+            .own
+            .map(|index| std::mem::take(&mut all[index]))
+            .unwrap_or_default();
+        for (path, storage) in &self.decisions {
+            if matches!(storage, Storage::Immutable { .. }) {
+                continue;
+            }
+            // Without the flag, another directory's path is taken only if it is in use and has no data to lose.
+            let may_take = intent.uses_checkout || (self.is_needed(path) && !self.has_data(path));
+            let is_claimed_by_other = claims
+                .others()
+                .any(|claim| claim.overlapping(&directory.path, path).next().is_some());
+            if is_claimed_by_other && !may_take {
+                continue;
+            }
+            for other in &mut all {
+                let taken: Vec<PathBuf> = other.overlapping(&directory.path, path).cloned().collect();
+                taken.iter().for_each(|claimed| other.give_up(claimed));
+            }
+            own.paths.insert(directory.relative(path));
+            if self.uses.is_written(path) {
+                own.written.insert(directory.relative(path));
+            }
+        }
+        claims.checkout.leave_marks(&mut own.marks, &stack.file);
+        match claims.own {
+            Some(index) => all[index] = own,
+            None => all.push(own),
+        }
+        match all
+            .iter_mut()
+            .find(|claim| claim.marks == Marks::default() && !claim.paths.is_empty())
+        {
+            Some(earlier) => earlier.paths.append(&mut abandoned.paths),
+            None => all.push(abandoned),
+        }
+        all.retain(|claim| !claim.paths.is_empty());
+        (all != swarm.claims).then_some(all)
+    }
+}
+
+fn claims_of<'a>(input: Input<'a>, directory: &'a Directory) -> Claims<'a> {
+    Claims::new(&input.swarm.claims, directory, input.disk, input.intent.meaning)
+}
+
+/// Returns whether the swarm has a volume in which the project directory `base` would keep the path.
+fn has_copy(input: Input<'_>, base: &Path, path: &Path) -> bool {
+    let directory = Directory {
+        stack: input.stack.name.clone(),
+        path: base.to_owned(),
+    };
+    let mut volumes = path
+        .ancestors()
+        .flat_map(|root| CopyVolume::named_after(&directory, root));
+    volumes.any(|volume| volume.exists_in(input.swarm))
+}
+
+/// Refuses to use a local path's copy, if that is another project directory's.
+///
+/// # Errors
+/// Fails if another directory has claimed a path with the same spelling.
+pub fn check_namesake(input: Input<'_>, path: &Path) -> Result<(), Refusal> {
+    let directory = Directory::of(input.stack);
+    let claims = claims_of(input, &directory);
+    match claims.namesake(path) {
+        Some(claim) => Err(refuse_namesake(input, path, claims.checkout.locate(&claim.marks, &[]))),
+        None => Ok(()),
+    }
+}
+
+fn refuse_namesake(input: Input<'_>, path: &Path, other_directory: Option<PathBuf>) -> Refusal {
+    let directory = Directory::of(input.stack);
+    let is_present = |other: &PathBuf| *other != directory.path && input.disk.find(other) != Found::Nothing;
+    let share = match other_directory.filter(is_present) {
+        Some(other) => format!(
+            "to share it, add --project-directory {} and write the paths relative to that; ",
+            other.display()
+        ),
+        None => String::new(),
+    };
+    Refusal::new(
+        format!(
+            "stack {} was released from another directory, so {} would get that directory's data",
+            input.stack.name,
+            directory.relative(path).display()
+        ),
+        format!(
+            "for separate data, use another --project-name; {share}if this is the same project, and its files are up \
+             to date, run `up` with --use-checkout"
+        ),
+    )
+}
+
+fn refuse_respelled(input: Input<'_>, respelled: &Respelled) -> Refusal {
+    let other = respelled.directory.display();
+    let way_back = if input.disk.find(&respelled.directory) == Found::Nothing {
+        format!("use a commit that has {other}, and run the command there")
+    } else {
+        format!("add --project-directory {other}, and write the paths relative to it")
+    };
+    Refusal::new(
+        format!(
+            "stack {} was released from another directory, so {} would lack what its services have written",
+            input.stack.name,
+            Directory::of(input.stack).relative(&respelled.path).display()
+        ),
+        format!(
+            "{way_back}; or `down` and `fetch` the data that way, and then add --use-checkout to start from the files here"
+        ),
+    )
+}
