@@ -173,6 +173,7 @@ impl Check<'_> {
             Request::Plan { what_if } => self.plan(what_if),
             Request::PromoteService { reference, version: _ } => self.promote(find_service(tables, reference)?),
             Request::Release { release } | Request::CheckRelease { release } => self.release(release),
+            Request::ListHomes { stack } if stack == "*" => self.whole_swarm(Right::View),
             Request::ListRevisions { stack, .. }
             | Request::ListHomes { stack }
             | Request::GetProjectDirectories { stack } => self.stack(Right::View, stack),

@@ -388,8 +388,14 @@ pub(crate) fn list(tables: &Tables, stack: &str) -> Vec<HomeView> {
         },
         is_node_removed: tables.node(home.node).is_none(),
     };
-    let views: BTreeMap<_, _> = tables
-        .stack_homes(stack)
+    // The stack `*` selects all homes, including those of services in no stack.
+    let homes: Vec<&Arc<Home>> = if stack == "*" {
+        tables.homes().collect()
+    } else {
+        tables.stack_homes(stack).collect()
+    };
+    let views: BTreeMap<_, _> = homes
+        .into_iter()
         .map(|home| (fold_case(&home.service), view(home)))
         .collect();
     views.into_values().collect()

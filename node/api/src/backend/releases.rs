@@ -27,7 +27,7 @@ pub trait ReleaseBackend: Send + Sync + 'static {
     /// Drops the history of a stack that has no services.
     async fn remove_revisions(&self, stack: &str) -> Result<(), ApiError>;
 
-    /// Returns the homes of the stack's services, sorted by service.
+    /// Returns the homes of the stack's services, sorted by service. The stack `*` selects all homes.
     async fn homes(&self, stack: &str) -> Result<Vec<Home>, ApiError>;
 
     /// Returns the entries that a client has stored about the stack's project directories. Only clients interpret them.

@@ -113,6 +113,7 @@ endpoints! {
     GET    "/shoal/stacks/{name}/homes" View Stacks => releases::homes;
     GET    "/shoal/stacks/{name}/directories" View Stacks => releases::directories;
     PUT    "/shoal/stacks/{name}/directories" Deploy Stacks => releases::set_directories;
+    GET    "/shoal/homes" View Swarm => releases::all_homes;
     DELETE "/shoal/services/{id}/home" Administer Swarm => releases::forget_home;
     GET    "/shoal/stacks/{name}/files/{digest}" Deploy Stacks => image_transfer::find_project_files;
     PUT    "/shoal/stacks/{name}/files/{digest}" Deploy Stacks => image_transfer::add_project_files, Streamed;

@@ -11,6 +11,9 @@ use super::version_gates;
 use crate::ApiError;
 use crate::types::{OneOffSpec, ReleaseRequest, RollbackRequest, UpperIdResponse};
 
+/// The scope of a role that covers every stack. No stack can have this name.
+const ALL_STACKS: &str = "*";
+
 pub(super) async fn release(app: &App, call: &Call) -> HandlerResult {
     let mut request: ReleaseRequest = call.json()?;
     for service in &mut request.services {
@@ -55,6 +58,10 @@ pub(super) async fn remove(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn homes(app: &App, call: &Call) -> HandlerResult {
     response::json(&app.backend.releases.homes(call.object()).await?)
+}
+
+pub(super) async fn all_homes(app: &App, _: &Call) -> HandlerResult {
+    response::json(&app.backend.releases.homes(ALL_STACKS).await?)
 }
 
 pub(super) async fn directories(app: &App, call: &Call) -> HandlerResult {
