@@ -20,6 +20,7 @@ mod endpoint;
 pub mod host;
 pub mod images;
 pub mod limits;
+mod login_text;
 mod managers;
 pub mod moves;
 pub mod nodes;

@@ -53,3 +53,5 @@ pub const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
 
 /// The size of a chunk of an uploaded archive: about one socket buffer, so that small files share a write.
 pub const UPLOAD_CHUNK_BYTES: usize = 128 << 10;
+/// What a user's login scripts may print before a remote command runs: many screens of greetings.
+pub(crate) const LOGIN_TEXT_BYTES_MAX: usize = 64 << 10;

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 
 use crate::host::SshHost;
 use crate::limits::{MANAGER_TIMEOUT, SSH_STDERR_BYTES_MAX, SSH_STDERR_WAIT};
+use crate::login_text::LoginText;
 
 /// The command with which a script reaches its host's shoald.
 pub const SHOAL: &str = "shoal --host unix:///var/run/shoal.sock";
@@ -24,11 +25,17 @@ pub const DOCKER: &str = "docker --host unix:///var/run/docker.sock";
 
 const DIAL_STDIO: &str = include_str!("../scripts/dial-stdio.sh");
 
+/// What a script prints first, and what the daemon's first response begins with. All output before that comes from the
+/// user's login scripts.
+const SCRIPT_START: &str = "shoal-output\n";
+const RESPONSE_START: &str = "HTTP/1.";
+
 /// The standard input and output of an `ssh` process. Dropping the stream kills the process.
 pub struct SshStream {
     /// `None` after a shutdown.
     stdin: Option<ChildStdin>,
     stdout: ChildStdout,
+    login_text: LoginText,
     /// Awaited at the end of `stdout`, so that a failure of `ssh` becomes a read error.
     exit: Option<BoxFuture<'static, io::Result<()>>>,
 }
@@ -43,11 +50,17 @@ impl SshStream {
         };
         let remote = format!("sh -c {} sh {}", quote(&one_line(DIAL_STDIO)), quote(&daemon));
         let timeout = format!("ConnectTimeout={}", timeout.as_secs());
-        Self::spawn(command(host, &["-o", &timeout], &remote), "ssh")
+        let login_text = LoginText::before(RESPONSE_START, RESPONSE_START);
+        Self::spawn(command(host, &["-o", &timeout], &remote), "ssh", login_text)
+    }
+
+    /// Starts an `ssh` process that runs a [`script_command`]. See [`Self::spawn`] for `subject`.
+    pub fn spawn_script(command: Command, subject: &'static str) -> io::Result<Self> {
+        Self::spawn(command, subject, LoginText::before(SCRIPT_START, ""))
     }
 
     /// Starts an `ssh` process. If its exit code is not 0, the last read fails with "`subject` failed" and its stderr.
-    pub fn spawn(mut command: Command, subject: &'static str) -> io::Result<Self> {
+    fn spawn(mut command: Command, subject: &'static str, login_text: LoginText) -> io::Result<Self> {
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -60,6 +73,7 @@ impl SshStream {
         Ok(Self {
             stdin,
             stdout,
+            login_text,
             exit: Some(Box::pin(wait(child, error_output, subject))),
         })
     }
@@ -68,7 +82,8 @@ impl SshStream {
 /// Returns an `ssh` command that runs `remote` in the host's login shell, without a terminal.
 pub fn command(host: &SshHost, options: &[&str], remote: &str) -> Command {
     let mut command = Command::new("ssh");
-    command.args(options).arg("-T");
+    // OpenSSH refuses a command if the user's configuration has one too.
+    command.args(options).args(["-o", "RemoteCommand=none", "-T"]);
     if let Some(user) = &host.user {
         command.args(["-l", user]);
     }
@@ -121,8 +136,8 @@ impl RootShell {
             "-o",
             &timeout,
         ];
-        let command = command(&self.host, &options, &format!("{sudo}sh -ec {}", quote(&script)));
-        let mut stream = SshStream::spawn(command, "the command")?;
+        let command = command(&self.host, &options, &format!("{sudo}{}", script_command(&script)));
+        let mut stream = SshStream::spawn_script(command, "the command")?;
         if let Sudo::Password(password) = &self.sudo {
             stream.write_all(format!("{password}\n").as_bytes()).await?;
         }
@@ -168,6 +183,15 @@ pub fn quote(word: &str) -> String {
     quoted
 }
 
+/// Returns a command for the login shell that runs a script with `sh -e`. csh accepts neither a newline nor an
+/// exclamation mark in a quoted word, so those travel as escapes of `printf`.
+pub fn script_command(script: &str) -> String {
+    const DECODE: &str = r#"shoal_script=$(printf %b "$1"); shift; eval "$shoal_script""#;
+    let script = format!("echo {SCRIPT_START}{script}");
+    let escaped = script.replace('\\', r"\\").replace('\n', r"\n").replace('!', r"\0041");
+    format!("sh -ec {} sh {}", quote(DECODE), quote(&escaped))
+}
+
 /// Returns the lines of a script's file without its comment lines and its empty lines.
 pub fn code_lines(script: &str) -> impl Iterator<Item = &str> {
     script.lines().filter(|line| {
@@ -177,7 +201,7 @@ pub fn code_lines(script: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Joins the lines of a script's file with semicolons, because csh refuses a newline in a quoted word.
-pub fn one_line(script: &str) -> String {
+fn one_line(script: &str) -> String {
     code_lines(script).collect::<Vec<_>>().join("; ")
 }
 
@@ -211,7 +235,8 @@ async fn wait(mut child: Child, stderr: JoinHandle<Vec<u8>>, subject: &str) -> i
 impl AsyncRead for SshStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let capacity = buffer.remaining();
-        ready!(Pin::new(&mut self.stdout).poll_read(cx, buffer))?;
+        let Self { stdout, login_text, .. } = &mut *self;
+        ready!(login_text.poll_read_after(stdout, cx, buffer))?;
         // A read that had room but returned no bytes is the end of the output. The exit status then decides whether it
         // is a clean end or an error.
         let at_end = capacity > 0 && buffer.remaining() == capacity;
@@ -262,6 +287,18 @@ mod tests {
              else exec docker --host \"${{1:-unix://{DEFAULT_SOCKET}}}\" system dial-stdio; fi"
         );
         assert_eq!(one_line(DIAL_STDIO), expected);
+    }
+
+    #[tokio::test]
+    async fn a_script_arrives_whole_and_the_text_of_the_login_is_left_out() {
+        let remote = script_command("if ! false; then\n    printf '%s' 'a!b\\n' $#\nfi\n");
+        assert!(!remote.contains(['\n', '!']), "{remote}");
+        let mut login = Command::new("sh");
+        login.args(["-c", &format!("printf 'Welcome to shoal-host, s'; {remote}")]);
+        let mut output = String::new();
+        let mut stream = SshStream::spawn_script(login, "sh").unwrap();
+        stream.read_to_string(&mut output).await.unwrap();
+        assert_eq!(output, "a!b\\n0");
     }
 
     #[test]

@@ -4,8 +4,6 @@
 #
 # Input: the script ends when stdin does.
 # Output: "shoal-login WAY USER CLIENT_ADDRESS CLIENT_PORT HOST_ADDRESS HOST_PORT". WAY is root, none, sudo or password.
-#
-# The login shell must get this script as one line. Its lines are joined with semicolons, so each is a whole command.
 
 if [ "$(id -u)" = 0 ]; then way=root
 elif ! command -v sudo >/dev/null; then way=none

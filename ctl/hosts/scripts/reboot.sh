@@ -4,8 +4,6 @@
 #
 # Input: the script also ends when stdin does.
 # Output: one line with the reason if the reboot is refused, and otherwise nothing.
-#
-# The login shell must get this script as one line. Its lines are joined with semicolons, so each is a whole command.
 
 # shellcheck disable=SC2086 # Without quotes, a message of several lines becomes one line.
 said=$(systemctl reboot 2>&1 </dev/null) || [ $? -gt 128 ] || echo $said

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use shoal_api::types::{Node, NodeState, Task, TaskState};
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
-use shoal_client::ssh::{one_line, quote};
+use shoal_client::ssh::quote;
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
@@ -24,8 +24,8 @@ use crate::limits::REBALANCE_QUIET;
 use crate::locate::NodeLogin;
 use crate::nodes::{inspect_node, set_node};
 use crate::rolling::{Progress, Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
-use crate::runner;
 use crate::spare::{Restart, absence, is_in_maintenance};
+use crate::{runner, script};
 
 /// The kernel's random ID of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -252,7 +252,11 @@ async fn shut_down(turn: &Turn<'_>) -> Result<(), Error> {
     let host = turn.host();
     print_line(&format!("{}: rebooting", host.name()))?;
     let failed = host.connection.failure("run `systemctl reboot`");
-    let mut session = host.connection.start(&one_line(REBOOT)).await.map_err(failed)?;
+    let mut session = host
+        .connection
+        .start(&script::render(REBOOT, &[]))
+        .await
+        .map_err(failed)?;
     // The script prints a line only if the reboot is refused. Otherwise, the shutdown ends the connection.
     let Ok(output) = timeout(turn.rollout.timeout, session.read_line()).await else {
         return Ok(());

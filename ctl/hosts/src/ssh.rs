@@ -26,6 +26,7 @@ use tokio::sync::{Mutex, Semaphore};
 use crate::connection::{Connection, Session};
 use crate::destination::Destination;
 use crate::limits::{CONCURRENT_LOGINS_MAX, HOST_FILES_MAX};
+use crate::script;
 
 const GREETING: &str = include_str!("../scripts/greeting.sh");
 
@@ -108,7 +109,7 @@ impl Ssh {
             let printed = first_line.trim();
             return Err(Error::Task {
                 message: format!("{destination} printed {printed:?} instead of running a command"),
-                hint: "keep the login scripts silent in sessions without a terminal".to_owned(),
+                hint: "check that `ssh HOST true` works, and that no ForceCommand applies to this user".to_owned(),
             });
         };
         let mut connection = Connection {
@@ -242,14 +243,14 @@ async fn start_master(destination: &Destination, control: &str, prompts: Prompts
     if prompts == Prompts::Forbidden {
         options.extend(["-o", "BatchMode=yes", "-o", &timeout]);
     }
-    let remote = format!("sh -c {}", ssh::quote(&ssh::one_line(GREETING)));
+    let remote = ssh::script_command(&script::render(GREETING, &[]));
     let mut command = ssh::command(&destination.host, &options, &remote);
     if prompts == Prompts::Forbidden {
         // The `ssh` that connects to a jump host does not inherit BatchMode, but it does inherit the environment.
         // Forcing `false` as its password program makes its prompts fail too.
         command.env("SSH_ASKPASS", "false").env("SSH_ASKPASS_REQUIRE", "force");
     }
-    let mut session = Session::new(SshStream::spawn(command, "ssh")?);
+    let mut session = Session::new(SshStream::spawn_script(command, "ssh")?);
     let first_line = session.read_line().await?;
     Ok(Master { session, first_line })
 }

@@ -12,6 +12,7 @@ echo "$*" >>ssh.log
 while [ "$1" != -- ]; do shift; done
 if [ "$2" = denied ]; then printf 'Permission denied (publickey).\033[2J\r\n' >&2; exit 255; fi
 shift 2
+[ -e quiet ] || echo "Welcome, says .bashrc"
 PATH=$HOME/remote exec /bin/sh -c "$*"
 "#;
 
@@ -38,7 +39,7 @@ fn a_remote_host_needs_only_shoal() {
     assert_eq!(sandbox.reached_by("shoal -c remote"), "shoald");
     let log = fs::read_to_string(sandbox.path("ssh.log")).unwrap();
     assert!(
-        log.starts_with("-o ConnectTimeout=30 -T -l me -p 2222 -- host sh -c "),
+        log.starts_with("-o ConnectTimeout=30 -o RemoteCommand=none -T -l me -p 2222 -- host sh -c "),
         "{log}"
     );
     assert_eq!(log.lines().count(), 1, "the ping and the request share one login");
@@ -49,6 +50,8 @@ fn a_remote_host_needs_only_shoal() {
     );
     sandbox.assert_exec_echoes(&format!("shoal -H ssh://host{}", echo.socket().display()));
 
+    // Docker's client needs a silent login.
+    fs::write(sandbox.path("quiet"), "").unwrap();
     symlink(SHOAL, sandbox.path("remote/docker")).unwrap();
     assert_eq!(sandbox.reached_by("docker -c remote"), "shoald");
 }
