@@ -1,11 +1,10 @@
 //! `shoal node add`: joins hosts to a swarm, and adds the new managers to its context.
 
 use shoal_api::types::NodeRole;
-use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
+use shoal_client::{Client, Destination};
 use shoal_console::error::{Error, Operation};
 
-use crate::destination::Destination;
 use crate::locate::Locator;
 use crate::plan::SetupRequest;
 use crate::setup::{Setup, SetupOptions};

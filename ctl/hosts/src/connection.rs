@@ -6,12 +6,14 @@ use std::io;
 use std::net::IpAddr;
 use std::process::Stdio;
 
+use shoal_api::types::SystemInfo;
+use shoal_client::limits::CONNECT_TIMEOUT;
 use shoal_client::ssh::{self, DOCKER, RootShell, SshStream, Sudo};
-use shoal_client::{Client, ConfigDir, Endpoint};
+use shoal_client::{Client, ConfigDir, Destination, Endpoint};
 use shoal_console::error::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
 
-use crate::destination::Destination;
 use crate::limits::HOST_OUTPUT_BYTES_MAX;
 
 /// A login on one host. Dropping it ends all its sessions.
@@ -44,6 +46,20 @@ impl Connection {
     /// Connects to the host's own daemon as root.
     pub(crate) async fn client(&self) -> Result<Client, Error> {
         Client::connect(Endpoint::through(self.shell.clone(), self.config.clone())).await
+    }
+
+    /// Connects to the host's own daemon, and asks for its state. systemd accepts connections for a daemon that cannot
+    /// start, so this has a time limit.
+    pub(crate) async fn ask_daemon(&self) -> Result<(Client, SystemInfo), Error> {
+        let ask = async {
+            let client = self.client().await?;
+            let info = client.get("/info", "ask the host's daemon").fetch().await?;
+            Ok((client, info))
+        };
+        match timeout(CONNECT_TIMEOUT, ask).await {
+            Ok(answer) => answer,
+            Err(elapsed) => Err(self.failure("ask the daemon")(elapsed.into())),
+        }
     }
 
     /// Connects to whatever serves Docker's socket on the host.

@@ -2,22 +2,12 @@
 //! lists the SSH addresses of the swarm's managers.
 
 use shoal_client::host::{DEFAULT_SOCKET, DaemonAddress, SshHost};
-use shoal_client::{Client, ConfigDir, SwarmContext};
+use shoal_client::{Client, ConfigDir, Destination, SwarmContext};
 use shoal_console::error::Error;
-
-use crate::destination::Destination;
-
-/// Returns a manager's entry in a context. It names the socket, so that `docker` does not reach a dockerd on that host.
-pub(crate) fn address(destination: &Destination) -> DaemonAddress {
-    DaemonAddress::Ssh(SshHost {
-        socket: Some(DEFAULT_SOCKET.to_owned()),
-        ..destination.host.clone()
-    })
-}
 
 /// Fails if a context has this name, unless it was made for this swarm or for these hosts and so may be replaced.
 pub(crate) fn check_free(config: &ConfigDir, name: &str, swarm_id: &str, hosts: &[Destination]) -> Result<(), Error> {
-    let is_given = |manager: &DaemonAddress| hosts.iter().any(|host| address(host) == *manager);
+    let is_given = |manager: &DaemonAddress| hosts.iter().any(|host| host.daemon() == *manager);
     let is_free = match config.swarm_context(name)? {
         Some(context) => context.swarm == swarm_id || context.managers.iter().all(is_given),
         None => !config.has_context(name),

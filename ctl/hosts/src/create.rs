@@ -4,13 +4,12 @@ use std::net::IpAddr;
 
 use shoal_client::select::Selection;
 use shoal_client::swarm::fetch_swarm;
-use shoal_client::{Client, SwarmContext};
+use shoal_client::{Client, Destination, SwarmContext};
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::note;
 use shoal_syntax::label::FLOATING_ADDRESSES;
 
 use crate::context;
-use crate::destination::Destination;
 use crate::locate::Locator;
 use crate::plan::SetupRequest;
 use crate::runner::{self, wait_until};

@@ -1,15 +1,14 @@
 //! Logs in to the host of a node that is already in the swarm.
 
-use shoal_api::types::{LocalNodeState, Node, SystemInfo};
-use shoal_client::Client;
+use shoal_api::types::{LocalNodeState, Node};
+use shoal_client::{Client, Destination};
 use shoal_console::error::Error;
 use shoal_syntax::label::SSH;
 
 use crate::connection::Connection;
-use crate::destination::Destination;
 use crate::ssh::Ssh;
 
-/// Says how ssh reaches the nodes. By default, that is a node's label `shoal.ssh`, or else its address.
+/// Says how ssh reaches the nodes. By default, that is a node's label `shoal.ssh` or its address.
 #[derive(Clone, Debug, Default)]
 pub struct Locator {
     /// The values of `--ssh`: a node's name or ID, and its destination.
@@ -71,31 +70,77 @@ impl Locator {
         Ok(destination)
     }
 
+    /// Returns the destinations to try for a node. Only those that `--ssh` names are certain.
+    fn candidates(&self, client: &Client, node: &Node) -> Result<Vec<Destination>, Error> {
+        let usual = self.destination(client, node)?;
+        if self.destinations.iter().any(|(name, _)| is_named(node, name)) {
+            return Ok(vec![usual]);
+        }
+        let Some(user) = &self.user else {
+            return Ok(Destination::candidates(node, client.endpoint().ssh_host()));
+        };
+        let mut candidates = Destination::candidates(node, Some(&usual.host));
+        candidates.retain(|candidate| candidate.host.user.as_ref() == Some(user));
+        Ok(candidates)
+    }
+
     /// Logs in, and confirms that the host's daemon is that node.
     pub(crate) async fn connect(&self, ssh: &Ssh, client: &Client, node: &Node) -> Result<NodeLogin, Error> {
-        let destination = self.destination(client, node)?;
-        let connection = ssh.connect(&destination).await.map_err(|error| match error {
-            Error::Handshake { .. } => Error::Task {
-                message: error.to_string(),
-                hint: hint(node),
-            },
-            other => other,
-        })?;
-        let daemon = connection.client().await?;
-        let info: SystemInfo = daemon.get("/info", "identify the host").fetch().await?;
-        if info.swarm.node_id != node.id {
+        let identify = async |connection: Connection| {
+            let (daemon, info) = connection.ask_daemon().await?;
+            if info.swarm.node_id == node.id {
+                return Ok(NodeLogin { connection, daemon });
+            }
             let found = if info.swarm.local_node_state == LocalNodeState::Inactive {
                 "in no swarm"
             } else {
                 "another node"
             };
-            let message = format!("{destination} is not node {}: it is {found}", node.description.hostname);
-            return Err(Error::Task {
-                message,
-                hint: hint(node),
-            });
-        }
-        Ok(NodeLogin { connection, daemon })
+            Err(wrong_host(&connection, node, found))
+        };
+        let candidates = self.candidates(client, node)?;
+        ssh.connect_to_any(&candidates, identify)
+            .await
+            .map_err(|error| with_hint(error, node))
+    }
+
+    /// Logs in to the host of a node whose daemon may not answer. Only its host name shows that it is the right one.
+    pub(crate) async fn connect_by_name(&self, ssh: &Ssh, client: &Client, node: &Node) -> Result<Connection, Error> {
+        let identify = async |connection: Connection| {
+            let name = connection.run("read the host name", "uname -n").await?;
+            if name.trim() == node.description.hostname {
+                Ok(connection)
+            } else {
+                Err(wrong_host(&connection, node, name.trim()))
+            }
+        };
+        let candidates = self.candidates(client, node)?;
+        ssh.connect_to_any(&candidates, identify)
+            .await
+            .map_err(|error| with_hint(error, node))
+    }
+}
+
+fn wrong_host(connection: &Connection, node: &Node, found: &str) -> Error {
+    Error::Task {
+        message: format!(
+            "{} is not node {}: it is {found}",
+            connection.destination, node.description.hostname
+        ),
+        hint: hint(node),
+    }
+}
+
+/// Makes one error of the failed logins, with the advice on how to name another destination.
+fn with_hint(error: Error, node: &Node) -> Error {
+    let message = match error {
+        Error::Handshake { .. } => error.to_string(),
+        Error::Several(failures) => failures.iter().map(Error::to_string).collect::<Vec<_>>().join("; "),
+        other => return other,
+    };
+    Error::Task {
+        message,
+        hint: hint(node),
     }
 }
 

@@ -163,7 +163,7 @@ impl<'a> Retirement<'a> {
             return Ok(Some(successor));
         }
         if let Ok(destination) = self.locator.destination(self.client, &self.node) {
-            let retired = context::address(&destination);
+            let retired = destination.daemon();
             context::change_managers(self.client, |managers| managers.retain(|manager| *manager != retired))?;
         }
         Ok(None)
@@ -182,7 +182,7 @@ impl<'a> Retirement<'a> {
 
     /// Replaces the client's current manager in its context, or tells the user to if there is no such context.
     fn switch_context(&self, successor: &NodeLogin) -> Result<(), Error> {
-        let next = context::address(&successor.connection.destination);
+        let next = successor.connection.destination.daemon();
         let current = self.client.endpoint().address();
         if self.client.endpoint().swarm_context().is_none() {
             note(&format!(

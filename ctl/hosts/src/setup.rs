@@ -11,15 +11,14 @@ use std::path::PathBuf;
 
 use futures_util::future::join_all;
 use shoal_api::types::{Node, NodeRole, NodeState};
-use shoal_client::Client;
 use shoal_client::host::DaemonAddress;
 use shoal_client::nodes::list_nodes;
 use shoal_client::swarm::fetch_swarm;
+use shoal_client::{Client, Destination};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_syntax::human::counted;
 
-use crate::destination::Destination;
 use crate::facts::Facts;
 use crate::firewall::{NODE_PORT, Port};
 use crate::limits::HOSTS_AT_ONCE_MAX;
@@ -224,7 +223,7 @@ impl<'a> Setup<'a> {
     /// Adds the hosts that are managers to a context's list, unless it has them.
     pub(crate) fn add_managers(&self, managers: &mut Vec<DaemonAddress>) {
         for (host, host_plan) in self.planned_hosts() {
-            let address = context::address(&host.connection.destination);
+            let address = host.connection.destination.daemon();
             if host_plan.role == NodeRole::Manager && !managers.contains(&address) {
                 managers.push(address);
             }

@@ -4,6 +4,7 @@
 //! the end of its input, so it cannot outlive this process. Only one login at a time may prompt, and host keys are
 //! checked as the user's configuration says.
 
+use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -14,9 +15,9 @@ use std::time::Instant;
 use std::{fmt, io};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
-use shoal_client::ConfigDir;
 use shoal_client::limits::MANAGER_TIMEOUT;
 use shoal_client::ssh::{self, RootShell, SHOAL, SshStream, Sudo};
+use shoal_client::{ConfigDir, Destination};
 use shoal_console::error::{Error, reason};
 use shoal_console::input::read_hidden;
 use shoal_console::streams::note;
@@ -24,7 +25,6 @@ use shoal_console::terminal::stdin_is_terminal;
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::connection::{Connection, Session};
-use crate::destination::Destination;
 use crate::limits::{CONCURRENT_LOGINS_MAX, HOST_FILES_MAX};
 use crate::script;
 
@@ -102,9 +102,58 @@ impl Ssh {
 
     /// Logs in and finds out how to become root. Call it again after a reboot.
     pub(crate) async fn connect(&self, destination: &Destination) -> Result<Connection, Error> {
-        let number = self.next_socket.fetch_add(1, Ordering::Relaxed);
-        let control = format!("{}/{number}", self.directory.display());
-        let Master { session, first_line } = self.log_in(destination, &control).await?;
+        self.connect_to_any(std::slice::from_ref(destination), async |connection| Ok(connection))
+            .await
+    }
+
+    /// Logs in at the first of the `candidates` whose connection `accept` takes. It first tries all without prompts, in
+    /// parallel with other hosts, and then with prompts, one host at a time. If none works, it returns the errors.
+    pub(crate) async fn connect_to_any<T>(
+        &self,
+        candidates: &[Destination],
+        accept: impl AsyncFn(Connection) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let can_prompt = File::open("/dev/tty").is_ok() || std::env::var_os("SSH_ASKPASS").is_some();
+        let mut attempts: VecDeque<_> = candidates
+            .iter()
+            .map(|candidate| (candidate, Prompts::Forbidden))
+            .collect();
+        let mut failures = Vec::new();
+        while let Some((destination, prompts)) = attempts.pop_front() {
+            let number = self.next_socket.fetch_add(1, Ordering::Relaxed);
+            let control = format!("{}/{number}", self.directory.display());
+            let (login, has_timed_out) = self.log_in(destination, &control, prompts).await;
+            let outcome = match login {
+                // After a timeout, the host is unreachable, so a prompt would not help.
+                Err(_) if prompts == Prompts::Forbidden && can_prompt && !has_timed_out => {
+                    attempts.push_back((destination, Prompts::Allowed));
+                    continue;
+                }
+                Err(source) => Err(login_error(destination, source)),
+                Ok(master) => match self.become_root(destination, control, master).await {
+                    Ok(connection) => accept(connection).await,
+                    Err(error) => Err(error),
+                },
+            };
+            match outcome {
+                Ok(accepted) => return Ok(accepted),
+                Err(error) => failures.push(error),
+            }
+        }
+        Err(if failures.len() == 1 {
+            failures.remove(0)
+        } else {
+            Error::Several(failures)
+        })
+    }
+
+    async fn become_root(
+        &self,
+        destination: &Destination,
+        control: String,
+        master: Master,
+    ) -> Result<Connection, Error> {
+        let Master { session, first_line } = master;
         let Some(greeting) = Greeting::parse(&first_line) else {
             let printed = first_line.trim();
             return Err(Error::Task {
@@ -134,28 +183,16 @@ impl Ssh {
         Ok(connection)
     }
 
-    /// First tries without prompts, in parallel with other hosts. If that fails, tries with prompts, one host at a
-    /// time.
-    async fn log_in(&self, destination: &Destination, control: &str) -> Result<Master, Error> {
-        let permit = self.logins.acquire().await;
+    /// Starts a control master. Also returns whether that has taken as long as a timeout does.
+    async fn log_in(&self, destination: &Destination, control: &str, prompts: Prompts) -> (io::Result<Master>, bool) {
+        let _prompting = match prompts {
+            Prompts::Allowed => Some(self.passwords.lock().await),
+            Prompts::Forbidden => None,
+        };
+        let _permit = self.logins.acquire().await;
         let started = Instant::now();
-        let mut outcome = start_master(destination, control, Prompts::Forbidden).await;
-        drop(permit);
-        let can_prompt = File::open("/dev/tty").is_ok() || std::env::var_os("SSH_ASKPASS").is_some();
-        // After a timeout, the host is unreachable, so a prompt would not help.
-        let has_timed_out = started.elapsed() >= MANAGER_TIMEOUT;
-        if outcome.is_err() && can_prompt && !has_timed_out {
-            let _prompting = self.passwords.lock().await;
-            outcome = start_master(destination, control, Prompts::Allowed).await;
-        }
-        outcome.map_err(|source| match source.kind() {
-            io::ErrorKind::NotFound => Error::SshProgram { source },
-            _ => Error::Handshake {
-                host: destination.to_string(),
-                reason: reason(&source),
-                hint: "check that you can log in there with ssh, and accept the host's key if it is new",
-            },
-        })
+        let outcome = start_master(destination, control, prompts).await;
+        (outcome, started.elapsed() >= MANAGER_TIMEOUT)
     }
 
     /// Asks for a password only if sudo accepts none of the earlier ones.
@@ -253,6 +290,17 @@ async fn start_master(destination: &Destination, control: &str, prompts: Prompts
     let mut session = Session::new(SshStream::spawn_script(command, "ssh")?);
     let first_line = session.read_line().await?;
     Ok(Master { session, first_line })
+}
+
+fn login_error(destination: &Destination, source: io::Error) -> Error {
+    match source.kind() {
+        io::ErrorKind::NotFound => Error::SshProgram { source },
+        _ => Error::Handshake {
+            host: destination.to_string(),
+            reason: reason(&source),
+            hint: "check that you can log in there with ssh, and accept the host's key if it is new",
+        },
+    }
 }
 
 fn not_root(destination: &Destination, reason: &str) -> Error {

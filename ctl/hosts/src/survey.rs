@@ -1,19 +1,15 @@
 //! Collects the facts about a host that the plan needs: first a survey of its system, and then a trial of the uploaded
 //! package. Nothing is written on the host but the upload's temporary directory.
 
-use std::io::ErrorKind;
 use std::time::UNIX_EPOCH;
 
-use shoal_api::types::{DoctorReport, SystemInfo};
-use shoal_client::Client;
-use shoal_client::limits::CONNECT_TIMEOUT;
+use shoal_api::types::DoctorReport;
 use shoal_client::ssh::quote;
+use shoal_client::{Client, Destination};
 use shoal_console::error::Error;
-use tokio::time::timeout;
 
 use crate::addresses::is_public;
 use crate::connection::Connection;
-use crate::destination::Destination;
 use crate::facts::{Facts, Trial};
 use crate::firewall::{DETECT_FIREWALL, Port};
 use crate::package::Packages;
@@ -48,10 +44,7 @@ impl SurveyedHost {
         let mut facts = read_facts(&connection).await?;
         let mut daemon = None;
         if facts.swarm.is_some() {
-            let Ok(answer) = timeout(CONNECT_TIMEOUT, ask_daemon(&connection)).await else {
-                return Err(connection.failure("ask the daemon")(ErrorKind::TimedOut.into()));
-            };
-            let (client, info) = answer?;
+            let (client, info) = connection.ask_daemon().await?;
             facts.swarm = Some(info.swarm);
             daemon = Some(client);
         }
@@ -178,13 +171,6 @@ async fn read_facts(connection: &Connection) -> Result<Facts, Error> {
         facts.addresses.push(address);
     }
     Ok(facts)
-}
-
-/// Connects to the host's daemon, and asks for its state.
-async fn ask_daemon(connection: &Connection) -> Result<(Client, SystemInfo), Error> {
-    let client = connection.client().await?;
-    let info = client.get("/info", "ask the host's daemon").fetch().await?;
-    Ok((client, info))
 }
 
 async fn run_doctor(connection: &Connection, upload: &Upload) -> Result<DoctorReport, Error> {

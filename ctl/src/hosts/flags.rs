@@ -57,10 +57,10 @@ fn has_terminal() -> bool {
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LocateFlags {
-    /// How ssh reaches a node ("NODE=DESTINATION") (default: its label shoal.ssh, or else its address)
+    /// How ssh reaches a node ("NODE=DESTINATION") (default: its label shoal.ssh, or its address)
     #[arg(long, value_name = "list", value_parser = node_and_destination)]
     ssh: Vec<(String, Destination)>,
-    /// The user who logs in to the nodes that --ssh does not name (default: the label's, or else the context's)
+    /// The user who logs in to the nodes that --ssh does not name (default: the context's, or the label's)
     #[arg(long, value_name = "string")]
     ssh_user: Option<String>,
 }
