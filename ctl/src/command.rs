@@ -9,7 +9,7 @@ mod reference;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
-use shoal_client::{Client, Endpoint};
+use shoal_client::{Client, Endpoint, Target};
 use shoal_console::error::{EXIT_SUCCESS, EXIT_USAGE, Error};
 use shoal_console::escape;
 use shoal_console::streams::print;
@@ -259,7 +259,11 @@ impl Command {
         if let Self::Doctor(args) = self {
             return doctor(args, endpoint).await;
         }
-        let client = Client::connect(endpoint).await;
+        let target = match &self {
+            Self::Swarm(command) => command.target(),
+            _ => Target::Swarm,
+        };
+        let client = Client::connect_for(endpoint, target).await;
         if let (Self::Version(FormatArgs { format: None }), Err(_)) = (&self, &client) {
             // The client version can be shown even without a connection.
             print(&client_text("not negotiated"))?;

@@ -1,9 +1,8 @@
 //! A client for one daemon's API. It negotiates the API version, and builds calls.
 
 use hyper::Method;
-use shoal_api::types::{SystemInfo, UserCredentials};
+use shoal_api::types::UserCredentials;
 use shoal_console::error::Error;
-use shoal_console::streams::note;
 
 use crate::api_version::ApiVersion;
 use crate::call::{Call, header_text};
@@ -21,44 +20,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to the endpoint. If that fails and `swarm create` has made its context, tries the context's other
-    /// managers. They are tried one at a time, because each `ssh` may prompt. If none works, returns the first error.
-    pub async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
-        let error = match Self::ping(endpoint.clone()).await {
-            Ok(client) => return Ok(client),
-            Err(error) => error,
-        };
-        let Some(context) = &endpoint.swarm else {
-            return Err(error);
-        };
-        for host in context.managers.iter().filter(|host| **host != endpoint.host) {
-            let fallback = Endpoint {
-                host: host.clone(),
-                ..endpoint.clone()
-            };
-            let Ok(client) = Self::ping(fallback).await else {
-                continue;
-            };
-            // The host may have left, and manage another swarm by now.
-            if client.manages_swarm(&context.swarm).await {
-                note(&format!(
-                    "WARNING: the manager at {} is unavailable; using {host}",
-                    endpoint.host
-                ));
-                return Ok(client);
-            }
-        }
-        Err(error)
-    }
-
-    async fn manages_swarm(&self, swarm_id: &str) -> bool {
-        let call = self.get("/info", "identify the swarm");
-        let info: SystemInfo = call.fetch().await.unwrap_or_default();
-        info.swarm.cluster.is_some_and(|cluster| cluster.id == swarm_id)
-    }
-
     /// Pings the daemon and negotiates the newest API version that both sides support.
-    async fn ping(endpoint: Endpoint) -> Result<Self, Error> {
+    pub(crate) async fn ping(endpoint: Endpoint) -> Result<Self, Error> {
         let mut client = Self {
             connections: Connections::new(endpoint),
             version: API_VERSION_MAX,

@@ -10,8 +10,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use shoal_console::error::Error;
@@ -44,6 +44,8 @@ pub(crate) struct Context {
     /// The swarm's ID, if `swarm create` has made the context.
     #[serde(skip)]
     swarm: Option<String>,
+    #[serde(skip)]
+    learned: LearnedManagers,
 }
 
 /// A context that reaches a swarm's managers over SSH.
@@ -54,7 +56,49 @@ pub struct SwarmContext {
     pub swarm: String,
     /// The managers' addresses. The first is the context's own address, and the only one that `docker` uses.
     pub managers: Vec<DaemonAddress>,
+    pub(crate) learned: LearnedManagers,
 }
+
+/// The managers that the last command has found in the swarm, whoever has added or promoted them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct LearnedManagers {
+    /// Their IDs, sorted.
+    pub(crate) nodes: Vec<String>,
+    /// The addresses at which they may be reached.
+    pub(crate) addresses: Vec<String>,
+}
+
+impl SwarmContext {
+    #[must_use]
+    pub fn new(name: String, swarm: String, managers: Vec<DaemonAddress>) -> Self {
+        Self {
+            name,
+            swarm,
+            managers,
+            learned: LearnedManagers::default(),
+        }
+    }
+
+    /// Returns the addresses to try after the context's own.
+    pub(crate) fn fallbacks(&self) -> Vec<DaemonAddress> {
+        let mut all = self.managers.clone();
+        for address in self
+            .learned
+            .addresses
+            .iter()
+            .filter_map(|text| DaemonAddress::parse(text).ok())
+        {
+            if matches!(address, DaemonAddress::Ssh(_)) && !all.contains(&address) {
+                all.push(address);
+            }
+        }
+        all.into_iter().skip(1).collect()
+    }
+}
+
+/// The file beside a context's metadata that has its [`LearnedManagers`].
+const LEARNED_FILE: &str = "shoal-ssh-managers.json";
 
 impl Context {
     /// Returns this context as a [`SwarmContext`]. Returns `None` if `swarm create` has not made it, or if someone has
@@ -72,6 +116,7 @@ impl Context {
             name: name.to_owned(),
             swarm: self.swarm.clone()?,
             managers,
+            learned: self.learned.clone(),
         })
     }
 }
@@ -143,6 +188,9 @@ impl ConfigDir {
             Ok(learned) => learned.split(',').map(str::to_owned).collect(),
             Err(_) => Vec::deserialize(&metadata.fields["ShoalManagers"]).unwrap_or_default(),
         };
+        let learned = read_json(&path.with_file_name(LEARNED_FILE))
+            .unwrap_or_default()
+            .unwrap_or_default();
         let context: Context = serde_json::from_value(endpoint).map_err(|source| Error::ConfigFile { path, source })?;
         let tls_dir = self.context_directory("tls", name).join("docker");
         let swarm = metadata.fields["ShoalSwarm"].as_str().map(str::to_owned);
@@ -151,6 +199,7 @@ impl ConfigDir {
             managers,
             managers_file,
             swarm,
+            learned,
             ..context
         }))
     }
@@ -188,6 +237,11 @@ impl ConfigDir {
         created
             .and_then(|()| replace(&path, &meta.to_string()))
             .map_err(Error::file("write", &path))
+    }
+
+    pub(crate) fn save_learned(&self, context: &str, learned: &LearnedManagers) -> io::Result<()> {
+        let path = self.context_directory("meta", context).join(LEARNED_FILE);
+        replace(&path, &json!(learned).to_string())
     }
 
     /// Makes this the current context, like `docker context use`.

@@ -55,3 +55,5 @@ pub const SECRET_OR_CONFIG_BYTES_MAX: u64 = 2 * (1000 << 10);
 pub const UPLOAD_CHUNK_BYTES: usize = 128 << 10;
 /// What a user's login scripts may print before a remote command runs: many screens of greetings.
 pub(crate) const LOGIN_TEXT_BYTES_MAX: usize = 64 << 10;
+/// The managers that a context remembers. Each that is down costs a timeout, and few swarms have more.
+pub(crate) const LEARNED_MANAGERS_MAX: usize = 9;

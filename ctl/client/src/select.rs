@@ -71,7 +71,7 @@ impl SelectedDaemon {
             _ => None,
         };
         // An unreachable manager is given up sooner if another one can take its place.
-        let has_other_managers = self.swarm.as_ref().is_some_and(|swarm| swarm.managers.len() > 1);
+        let has_other_managers = self.swarm.as_ref().is_some_and(|swarm| !swarm.fallbacks().is_empty());
         let ssh_timeout = if has_other_managers {
             MANAGER_TIMEOUT
         } else {

@@ -102,11 +102,7 @@ impl<'a> Creation<'a> {
             Some(_) | None => Vec::new(),
         };
         self.setup.add_managers(&mut managers);
-        config.save_swarm_context(&SwarmContext {
-            name: self.context.clone(),
-            swarm,
-            managers,
-        })?;
+        config.save_swarm_context(&SwarmContext::new(self.context.clone(), swarm, managers))?;
         config.select_context(&self.context)
     }
 

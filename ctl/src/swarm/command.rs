@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use shoal_api::types::{ContainerSummary, LocalNodeState, SystemInfo, UnlockRequest};
-use shoal_client::Client;
 use shoal_client::swarm::{fetch_swarm, fetch_unlock_key};
+use shoal_client::{Client, Target};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::input::read_hidden;
 use shoal_console::streams::{note, print, print_line};
@@ -71,6 +71,22 @@ pub(crate) struct UnlockKeyArgs {
 }
 
 impl SwarmCommand {
+    pub(crate) fn target(&self) -> Target {
+        match self {
+            Self::Init(_) | Self::Join(_) | Self::Leave(_) | Self::Recover(_) | Self::Restore(_) | Self::Unlock => {
+                Target::Host
+            }
+            Self::Addresses(_)
+            | Self::Backup(_)
+            | Self::Ca(_)
+            | Self::Create(_)
+            | Self::JoinToken(_)
+            | Self::UnlockKey(_)
+            | Self::Update(_)
+            | Self::Upgrade(_) => Target::Swarm,
+        }
+    }
+
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         match self {
             Self::Addresses(args) => addresses(args, client).await?,

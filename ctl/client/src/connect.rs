@@ -1,0 +1,158 @@
+//! Connects to the swarm that a context names, through any of its managers that SSH reaches.
+//!
+//! A host may have left the swarm since the context was made, and may be in another by now. So every daemon must show the
+//! swarm's ID before it gets a request. Each connection also learns the current managers, for later commands.
+
+use shoal_api::types::{LocalNodeState, SwarmInfo, SystemInfo};
+use shoal_console::error::Error;
+use shoal_console::streams::note;
+use tokio::time::timeout;
+
+use crate::client::Client;
+use crate::config::{LearnedManagers, SwarmContext};
+use crate::destination::Destination;
+use crate::endpoint::Endpoint;
+use crate::limits::{CONNECT_TIMEOUT, LEARNED_MANAGERS_MAX};
+use crate::nodes::list_nodes;
+
+/// What a command acts on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// Any manager will do.
+    Swarm,
+    /// The context's own host, if it answers. The command changes that host's part in the swarm, as `swarm unlock` does.
+    Host,
+}
+
+/// How a daemon relates to a context's swarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Relation {
+    Manager,
+    /// It is locked, is starting, lacks a leader, or is in no swarm. A request cannot change another swarm through it.
+    Idle,
+    /// A worker does not tell which swarm it belongs to.
+    Worker,
+    OtherSwarm,
+}
+
+impl Relation {
+    fn of(swarm: &SwarmInfo, context: &SwarmContext) -> Self {
+        match swarm.cluster.as_ref().filter(|cluster| !cluster.id.is_empty()) {
+            Some(cluster) if cluster.id == context.swarm => Self::Manager,
+            Some(_) => Self::OtherSwarm,
+            None if swarm.local_node_state == LocalNodeState::Active && !swarm.control_available => Self::Worker,
+            None => Self::Idle,
+        }
+    }
+}
+
+impl Client {
+    /// Connects to the endpoint. If its context names a swarm, the daemon may be any manager of that swarm.
+    pub async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
+        Self::connect_for(endpoint, Target::Swarm).await
+    }
+
+    /// Like [`Self::connect`], for a command that may concern the context's own host. The managers are tried one at a
+    /// time, because each `ssh` may prompt. If none works, the result is that of the context's own address.
+    pub async fn connect_for(endpoint: Endpoint, target: Target) -> Result<Self, Error> {
+        let Some(context) = endpoint.swarm.clone() else {
+            return Self::ping(endpoint).await;
+        };
+        let others = context.fallbacks();
+        let first = if others.is_empty() {
+            identify(endpoint.clone()).await
+        } else {
+            identify_in_time(endpoint.clone()).await
+        };
+        let relation = first.as_ref().ok().map(|(_, swarm)| Relation::of(swarm, &context));
+        if let Ok((client, swarm)) = &first {
+            if relation == Some(Relation::Manager) {
+                learn_managers(client, swarm, &context).await;
+                return Ok(client.clone());
+            }
+            if target == Target::Host && relation == Some(Relation::Idle) {
+                return Ok(client.clone());
+            }
+        }
+        // A command for one host must not go to another because the first has changed its role.
+        let may_fall_back = target == Target::Swarm || relation.is_none();
+        for host in others.into_iter().filter(|_| may_fall_back) {
+            let fallback = Endpoint {
+                host: host.clone(),
+                ..endpoint.clone()
+            };
+            if let Ok((client, swarm)) = identify_in_time(fallback).await
+                && Relation::of(&swarm, &context) == Relation::Manager
+            {
+                note(&format!(
+                    "WARNING: the manager at {} is unavailable; using {host}",
+                    endpoint.host
+                ));
+                learn_managers(&client, &swarm, &context).await;
+                return Ok(client);
+            }
+        }
+        let (client, swarm) = first?;
+        let found = match Relation::of(&swarm, &context) {
+            Relation::Manager | Relation::Idle => return Ok(client),
+            Relation::Worker => "is no longer a manager",
+            Relation::OtherSwarm => "now manages another swarm",
+        };
+        Err(Error::Task {
+            message: format!(
+                "the host of context {:?} {found}, so the command was not sent",
+                context.name
+            ),
+            hint: format!(
+                "connect again through one of the swarm's hosts with `shoal context connect --name {} HOST`, or add \
+                 --host {} to use this one",
+                context.name, endpoint.host
+            ),
+        })
+    }
+}
+
+async fn identify(endpoint: Endpoint) -> Result<(Client, SwarmInfo), Error> {
+    let client = Client::ping(endpoint).await?;
+    let info: SystemInfo = client.get("/info", "identify the swarm").fetch().await?;
+    Ok((client, info.swarm))
+}
+
+/// Gives a daemon up that does not answer. systemd accepts connections even for one that cannot start.
+async fn identify_in_time(endpoint: Endpoint) -> Result<(Client, SwarmInfo), Error> {
+    match timeout(CONNECT_TIMEOUT, identify(endpoint.clone())).await {
+        Ok(outcome) => outcome,
+        Err(elapsed) => Err(endpoint.dialer.handshake_error(&endpoint.host, &elapsed)),
+    }
+}
+
+/// Saves where the current managers may be reached, if they have changed. The command works without that, and the
+/// configuration directory may be read-only, so a failure is ignored.
+async fn learn_managers(client: &Client, swarm: &SwarmInfo, context: &SwarmContext) {
+    let mut nodes: Vec<String> = swarm
+        .remote_managers
+        .iter()
+        .flatten()
+        .map(|peer| peer.node_id.clone())
+        .collect();
+    nodes.sort();
+    if nodes == context.learned.nodes {
+        return;
+    }
+    let Ok(all) = list_nodes(client).await else { return };
+    let endpoint = client.endpoint();
+    let mut addresses = Vec::new();
+    for manager in all
+        .iter()
+        .filter(|node| node.manager_status.is_some())
+        .take(LEARNED_MANAGERS_MAX)
+    {
+        let mut candidates = Destination::candidates(manager, endpoint.ssh_host());
+        // Another person's login would only cost a prompt for their password.
+        candidates.retain(|candidate| candidate.host.user == endpoint.ssh_host().and_then(|host| host.user.clone()));
+        addresses.extend(candidates.iter().map(|candidate| candidate.daemon().to_string()));
+    }
+    let _ignored = endpoint
+        .config
+        .save_learned(&context.name, &LearnedManagers { nodes, addresses });
+}
