@@ -18,6 +18,7 @@ use crate::alert::AlertCommand;
 use crate::audit::{AuditArgs, audit};
 use crate::backup::BackupCommand;
 use crate::container::{ContainerCommand, ContainerShortcut, ExecArgs, ListArgs, LogsArgs};
+use crate::context::ContextCommand;
 use crate::doctor::doctor;
 use crate::dry_run::{PlanArgs, SurviveArgs, plan, survive};
 use crate::explain::{ExplainArgs, explain};
@@ -72,6 +73,9 @@ pub(crate) enum Command {
     /// Manage the swarm
     #[command(subcommand)]
     Swarm(SwarmCommand),
+    /// Manage the contexts that select a swarm or a daemon
+    #[command(subcommand)]
+    Context(ContextCommand),
     /// Move a Docker swarm, or a single Docker host, to Shoal
     #[command(subcommand)]
     Migrate(MigrateCommand),
@@ -211,6 +215,7 @@ impl Arguments {
             Command::Help { command } => help(&command),
             Command::Probe => shoal_hosts::serve_probes().await.map(|()| EXIT_SUCCESS),
             Command::Swarm(SwarmCommand::Create(args)) => hosts::create(args, &selection).await,
+            Command::Context(command) => command.run(&selection).await,
             Command::Migrate(command) => command.run(&selection.config_dir()).await,
             Command::Logout(args) => logout(&args, &selection.config_dir()),
             Command::Login(args) if args.oidc => crate::login::with_oidc(args, &selection).await,
@@ -309,6 +314,7 @@ impl Command {
             Self::Alert(command) => command.run(client).await,
             Self::Swarm(command) => command.run(client).await,
             Self::Migrate(command) => command.run(&client.endpoint().config).await,
+            Self::Context(_) => unreachable!("it runs before any daemon is selected"),
             Self::Node(command) => command.run(client).await,
             Self::Service(command) => command.run(client).await,
             Self::Stack { command, .. } => command.run(client).await,

@@ -7,4 +7,4 @@ mod setup;
 
 pub(crate) use flags::{LocateFlags, SetupFlags, asks, confirm, require_consent};
 pub(crate) use maintenance::{RebootArgs, RetireArgs, UpgradeArgs, reboot, retire, upgrade};
-pub(crate) use setup::{AddArgs, CreateArgs, add, create};
+pub(crate) use setup::{AddArgs, ConnectArgs, CreateArgs, add, connect, context_name, create};

@@ -10,6 +10,7 @@ mod audit;
 mod backup;
 mod command;
 mod container;
+mod context;
 mod doctor;
 mod dry_run;
 mod explain;

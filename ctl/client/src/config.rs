@@ -1,6 +1,6 @@
 //! Docker's client configuration directory: `config.json` and the context store.
 //!
-//! `shoal` writes only the credentials in `config.json`, a context's list of managers, and the context of a new swarm.
+//! This module reads them, and writes credentials and the contexts of swarms. `context_store` edits any context.
 //! A file that exists but cannot be read or parsed is an error, because ignoring it could send a command to the wrong
 //! daemon.
 
@@ -20,6 +20,9 @@ use shoal_fs::{AtomicFile, Durability};
 
 use crate::host::DaemonAddress;
 use crate::limits::CLIENT_FILE_BYTES_MAX;
+
+/// The built-in context, which means using the flags, the environment and the default socket.
+pub const DEFAULT_CONTEXT: &str = "default";
 
 /// The configuration directory, such as `~/.docker`. It need not exist.
 #[derive(Clone, Debug)]
@@ -154,7 +157,7 @@ impl ConfigDir {
     }
 
     /// Returns the context that `docker context use` selected.
-    pub(crate) fn current_context(&self) -> Result<Option<String>, Error> {
+    pub fn current_context(&self) -> Result<Option<String>, Error> {
         #[derive(Default, Deserialize)]
         struct Settings {
             #[serde(rename = "currentContext")]
@@ -206,7 +209,7 @@ impl ConfigDir {
 
     /// Returns a context's directory in the store `meta` or `tls`. Docker names it after the hash of the context's
     /// name.
-    fn context_directory(&self, store: &str, name: &str) -> PathBuf {
+    pub(crate) fn context_directory(&self, store: &str, name: &str) -> PathBuf {
         self.0
             .join("contexts")
             .join(store)
@@ -244,11 +247,15 @@ impl ConfigDir {
         replace(&path, &json!(learned).to_string())
     }
 
-    /// Makes this the current context, like `docker context use`.
+    /// Makes this the current context, like `docker context use`. The context `default` is stored as no setting.
     pub fn select_context(&self, name: &str) -> Result<(), Error> {
         if self.current_context()?.as_deref() != Some(name) {
             self.update(|settings| {
-                settings.insert("currentContext".to_owned(), name.into());
+                if name == DEFAULT_CONTEXT {
+                    settings.remove("currentContext");
+                } else {
+                    settings.insert("currentContext".to_owned(), name.into());
+                }
             })?;
         }
         Ok(())
@@ -270,7 +277,7 @@ pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Returns `None` for a missing or empty file.
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Error> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Error> {
     if is_missing(path) {
         return Ok(None);
     }

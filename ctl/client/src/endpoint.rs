@@ -5,9 +5,10 @@ use std::sync::Arc;
 use shoal_console::error::{AddressOrigin, Error};
 
 use crate::config::{ConfigDir, SwarmContext};
+use crate::destination::Destination;
 use crate::dialer::{Dialer, Stream};
 use crate::host::{DaemonAddress, SshHost};
-use crate::limits::CONNECT_TIMEOUT;
+use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
 use crate::managers::Managers;
 use crate::ssh::RootShell;
 
@@ -36,6 +37,23 @@ impl Endpoint {
         };
         Self {
             host,
+            dialer,
+            managers: None,
+            swarm: None,
+            config,
+        }
+    }
+
+    /// Returns the daemon at an SSH destination, as the user who logs in.
+    pub fn over_ssh(destination: &Destination, config: ConfigDir) -> Self {
+        let dialer = Dialer {
+            origin: AddressOrigin::Flag,
+            tls: None,
+            shell: None,
+            ssh_timeout: MANAGER_TIMEOUT,
+        };
+        Self {
+            host: destination.daemon(),
             dialer,
             managers: None,
             swarm: None,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use shoal_console::error::{AddressOrigin, Error, HostError};
 use shoal_console::streams::note;
 
-use crate::config::{ConfigDir, SwarmContext, is_missing};
+use crate::config::{ConfigDir, DEFAULT_CONTEXT, SwarmContext, is_missing};
 use crate::dialer::Dialer;
 use crate::endpoint::Endpoint;
 use crate::host::{DEFAULT_SOCKET, DaemonAddress};
@@ -119,6 +119,17 @@ impl Selection {
     /// Returns the directory of Docker's client configuration.
     pub fn config_dir(&self) -> ConfigDir {
         ConfigDir(self.config.clone().unwrap_or_else(default_config_dir))
+    }
+
+    /// Returns the name of the selected context.
+    pub fn context_name(&self) -> Result<String, Error> {
+        let selected = self.selected_context(&self.config_dir())?;
+        Ok(selected.map_or_else(|| DEFAULT_CONTEXT.to_owned(), |context| context.name))
+    }
+
+    /// Returns the address that the context `default` stands for.
+    pub fn default_address(&self) -> Result<String, Error> {
+        Ok(self.daemon_without_context()?.address)
     }
 
     /// Selects the daemon and loads its TLS files. Does not connect.
@@ -344,6 +355,3 @@ fn invalid_address(address: &str, origin: &AddressOrigin, source: HostError) -> 
         source,
     }
 }
-
-/// The built-in context, which means using the flags, the environment and the default socket.
-const DEFAULT_CONTEXT: &str = "default";

@@ -1,12 +1,18 @@
 //! Checks and updates the client context through which a swarm is used. `swarm create` makes such a context, which
 //! lists the SSH addresses of the swarm's managers.
 
-use shoal_client::host::{DEFAULT_SOCKET, DaemonAddress, SshHost};
+use shoal_client::host::DaemonAddress;
 use shoal_client::{Client, ConfigDir, Destination, SwarmContext};
 use shoal_console::error::Error;
 
 /// Fails if a context has this name, unless it was made for this swarm or for these hosts and so may be replaced.
-pub(crate) fn check_free(config: &ConfigDir, name: &str, swarm_id: &str, hosts: &[Destination]) -> Result<(), Error> {
+pub(crate) fn check_free(
+    config: &ConfigDir,
+    name: &str,
+    swarm_id: &str,
+    hosts: &[Destination],
+    flag: &str,
+) -> Result<(), Error> {
     let is_given = |manager: &DaemonAddress| hosts.iter().any(|host| host.daemon() == *manager);
     let is_free = match config.swarm_context(name)? {
         Some(context) => context.swarm == swarm_id || context.managers.iter().all(is_given),
@@ -17,7 +23,7 @@ pub(crate) fn check_free(config: &ConfigDir, name: &str, swarm_id: &str, hosts: 
     }
     Err(Error::usage(
         format!("the context {name:?} exists"),
-        "choose another name with --context",
+        format!("choose another name with {flag}, or remove it with `shoal context rm`"),
     ))
 }
 

@@ -61,7 +61,9 @@ impl<'a> Creation<'a> {
         setup.resume().await?;
         // A swarm that does not exist yet has no ID, so the empty string matches no context.
         let swarm_id = setup.existing.as_ref().map_or("", |existing| &existing.cluster.id);
-        if let Err(problem) = context::check_free(&selection.config_dir(), &context, swarm_id, &destinations) {
+        if let Err(problem) =
+            context::check_free(&selection.config_dir(), &context, swarm_id, &destinations, "--context")
+        {
             setup.problems.push(problem);
         }
         setup.make_plan().await;

@@ -1,4 +1,4 @@
-//! `shoal swarm create` and `shoal node add`.
+//! `shoal swarm create`, `shoal node add` and `shoal context connect`.
 
 use std::net::IpAddr;
 
@@ -7,8 +7,9 @@ use shoal_api::types::NodeRole;
 use shoal_client::Client;
 use shoal_client::select::Selection;
 use shoal_console::error::{EXIT_SUCCESS, Error};
-use shoal_console::streams::{print, print_line};
+use shoal_console::streams::{note, print, print_line};
 use shoal_hosts::{Addition, Creation, Destination, NewSwarm, Ssh};
+use shoal_syntax::human::counted;
 
 use super::flags::{ConfirmFlags, LocateFlags, SetupFlags};
 use crate::flags::enum_value::parse_enum;
@@ -50,8 +51,18 @@ pub(crate) struct AddArgs {
     locate: LocateFlags,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct ConnectArgs {
+    /// Name of the context to create and select
+    #[arg(long, value_name = "string", default_value = "shoal", value_parser = context_name)]
+    name: String,
+    /// Any host of the swarm, as [USER@]HOST or ssh://[USER@]HOST[:PORT]; the user is in the group docker, or may use sudo
+    #[arg(value_name = "DESTINATION")]
+    destination: Destination,
+}
+
 /// Accepts the names that `docker context create` does.
-fn context_name(name: &str) -> Result<String, &'static str> {
+pub(crate) fn context_name(name: &str) -> Result<String, &'static str> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "_.+-".contains(letter);
     let starts_with_alphanumeric = name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
     if name.len() > 1 && starts_with_alphanumeric && name.chars().all(is_allowed) && name != "default" {
@@ -124,4 +135,22 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
         print_line("The nodes are ready.")?;
     }
     Ok(EXIT_SUCCESS)
+}
+
+pub(crate) async fn connect(args: ConnectArgs, selection: &Selection) -> Result<(), Error> {
+    let config = selection.config_dir();
+    let context = shoal_hosts::discover(&config, &args.name, &args.destination).await?;
+    config.select_context(&args.name)?;
+    print_line(&format!(
+        "The context {:?} reaches {}, and is now the current one.",
+        args.name,
+        counted(context.managers.len(), "manager")
+    ))?;
+    if selection.context_name()? != args.name {
+        note(&format!(
+            "WARNING: a flag or a variable overrides it; use --context {}",
+            args.name
+        ));
+    }
+    Ok(())
 }

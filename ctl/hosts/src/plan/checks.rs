@@ -20,7 +20,8 @@ impl Plan {
             Some(LocalNodeState::Active) if !host_plan.is_new() => return,
             Some(LocalNodeState::Active) => (
                 "already in another swarm",
-                "leave it out, or run `shoal swarm leave` on it; to enlarge that swarm, use `shoal node add`",
+                "to use that swarm from here, run `shoal context connect HOST`, and enlarge it with `shoal node add`; to \
+                 free the host, retire it there",
             ),
             Some(LocalNodeState::Locked) => ("a locked manager of a swarm", "run `shoal swarm unlock` on it"),
             Some(LocalNodeState::Pending) => ("its daemon is still starting", "run the command again"),
