@@ -7,6 +7,7 @@ mod command;
 mod dns_flags;
 mod floating;
 mod init_join;
+mod maintenance;
 mod recover;
 mod route_flags;
 mod settings;

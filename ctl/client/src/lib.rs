@@ -24,6 +24,7 @@ pub mod host;
 pub mod images;
 pub mod limits;
 mod login_text;
+pub mod maintenance;
 mod managers;
 pub mod moves;
 pub mod nodes;

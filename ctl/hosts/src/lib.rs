@@ -5,7 +5,8 @@
 //! at the real state first, so a second run continues an interrupted one.
 //!
 //! [`Creation`] and [`Addition`] share a [`Setup`], which a migration uses too. [`Upgrade`] and [`Reboot`] share the
-//! loop in `rolling`. All steps run under the [`runner`]. The shell scripts that run on the hosts are in the folder
+//! loop in `rolling`, and like [`Retirement`] they need the leader's grant for each node, which `maintenance` asks for.
+//! All steps run under the [`runner`]. The shell scripts that run on the hosts are in the folder
 //! `scripts`, and [`script`] gives them their inputs.
 
 mod add;
@@ -19,6 +20,7 @@ mod findings;
 mod firewall;
 pub mod limits;
 mod locate;
+mod maintenance;
 mod nodes;
 mod package;
 mod plan;
@@ -35,6 +37,7 @@ pub mod subnets;
 mod survey;
 mod upgrade;
 mod upload;
+mod waiting;
 
 pub use add::Addition;
 pub use connection::{Connection, Session};

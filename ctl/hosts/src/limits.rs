@@ -24,3 +24,7 @@ pub(crate) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const HOST_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Rebalancing is over when no task has moved for this long. The managers start each move as the last one ends.
 pub(crate) const REBALANCE_QUIET: Duration = Duration::from_secs(2);
+/// How often a client shows the managers that its run is alive. They wait four times as long.
+pub(crate) const RUN_RENEWAL: Duration = Duration::from_secs(5);
+/// How long a stopping client tries to tell the managers. If that fails, they notice its silence.
+pub(crate) const RUN_FAREWELL: Duration = Duration::from_secs(5);

@@ -1,10 +1,16 @@
 //! The requests and questions about one node that several procedures have in common.
 
-use shoal_api::types::{Node, NodeSpec, Reachability, Task};
+use shoal_api::types::{ContainerSummary, Node, NodeSpec, Reachability, Task};
 use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 
 use crate::runner::wait_until;
+
+pub(crate) const TASK_LABEL: &str = "com.docker.swarm.task.id";
+
+pub(crate) fn is_task(container: &ContainerSummary) -> bool {
+    container.labels.contains_key(TASK_LABEL)
+}
 
 /// Returns whether the node is a manager that takes part in the quorum.
 pub(crate) fn is_reachable_manager(node: &Node) -> bool {

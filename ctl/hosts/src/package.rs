@@ -1,5 +1,6 @@
 //! Finds the release files on this machine, verifies them against `SHA256SUMS`, and picks the one that fits a host.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -88,6 +89,12 @@ impl Packages {
             package.verify()?;
         }
         Ok(Self { files })
+    }
+
+    /// Returns the files' digests, sorted.
+    pub(crate) fn digests(&self) -> Vec<&str> {
+        let digests: BTreeSet<&str> = self.files.iter().map(|package| package.digest.as_str()).collect();
+        digests.into_iter().collect()
     }
 
     /// Returns the best file for a host. `platform` is the output of `scripts/platform.sh` there: a line with the

@@ -1,35 +1,39 @@
 //! `shoal node reboot`: puts one node at a time in maintenance, runs a command on its host, and reboots the host.
 //!
 //! Just before its reboot, a node gets its boot ID as the label `shoal.reboot-from`, and keeps it until the whole
-//! command has finished. The label tells a second run which hosts are done, and tells the managers to move tasks back
-//! to them.
+//! command has finished. The label tells the managers to move tasks back to the node. It also tells a command that
+//! resumes the same run which hosts are done; any other command ignores it.
 
 use std::collections::BTreeSet;
 use std::io;
 
 use futures_util::future::join_all;
-use shoal_api::types::{Node, NodeState, Task, TaskState};
+use serde_json::Value;
+use shoal_api::types::{ContainerSummary, Node, NodeState, Task, TaskState};
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
-use shoal_client::ssh::quote;
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
 use shoal_syntax::label::{self, MAINTENANCE, REBOOT_FROM};
+use shoal_syntax::maintenance::MaintenancePurpose;
 use shoal_syntax::reason::READY_TO_REBOOT;
 use tokio::time::timeout;
 
 use crate::connection::Connection;
 use crate::limits::REBALANCE_QUIET;
 use crate::locate::NodeLogin;
-use crate::nodes::{inspect_node, set_node};
-use crate::rolling::{Progress, Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
+use crate::maintenance::Maintenance;
+use crate::nodes::{inspect_node, is_task, set_node};
+use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::spare::{Restart, absence, is_in_maintenance};
+use crate::waiting::{Progress, wait_until_stable};
 use crate::{runner, script};
 
 /// The kernel's random ID of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
+const RUN_COMMAND: &str = include_str!("../scripts/run-command.sh");
 const REBOOT: &str = include_str!("../scripts/reboot.sh");
 
 /// The reboots of one command.
@@ -55,7 +59,11 @@ impl Reboot {
         options: RolloutOptions,
     ) -> Result<Self, Error> {
         check_managers(&list_nodes(client).await?)?;
-        let mut rollout = Rollout::open(options, client, names, Restart::Host).await?;
+        let mut arguments = vec![command.as_deref().unwrap_or_default()];
+        arguments.extend(names.iter().map(String::as_str).collect::<BTreeSet<_>>());
+        let maintenance = Maintenance::inspect(client, MaintenancePurpose::Reboot, &arguments).await?;
+        let is_resumed = maintenance.resumed().is_some();
+        let mut rollout = Rollout::open(options, client, names, Restart::Host, maintenance).await?;
         // A host with the same boot ID as this machine is this machine. Without the file, as on macOS, no host matches.
         let own_boot = std::fs::read_to_string(BOOT_ID).unwrap_or_default();
         let boots = join_all(rollout.hosts.iter().map(|host| boot_id(&host.connection))).await;
@@ -68,10 +76,15 @@ impl Reboot {
                 let hint = "run it on another machine, or name only the other nodes";
                 rollout.problems.push(Error::usage(message, hint));
             }
-            if has_rebooted(&host.node, &boot) {
+            if is_resumed && has_rebooted(&host.node, &boot) {
                 rebooted.insert(host.node.id.clone());
+                if is_in_maintenance(&host.node) || rollout.maintenance.has_stopped_at(&host.node) {
+                    host.work = Some("end the maintenance after its reboot".to_owned());
+                }
+            } else {
+                host.work = Some(describe_work(command.as_deref()));
+                host.notes = describe_standalone(&host.daemon).await?;
             }
-            host.work = remaining_work(&host.node, &boot, command.as_deref());
         }
         Ok(Self {
             rollout,
@@ -106,23 +119,41 @@ impl Reboot {
             turn.await_node().await?;
             remove_label(turn.rollout, turn.host(), MAINTENANCE).await
         };
-        self.rollout.run(act).await?;
-        runner::apply(Operation::Hosts, finish(&self.rollout)).await
+        let steps = async {
+            self.rollout.begin(0).await?;
+            self.rollout.run(act).await?;
+            runner::apply(Operation::Hosts, finish(&self.rollout)).await
+        };
+        let outcome = steps.await;
+        self.rollout.end(outcome).await
     }
 }
 
-/// Describes what is left to do for a node, if anything is. `boot` is the current boot ID of its host.
-fn remaining_work(node: &Node, boot: &str, command: Option<&str>) -> Option<String> {
-    if !has_rebooted(node, boot) {
-        return Some(match command {
-            Some(command) => format!("move tasks away, run `{command}`, and reboot"),
-            None => "move tasks away, and reboot".to_owned(),
-        });
+fn describe_work(command: Option<&str>) -> String {
+    match command {
+        Some(command) => format!("move tasks away, run `{command}`, and reboot"),
+        None => "move tasks away, and reboot".to_owned(),
     }
-    if is_in_maintenance(node) {
-        return Some("end the maintenance after its reboot".to_owned());
+}
+
+/// Says what becomes of each running container on the host that belongs to no task.
+async fn describe_standalone(daemon: &Client) -> Result<Vec<String>, Error> {
+    const ACTION: &str = "list the host's containers";
+    let containers: Vec<ContainerSummary> = daemon.get("/containers/json", ACTION).fetch().await?;
+    let mut notes = Vec::new();
+    for summary in containers.iter().filter(|container| !is_task(container)) {
+        let call = daemon.get(format!("/containers/{}/json", summary.id), ACTION);
+        let Some(container) = call.fetch_if_any::<Value>().await? else {
+            continue;
+        };
+        let name = container["Name"].as_str().unwrap_or_default().trim_start_matches('/');
+        let fate = match container["HostConfig"]["RestartPolicy"]["Name"].as_str() {
+            Some("always" | "unless-stopped") => "stops, and starts again after the reboot",
+            Some(_) | None => "stops, and its restart policy may leave it stopped",
+        };
+        notes.push(format!("the standalone container {name} {fate}"));
     }
-    None
+    Ok(notes)
 }
 
 /// Fails if a manager's format version is too old for the maintenance label. Such a manager would store the label, but
@@ -168,6 +199,7 @@ async fn remove_label(rollout: &Rollout, host: &RolloutHost, key: &str) -> Resul
 /// on it keep waiting for it.
 async fn reboot_host(turn: &mut Turn<'_>, command: Option<&str>) -> Result<(), Error> {
     let earlier_boot = boot_id(&turn.host().connection).await?;
+    // The grant has set the label, unless the managers are too old for grants.
     set_label(turn, MAINTENANCE, "true").await?;
     if let Err(error) = take_down(turn, command, &earlier_boot).await {
         return abandon(turn, &earlier_boot, error).await;
@@ -176,27 +208,29 @@ async fn reboot_host(turn: &mut Turn<'_>, command: Option<&str>) -> Result<(), E
 }
 
 /// Waits until the node is empty, runs the user's command, and shuts the host down.
-async fn take_down(turn: &Turn<'_>, command: Option<&str>, earlier_boot: &str) -> Result<(), Error> {
+async fn take_down(turn: &mut Turn<'_>, command: Option<&str>, earlier_boot: &str) -> Result<(), Error> {
     await_evacuation(turn).await?;
-    if let Some(command) = command {
-        run_command(&turn.host().connection, command).await?;
-        // The command may have restarted the daemon, and much else may have happened meanwhile.
+    // Even without a command, this waits for one that an abandoned run has left running.
+    run_command(&turn.host().connection, command.unwrap_or(":")).await?;
+    if command.is_some() {
+        // The command may have restarted the daemon.
         turn.await_node().await?;
         await_evacuation(turn).await?;
-        turn.rollout.check(turn.host()).await?;
     }
+    turn.confirm().await?;
     set_label(turn, REBOOT_FROM, earlier_boot).await?;
     shut_down(turn).await
 }
 
 /// Gives up a reboot that has failed with `error`, and always returns an error. If the host is still up, this first
 /// ends its maintenance.
-async fn abandon(turn: &Turn<'_>, earlier_boot: &str, error: Error) -> Result<(), Error> {
+async fn abandon(turn: &mut Turn<'_>, earlier_boot: &str, error: Error) -> Result<(), Error> {
     if !is_still_up(turn, earlier_boot).await {
         note(&format!("{} is away, so it stays in maintenance.", turn.host().name()));
         return Err(error);
     }
     let mut failures = vec![error];
+    failures.extend(turn.release().await.err());
     for key in [MAINTENANCE, REBOOT_FROM] {
         if let Err(failure) = remove_label(turn.rollout, turn.host(), key).await {
             failures.push(failure);
@@ -233,10 +267,11 @@ async fn await_evacuation(turn: &Turn<'_>) -> Result<(), Error> {
     turn.rollout.wait(&format!("{} can go down", host.name()), poll).await
 }
 
-/// Runs the user's command without a time limit, and shows its output as it comes.
+/// Runs the user's command without a time limit, and shows its output as it comes. It goes on if the connection is
+/// lost.
 async fn run_command(connection: &Connection, command: &str) -> Result<(), Error> {
     let failed = connection.failure("run the command");
-    let script = format!("exec sh -c {} 2>&1 </dev/null", quote(command));
+    let script = script::render(RUN_COMMAND, &[("COMMAND", command)]);
     let mut session = connection.start(&script).await.map_err(failed)?;
     loop {
         let line = session.read_to_newline().await.map_err(failed)?;
@@ -299,7 +334,7 @@ async fn finish(rollout: &Rollout) -> Result<(), Error> {
             Ok(Progress::Reached)
         }
     };
-    let rebalancing = rollout.wait_until_stable("the tasks are rebalanced", REBALANCE_QUIET, poll);
+    let rebalancing = wait_until_stable("the tasks are rebalanced", rollout.timeout, REBALANCE_QUIET, poll);
     if let Err(error) = rebalancing.await {
         note(&format!("WARNING: {}", chain(&error)));
     }

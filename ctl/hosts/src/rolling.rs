@@ -1,8 +1,8 @@
 //! Restarts hosts one at a time, for `swarm upgrade` and `node reboot`.
 //!
 //! A [`Rollout`] has the logins on all hosts, and gives each a [`Turn`]: it checks that the swarm can spare the host,
-//! has the command act, and waits until the services are healthy again. `spare` makes the decisions. Nothing is stored
-//! here: a second run finds out from the hosts and their labels what is left.
+//! gets the leader's grant, has the command act, and waits until the services are healthy again. `spare` predicts for the
+//! plan what each restart costs. A second run finds out from the hosts and their labels what is left.
 
 use std::time::{Duration, Instant};
 
@@ -11,24 +11,22 @@ use shoal_api::types::{
     LocalNodeState, Node, NodeAvailability, NodeState, Service, Survival, SystemInfo, UnlockRequest,
 };
 use shoal_client::Client;
-use shoal_client::limits::{CONNECT_TIMEOUT, STABLE_FOR};
+use shoal_client::limits::STABLE_FOR;
 use shoal_client::nodes::{list_nodes, resolve};
 use shoal_client::swarm::fetch_unlock_key;
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
-use shoal_fs::chain;
 use shoal_syntax::human::counted;
 use shoal_syntax::label::MAINTENANCE;
-use shoal_values::duration::Nanoseconds;
-use tokio::time::timeout;
 
 use crate::connection::Connection;
-use crate::limits::HOST_POLL_INTERVAL;
 use crate::locate::{Locator, NodeLogin};
+use crate::maintenance::Maintenance;
 use crate::nodes::{inspect_node, list_tasks};
 use crate::runner;
 use crate::spare::{self, Restart, Snapshot, Verdict};
 use crate::ssh::Ssh;
+use crate::waiting::{Progress, wait_until_stable};
 
 /// The flags that both commands have.
 #[derive(Clone, Debug)]
@@ -56,6 +54,8 @@ pub(crate) struct RolloutHost {
     pub(crate) daemon: Client,
     /// The plan's description of the work on this host. `None` skips the host.
     pub(crate) work: Option<String>,
+    /// What that work costs besides the swarm's services.
+    pub(crate) notes: Vec<String>,
 }
 
 impl RolloutHost {
@@ -74,24 +74,10 @@ pub(crate) struct Rollout {
     /// The key that unlocks a restarted manager. It is empty without autolock.
     pub(crate) unlock_key: String,
     pub(crate) ssh: Ssh,
+    pub(crate) maintenance: Maintenance,
     client: Client,
     restart: Restart,
     pub(crate) timeout: Duration,
-}
-
-/// The result of one poll in a wait.
-pub(crate) enum Progress {
-    /// The goal is reached.
-    Reached,
-    /// The text tells the user what is still in the way.
-    Waiting(String),
-}
-
-impl Progress {
-    /// Returns [`Self::Reached`] if there is no obstacle.
-    fn unless(obstacle: Option<String>) -> Self {
-        obstacle.map_or(Self::Reached, Self::Waiting)
-    }
 }
 
 impl Rollout {
@@ -102,6 +88,7 @@ impl Rollout {
         client: &Client,
         names: &[String],
         restart: Restart,
+        maintenance: Maintenance,
     ) -> Result<Self, Error> {
         let all = list_nodes(client).await?;
         options.locator.check(&all)?;
@@ -111,6 +98,7 @@ impl Rollout {
             named_nodes(client, names).await?
         };
         spare::sort(&mut selected);
+        selected.sort_by_key(|node| !maintenance.has_stopped_at(node));
         let mut problems = unfinished_maintenance(&all, &selected);
         let mut present = Vec::new();
         for node in selected {
@@ -136,6 +124,7 @@ impl Rollout {
                     connection,
                     daemon,
                     work: None,
+                    notes: Vec::new(),
                 }),
                 Err(error) => problems.push(error),
             }
@@ -146,6 +135,7 @@ impl Rollout {
             problems,
             unlock_key,
             ssh,
+            maintenance,
             client: client.clone(),
             restart,
             timeout: options.timeout,
@@ -157,7 +147,8 @@ impl Rollout {
         let snapshot = snapshot(&self.client).await?;
         let survival = survival(&self.client).await?;
         let count = self.hosts.iter().filter(|host| host.work.is_some()).count();
-        let mut lines = vec![format!("Plan for {}, one at a time:", counted(count, "host"))];
+        let mut lines: Vec<String> = self.maintenance.describe().into_iter().collect();
+        lines.push(format!("Plan for {}, one at a time:", counted(count, "host")));
         if let Some(text) = preamble {
             lines.push(format!("  {text}"));
         }
@@ -175,7 +166,13 @@ impl Rollout {
             ));
             if host.work.is_some() {
                 let verdict = self.assess(&self.client, &snapshot, &survival, host).await?;
-                lines.extend(verdict.notes.iter().map(|text| format!("    {text}")));
+                lines.extend(
+                    verdict
+                        .notes
+                        .iter()
+                        .chain(&host.notes)
+                        .map(|text| format!("    {text}")),
+                );
                 self.problems.extend(verdict.problems);
             }
         }
@@ -199,13 +196,14 @@ impl Rollout {
             let started = Instant::now();
             print_line(&format!("{name}: {work}"))?;
             let steps = async {
-                let baseline = self.check(&self.hosts[position]).await?;
+                let baseline = self.claim(position).await?;
                 let mut turn = Turn {
                     rollout: self,
                     position,
                     baseline,
                 };
                 act(&mut turn).await?;
+                turn.release().await?;
                 turn.await_services().await
             };
             if let Err(error) = runner::apply(Operation::Hosts, steps).await {
@@ -217,6 +215,25 @@ impl Rollout {
             print_line(&format!("{name}: healthy after {} s", started.elapsed().as_secs()))?;
         }
         Ok(())
+    }
+
+    /// Ends the run with the command's `outcome`, and returns that.
+    pub(crate) async fn end(self, outcome: Result<(), Error>) -> Result<(), Error> {
+        self.maintenance.end(outcome, &self.client).await
+    }
+
+    /// Begins the run, unless it has begun. Its requests go to a manager that stays up during this host's turn.
+    pub(crate) async fn begin(&mut self, position: usize) -> Result<(), Error> {
+        let manager = self.manager_for(&self.hosts[position]).clone();
+        self.maintenance.work_with(&manager).await
+    }
+
+    /// Gets the grant for a host. Returns the state of the swarm before it.
+    async fn claim(&mut self, position: usize) -> Result<Snapshot, Error> {
+        self.begin(position).await?;
+        let snapshot = self.check(&self.hosts[position]).await?;
+        self.maintenance.ask_for(&self.hosts[position].node).await?;
+        Ok(snapshot)
     }
 
     /// Returns a manager for the requests about a host: another one if possible, since the host is about to restart.
@@ -238,6 +255,12 @@ impl Rollout {
         let survival = survival(manager).await?;
         let verdict = self.assess(manager, &snapshot, &survival, host).await?;
         Error::all(verdict.problems)?;
+        // Without grants, only the labels show that someone else has begun a reboot since the plan was made.
+        if !self.maintenance.has_begun() {
+            let known = self.hosts.iter().filter(|other| spare::is_in_maintenance(&other.node));
+            let expected: Vec<Node> = known.chain([host]).map(|known| known.node.clone()).collect();
+            Error::all(unfinished_maintenance(&snapshot.nodes, &expected))?;
+        }
         Ok(snapshot)
     }
 
@@ -258,54 +281,7 @@ impl Rollout {
         goal: &str,
         poll: impl AsyncFnMut() -> Result<Progress, Error>,
     ) -> Result<(), Error> {
-        self.wait_until_stable(goal, Duration::ZERO, poll).await
-    }
-
-    /// Like [`Self::wait`], but every poll must find the goal reached for the time `hold`.
-    pub(crate) async fn wait_until_stable(
-        &self,
-        goal: &str,
-        hold: Duration,
-        mut poll: impl AsyncFnMut() -> Result<Progress, Error>,
-    ) -> Result<(), Error> {
-        let mut follow = runner::follow()?;
-        let started = Instant::now();
-        let mut reached_since = None;
-        let mut shown_obstacle = String::new();
-        loop {
-            let progress = match timeout(CONNECT_TIMEOUT, poll()).await {
-                Ok(outcome) => outcome.unwrap_or_else(|error| Progress::Waiting(chain(&error))),
-                Err(_elapsed) => Progress::Waiting("there is no response".to_owned()),
-            };
-            match progress {
-                Progress::Reached => {
-                    let since = reached_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() >= hold {
-                        return Ok(());
-                    }
-                }
-                Progress::Waiting(obstacle) => {
-                    reached_since = None;
-                    if started.elapsed() >= self.timeout {
-                        return Err(self.timed_out(goal, &obstacle));
-                    }
-                    let is_slow = started.elapsed() >= STABLE_FOR;
-                    if is_slow && obstacle != shown_obstacle {
-                        note(&format!("  waiting until {goal}: {obstacle}"));
-                        shown_obstacle = obstacle;
-                    }
-                }
-            }
-            follow.pause_for(HOST_POLL_INTERVAL).await?;
-        }
-    }
-
-    fn timed_out(&self, goal: &str, obstacle: &str) -> Error {
-        let limit = Nanoseconds(self.timeout.as_nanos().try_into().unwrap_or(i64::MAX));
-        Error::Task {
-            message: format!("gave up after {limit} waiting until {goal}: {obstacle}"),
-            hint: "`shoal status`, and `journalctl -u shoald` on the host, show more".to_owned(),
-        }
+        wait_until_stable(goal, self.timeout, Duration::ZERO, poll).await
     }
 }
 
@@ -335,32 +311,34 @@ impl Turn<'_> {
         host.connection = login.connection;
     }
 
+    /// Checks once more that the swarm can spare the host, because much may have happened during its turn.
+    pub(crate) async fn confirm(&mut self) -> Result<(), Error> {
+        self.rollout.claim(self.position).await.map(drop)
+    }
+
+    /// Returns the host's grant.
+    pub(crate) async fn release(&mut self) -> Result<(), Error> {
+        if self.rollout.maintenance.has_begun() {
+            // After a reboot of the only manager, the run needs the new login.
+            self.rollout.begin(self.position).await?;
+        }
+        self.rollout.maintenance.release().await
+    }
+
     /// Unlocks the host's daemon if it is locked, and waits until it has rejoined the swarm and every node that was
     /// healthy before the turn is healthy again. This state must hold for [`STABLE_FOR`], because the managers notice a
     /// missing daemon only after its heartbeats have timed out.
     pub(crate) async fn await_node(&self) -> Result<(), Error> {
         let host = self.host();
         let poll = async || {
-            let SystemInfo { swarm, .. } = host.daemon.get("/info", "reach the daemon").fetch().await?;
-            if swarm.local_node_state == LocalNodeState::Locked {
-                let request = UnlockRequest {
-                    unlock_key: self.rollout.unlock_key.clone(),
-                };
-                host.daemon
-                    .post("/swarm/unlock", "unlock the manager")
-                    .json(&request)
-                    .done()
-                    .await?;
-            }
-            if swarm.local_node_state != LocalNodeState::Active || !swarm.error.is_empty() {
-                let obstacle = format!("its daemon has not rejoined the swarm: {}", swarm.error);
+            if let Some(obstacle) = rejoin(&host.daemon, &self.rollout.unlock_key).await? {
                 return Ok(Progress::Waiting(obstacle));
             }
             let nodes = list_nodes(self.manager()).await?;
             Ok(Progress::unless(self.baseline.missing_node(&nodes)))
         };
         let goal = format!("{} is back in the swarm", host.name());
-        self.rollout.wait_until_stable(&goal, STABLE_FOR, poll).await
+        wait_until_stable(&goal, self.rollout.timeout, STABLE_FOR, poll).await
     }
 
     /// Waits until every service has as many running tasks as before the turn, or as it now wants.
@@ -371,6 +349,25 @@ impl Turn<'_> {
         };
         self.rollout.wait("the services are as healthy as before", poll).await
     }
+}
+
+/// Unlocks a daemon if it is locked. Returns what still keeps it from taking part in its swarm.
+async fn rejoin(daemon: &Client, unlock_key: &str) -> Result<Option<String>, Error> {
+    let SystemInfo { swarm, .. } = daemon.get("/info", "reach the daemon").fetch().await?;
+    if swarm.local_node_state == LocalNodeState::Locked {
+        let request = UnlockRequest {
+            unlock_key: unlock_key.to_owned(),
+        };
+        daemon
+            .post("/swarm/unlock", "unlock the manager")
+            .json(&request)
+            .done()
+            .await?;
+    }
+    if swarm.local_node_state != LocalNodeState::Active || !swarm.error.is_empty() {
+        return Ok(Some(format!("its daemon has not rejoined the swarm: {}", swarm.error)));
+    }
+    Ok(None)
 }
 
 /// Fetches the nodes with these names or IDs, each only once.

@@ -13,9 +13,11 @@ use shoal_client::Client;
 use shoal_client::swarm_backup::save_backup;
 use shoal_console::error::Error;
 use shoal_fs::chain;
+use shoal_syntax::maintenance::MaintenancePurpose;
 use time::OffsetDateTime;
 
 use crate::limits::CONCURRENT_LOGINS_MAX;
+use crate::maintenance::Maintenance;
 use crate::package::{Packages, version_numbers};
 use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::script;
@@ -45,7 +47,8 @@ impl Upgrade {
     /// Fails if a release file is damaged, or the swarm cannot be read.
     pub async fn gather(client: &Client, packages: &[PathBuf], options: RolloutOptions) -> Result<Self, Error> {
         let packages = Packages::find(packages)?;
-        let mut rollout = Rollout::open(options, client, &[], Restart::Daemon).await?;
+        let maintenance = Maintenance::inspect(client, MaintenancePurpose::Upgrade, &packages.digests()).await?;
+        let mut rollout = Rollout::open(options, client, &[], Restart::Daemon, maintenance).await?;
         let preparations = rollout.hosts.iter().map(|host| prepare(host, &packages));
         let outcomes: Vec<_> = futures_util::stream::iter(preparations)
             .buffered(CONCURRENT_LOGINS_MAX)
@@ -54,6 +57,9 @@ impl Upgrade {
         let mut uploads = BTreeMap::new();
         for (host, outcome) in rollout.hosts.iter_mut().zip(outcomes) {
             match outcome {
+                Ok(Preparation::Current) if rollout.maintenance.has_stopped_at(&host.node) => {
+                    host.work = Some("check it after its installation".to_owned());
+                }
                 Ok(Preparation::Current) => {}
                 Ok(Preparation::Uploaded(upload)) => {
                     let version = &host.node.description.engine.engine_version;
@@ -76,7 +82,7 @@ impl Upgrade {
     /// Returns whether every host is known to run this release.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.rollout.problems.is_empty() && self.uploads.is_empty()
+        self.rollout.problems.is_empty() && self.uploads.is_empty() && self.rollout.maintenance.resumed().is_none()
     }
 
     /// Checks that the swarm can spare each daemon.
@@ -117,9 +123,14 @@ impl Upgrade {
         save_backup(&client, backup, rollout.unlock_key.clone()).await?;
         let act = async |turn: &mut Turn<'_>| match uploads.remove(&turn.host().node.id) {
             Some(upload) => install(turn, upload).await,
-            None => Ok(()),
+            None => turn.await_node().await,
         };
-        rollout.run(act).await
+        let steps = async {
+            rollout.begin(0).await?;
+            rollout.run(act).await
+        };
+        let outcome = steps.await;
+        rollout.end(outcome).await
     }
 }
 

@@ -14,6 +14,7 @@ use super::backup::{BackupArgs, RestoreArgs, backup, restore};
 use super::ca::{CaArgs, ca};
 use super::floating::{AddressesArgs, addresses};
 use super::init_join::{InitArgs, JoinArgs, init, join};
+use super::maintenance::{MaintenanceArgs, maintenance};
 use super::recover::{RecoverArgs, recover};
 use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
@@ -39,6 +40,8 @@ pub(crate) enum SwarmCommand {
     JoinToken(JoinTokenArgs),
     /// Leave the swarm
     Leave(LeaveArgs),
+    /// Show the reboot, upgrade or retirement that is in progress or was abandoned
+    Maintenance(MaintenanceArgs),
     /// Recover the swarm with only this manager after the other managers are permanently lost
     Recover(RecoverArgs),
     /// Restore a swarm from a backup; this node must not be in a swarm
@@ -81,6 +84,7 @@ impl SwarmCommand {
             | Self::Ca(_)
             | Self::Create(_)
             | Self::JoinToken(_)
+            | Self::Maintenance(_)
             | Self::UnlockKey(_)
             | Self::Update(_)
             | Self::Upgrade(_) => Target::Swarm,
@@ -97,6 +101,7 @@ impl SwarmCommand {
             Self::Join(args) => join(args, client).await?,
             Self::JoinToken(args) => join_token(args, client).await?,
             Self::Leave(args) => leave(args, client).await?,
+            Self::Maintenance(args) => maintenance(args, client).await?,
             Self::Recover(args) => recover(args, client).await?,
             Self::Restore(args) => restore(&args.file, &args.flags, client).await?,
             Self::Unlock => unlock(client).await?,

@@ -10,11 +10,10 @@ use shoal_api::types::{ContainerSummary, Node, NodeState, Task, Volume, VolumeRe
 use shoal_client::volume_records::describe as describe_record;
 use shoal_console::error::Error;
 
-use crate::nodes::is_reachable_manager;
+use crate::nodes::{is_reachable_manager, is_task};
 use crate::spare::writes_to_host;
 
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
-const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
 /// The slot number of a global service's tasks, which never move to another node.
 const GLOBAL_SLOT: u64 = 0;
@@ -163,10 +162,6 @@ pub(super) fn unrecorded_problems(node: &Node, volumes: &[Volume], records: &[Vo
     problems
 }
 
-fn is_task(container: &ContainerSummary) -> bool {
-    container.labels.contains_key(TASK_LABEL)
-}
-
 fn is_anonymous(volume: &Volume) -> bool {
     volume.labels.contains_key(ANONYMOUS_LABEL)
 }
@@ -186,6 +181,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+    use crate::nodes::TASK_LABEL;
 
     fn node(id: &str, reachability: &str) -> Node {
         let status = json!({"Reachability": reachability});

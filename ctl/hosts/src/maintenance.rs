@@ -1,0 +1,227 @@
+//! Takes part in the managers' control of maintenance: begins or resumes the swarm's one run, keeps it alive, and asks
+//! for the grant of each node. The leader decides; see `maintenance.rs` in the manager's core.
+//!
+//! Managers from before format version 17 know no runs. Every request here then does nothing.
+
+use std::hash::{BuildHasher, RandomState};
+
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use shoal_api::types::{MaintenanceRenewal, MaintenanceRequest, MaintenanceRun, Node};
+use shoal_client::Client;
+use shoal_client::maintenance::{PATH, change_run, describe, fetch_run};
+use shoal_client::nodes::list_nodes;
+use shoal_console::error::Error;
+use shoal_console::streams::note;
+use shoal_syntax::maintenance::{MaintenancePurpose, RunState};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::limits::{HOST_POLL_INTERVAL, RUN_FAREWELL, RUN_RENEWAL};
+use crate::runner::wait_until;
+
+/// The first format version whose managers grant maintenance.
+const GRANTS_VERSION: u32 = 17;
+
+/// This command's run.
+#[derive(Debug)]
+pub(crate) struct Maintenance {
+    purpose: MaintenancePurpose,
+    /// A digest of what the command was asked to do. It may contain secrets, so the managers get only that.
+    arguments: String,
+    token: String,
+    /// The abandoned run that the swarm had when the command began.
+    earlier: Option<MaintenanceRun>,
+    /// The manager that gets the requests, once the run has begun. Dropping it ends the renewals.
+    manager: Option<watch::Sender<Client>>,
+    /// A node has been granted, in this run or the one that it resumes.
+    has_worked: bool,
+}
+
+impl Maintenance {
+    /// Looks for another run, and changes nothing. Two commands are the same if they have the same `arguments`.
+    ///
+    /// # Errors
+    /// Fails if another client is at work.
+    pub(crate) async fn inspect(
+        client: &Client,
+        purpose: MaintenancePurpose,
+        arguments: &[&str],
+    ) -> Result<Self, Error> {
+        let has_grants = grants_maintenance(&list_nodes(client).await?);
+        let earlier = if has_grants { abandoned_run(client).await? } else { None };
+        Ok(Self {
+            purpose,
+            arguments: shoal_syntax::hex::encode(Sha256::digest(json!(arguments).to_string())),
+            token: format!("{:016x}", RandomState::new().hash_one(0)),
+            earlier,
+            manager: None,
+            has_worked: false,
+        })
+    }
+
+    /// Returns the run that this command continues.
+    pub(crate) fn resumed(&self) -> Option<&MaintenanceRun> {
+        self.earlier.as_ref().filter(|run| {
+            run.state == RunState::Abandoned && run.purpose == self.purpose && run.arguments == self.arguments
+        })
+    }
+
+    /// Returns whether the resumed run has stopped during this node's turn.
+    pub(crate) fn has_stopped_at(&self, node: &Node) -> bool {
+        self.resumed().is_some_and(|run| run.node_id == node.id)
+    }
+
+    /// Returns the plan's line about an earlier run.
+    pub(crate) fn describe(&self) -> Option<String> {
+        let earlier = describe(self.earlier.as_ref()?);
+        Some(match self.resumed() {
+            Some(_) => format!("This resumes {earlier}."),
+            None => format!("This replaces {earlier}, which was not finished. No host counts as done because of it."),
+        })
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        self.manager.is_some()
+    }
+
+    /// Sends the further requests to `manager`, and begins the run if the managers can grant maintenance by now.
+    pub(crate) async fn work_with(&mut self, manager: &Client) -> Result<(), Error> {
+        if let Some(current) = &self.manager {
+            current.send_replace(manager.clone());
+            return Ok(());
+        }
+        if !grants_maintenance(&list_nodes(manager).await?) {
+            return Ok(());
+        }
+        let request = MaintenanceRequest::Begin {
+            token: self.token.clone(),
+            owner: owner(),
+            purpose: self.purpose,
+            arguments: self.arguments.clone(),
+            resumes: self.resumed().map(|run| run.id.clone()),
+        };
+        send(manager, "begin the maintenance", &request).await?;
+        self.has_worked = self.resumed().is_some();
+        let (sender, receiver) = watch::channel(manager.clone());
+        shoal_spawn::spawn(renew(receiver, self.token.clone()));
+        self.manager = Some(sender);
+        Ok(())
+    }
+
+    /// Fails unless the leader lets the node go down now. A reboot's grant also puts the node in maintenance.
+    pub(crate) async fn ask_for(&mut self, node: &Node) -> Result<(), Error> {
+        let request = MaintenanceRequest::Grant {
+            token: self.token.clone(),
+            node: node.id.clone(),
+        };
+        self.send("take the node down", &request).await?;
+        self.has_worked = true;
+        Ok(())
+    }
+
+    /// Returns the grant.
+    pub(crate) async fn release(&self) -> Result<(), Error> {
+        let token = self.token.clone();
+        self.send("end the node's maintenance", &MaintenanceRequest::Release { token })
+            .await
+    }
+
+    /// Ends the run with the command's `outcome`. After a failure, it stays on record so that it can be resumed.
+    /// `fallback` is tried too, because Ctrl-C also ends the SSH connections.
+    pub(crate) async fn end(self, outcome: Result<(), Error>, fallback: &Client) -> Result<(), Error> {
+        let token = self.token.clone();
+        let Err(error) = outcome else {
+            return self
+                .send("finish the maintenance", &MaintenanceRequest::Finish { token })
+                .await;
+        };
+        let request = if self.has_worked {
+            MaintenanceRequest::Stop { token }
+        } else {
+            MaintenanceRequest::Finish { token }
+        };
+        if let Some(manager) = self.current_manager() {
+            for client in [&manager, fallback] {
+                if let Ok(Ok(())) = timeout(RUN_FAREWELL, change_run(client, "stop the maintenance", &request)).await {
+                    break;
+                }
+            }
+        }
+        Err(error)
+    }
+
+    fn current_manager(&self) -> Option<Client> {
+        self.manager.as_ref().map(|manager| manager.borrow().clone())
+    }
+
+    async fn send(&self, action: &'static str, request: &MaintenanceRequest) -> Result<(), Error> {
+        match self.current_manager() {
+            Some(manager) => send(&manager, action, request).await,
+            None => Ok(()),
+        }
+    }
+}
+
+fn grants_maintenance(nodes: &[Node]) -> bool {
+    let mut managers = nodes.iter().filter(|node| node.manager_status.is_some());
+    managers.all(|node| node.description.engine.format_version >= GRANTS_VERSION)
+}
+
+/// Returns the swarm's run once it is abandoned. A client that was killed still counts as running for a few seconds, so
+/// this waits until it has either renewed its run or lost it.
+async fn abandoned_run(client: &Client) -> Result<Option<MaintenanceRun>, Error> {
+    let Some(first) = fetch_run(client).await? else {
+        return Ok(None);
+    };
+    // A client that asks for no grants renews nothing. The leader decides whether it is in the way.
+    if first.state != RunState::Running || first.arguments.is_empty() {
+        return Ok(Some(first));
+    }
+    note(&format!("Checking whether {} is still running.", describe(&first)));
+    loop {
+        sleep(HOST_POLL_INTERVAL).await;
+        match fetch_run(client).await? {
+            Some(run) if run.state == RunState::Running && run.renewed_at == first.renewed_at => {}
+            Some(run) if run.state == RunState::Running => {
+                return Err(Error::Task {
+                    message: format!("{} is still running", describe(&run)),
+                    hint: "wait until it has finished; `shoal swarm maintenance` shows it".to_owned(),
+                });
+            }
+            ended => return Ok(ended),
+        }
+    }
+}
+
+/// Sends a request, and repeats it during an election.
+async fn send(manager: &Client, action: &'static str, request: &MaintenanceRequest) -> Result<(), Error> {
+    let attempt = async || change_run(manager, action, request).await.map(|()| true);
+    wait_until("the managers answer", attempt).await
+}
+
+/// Renews the run until the sender is dropped. A failure needs no handling: if the run is lost, its next grant fails.
+async fn renew(manager: watch::Receiver<Client>, token: String) {
+    let renewal = MaintenanceRenewal { token };
+    loop {
+        sleep(RUN_RENEWAL).await;
+        if manager.has_changed().is_err() {
+            return;
+        }
+        let client = manager.borrow().clone();
+        let call = client
+            .post(format!("{PATH}/renew"), "renew the maintenance")
+            .json(&renewal);
+        let _ignored = timeout(RUN_RENEWAL, call.done()).await;
+    }
+}
+
+/// Returns `USER@HOST` for this machine.
+fn owner() -> String {
+    let user = ["USER", "LOGNAME"]
+        .into_iter()
+        .find_map(|name| std::env::var(name).ok());
+    let user = user.unwrap_or_else(|| rustix::process::getuid().as_raw().to_string());
+    let owner = format!("{user}@{}", rustix::system::uname().nodename().to_string_lossy());
+    owner.replace(char::is_control, "")
+}

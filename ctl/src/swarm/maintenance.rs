@@ -1,0 +1,46 @@
+//! `shoal swarm maintenance`: shows the unfinished reboot, upgrade or retirement, or gives it up.
+
+use clap::Args;
+use serde_json::json;
+use shoal_api::types::{MaintenanceRequest, MaintenanceRun};
+use shoal_client::Client;
+use shoal_client::maintenance::{change_run, describe, fetch_run};
+use shoal_client::nodes::list_nodes;
+use shoal_console::error::Error;
+use shoal_console::streams::{print_formatted, print_line};
+
+use crate::output::Inspection;
+
+#[derive(Args, Debug)]
+pub(crate) struct MaintenanceArgs {
+    /// Give up a run that was abandoned; a node that is down stays in maintenance
+    #[arg(long, conflicts_with = "format")]
+    cancel: bool,
+    /// Format output: 'json' or a Go template
+    #[arg(long, value_name = "string")]
+    format: Option<String>,
+}
+
+pub(super) async fn maintenance(args: MaintenanceArgs, client: &Client) -> Result<(), Error> {
+    let inspection = Inspection::if_given(args.format.as_deref())?;
+    let run = fetch_run(client).await?;
+    if let Some(inspection) = inspection {
+        let objects: Vec<_> = run.iter().map(|run| json!(run)).collect();
+        return print_formatted(&inspection.render_as::<MaintenanceRun>(&objects)?);
+    }
+    let Some(run) = run else {
+        return print_line("No maintenance is in progress.");
+    };
+    if args.cancel {
+        change_run(client, "cancel the maintenance", &MaintenanceRequest::Cancel).await?;
+        return print_line(&format!("Cancelled {}.", describe(&run)));
+    }
+    let nodes = list_nodes(client).await?;
+    let node = nodes.iter().find(|node| node.id == run.node_id);
+    print_line(&format!("Run:   {}", describe(&run)))?;
+    print_line(&format!("State: {}", run.state))?;
+    print_line(&format!(
+        "Node:  {}",
+        node.map_or("none", |node| &node.description.hostname)
+    ))
+}
