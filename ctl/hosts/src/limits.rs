@@ -28,3 +28,5 @@ pub(crate) const REBALANCE_QUIET: Duration = Duration::from_secs(2);
 pub(crate) const RUN_RENEWAL: Duration = Duration::from_secs(5);
 /// How long a stopping client tries to tell the managers. If that fails, they notice its silence.
 pub(crate) const RUN_FAREWELL: Duration = Duration::from_secs(5);
+/// How much longer than `--timeout` an installation may take, because the host checks twice whether a daemon answers.
+pub(crate) const ROLLBACK_TIME: Duration = Duration::from_secs(120);

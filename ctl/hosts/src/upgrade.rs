@@ -9,6 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use futures_util::StreamExt;
+use shoal_api::types::SystemInfo;
 use shoal_client::Client;
 use shoal_client::swarm_backup::save_backup;
 use shoal_console::error::Error;
@@ -16,13 +17,13 @@ use shoal_fs::chain;
 use shoal_syntax::maintenance::MaintenancePurpose;
 use time::OffsetDateTime;
 
-use crate::limits::CONCURRENT_LOGINS_MAX;
+use crate::limits::{CONCURRENT_LOGINS_MAX, ROLLBACK_TIME, RUN_FAREWELL};
 use crate::maintenance::Maintenance;
-use crate::package::{Packages, version_numbers};
+use crate::package::{Package, Packages, version_numbers};
 use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::script;
 use crate::spare::Restart;
-use crate::upload::Upload;
+use crate::upload::{Upgraded, Upload};
 
 const FIND_DAEMON: &str = include_str!("../scripts/find-daemon.sh");
 const VALIDATE_DAEMON: &str = include_str!("../scripts/validate-daemon.sh");
@@ -146,21 +147,14 @@ enum Preparation {
 async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Preparation, Error> {
     let connection = &host.connection;
     let upload = Upload::send(packages, connection).await?;
-    if runs_installed_program(host).await? && upload.is_installed(connection).await? {
+    if is_current(host, &upload).await? {
         return Ok(Preparation::Current);
     }
-    let package = &upload.package;
-    let installed = &host.node.description.engine.engine_version;
-    if may_downgrade(installed, &package.version, env!("CARGO_PKG_VERSION")) {
-        return Err(Error::Task {
-            message: format!(
-                "{} is not known to be newer than release {installed} on {}",
-                package.name,
-                host.name()
-            ),
-            hint: "name a newer release with --package; a downgrade takes a restore of a backup".to_owned(),
-        });
-    }
+    check_is_newer(
+        &upload.package,
+        &host.node.description.engine.engine_version,
+        host.name(),
+    )?;
     let shoald = upload.program("shoald");
     let validate = script::render(FIND_DAEMON, &[]) + &script::render(VALIDATE_DAEMON, &[("SHOALD", &shoald)]);
     connection
@@ -171,6 +165,24 @@ async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Preparation,
             hint: "correct /etc/shoal/daemon.json or the flags of shoald.service on that host".to_owned(),
         })?;
     Ok(Preparation::Uploaded(Box::new(upload)))
+}
+
+async fn is_current(host: &RolloutHost, upload: &Upload) -> Result<bool, Error> {
+    Ok(runs_installed_program(host).await? && upload.is_installed(&host.connection).await?)
+}
+
+/// Fails if the package may be older than the release that the host has `installed`.
+pub(crate) fn check_is_newer(package: &Package, installed: &str, host: &str) -> Result<(), Error> {
+    if !may_downgrade(installed, &package.version, env!("CARGO_PKG_VERSION")) {
+        return Ok(());
+    }
+    Err(Error::Task {
+        message: format!(
+            "{} is not known to be newer than release {installed} on {host}",
+            package.name
+        ),
+        hint: "name a newer release with --package; a downgrade takes a restore of a backup".to_owned(),
+    })
 }
 
 /// Returns whether the `offered` version may be older than the `installed` one.
@@ -186,13 +198,50 @@ fn may_downgrade(installed: &str, offered: &str, client: &str) -> bool {
     }
 }
 
-/// Installs the package, and waits until the new daemon is back in the swarm.
-async fn install(turn: &Turn<'_>, upload: Upload) -> Result<(), Error> {
+/// Installs the package. A host whose new daemon does not start goes back to its earlier programs, if it can.
+async fn install(turn: &mut Turn<'_>, upload: Upload) -> Result<(), Error> {
     let host = turn.host();
-    match tokio::time::timeout(turn.rollout.timeout, upload.install(&host.connection)).await {
+    let info: SystemInfo = host.daemon.get("/info", "find the data root").fetch().await?;
+    // Someone else may have upgraded the host since the plan was made.
+    if is_current(host, &upload).await? {
+        return Ok(());
+    }
+    check_is_newer(&upload.package, &info.server_version, host.name())?;
+    let package = upload.package.name.clone();
+    // The other half of the time is for the way back.
+    let upgrade = upload.upgrade(&host.connection, &info.docker_root_dir, turn.rollout.timeout / 2);
+    let upgraded = match tokio::time::timeout(turn.rollout.timeout + ROLLBACK_TIME, upgrade).await {
         Ok(outcome) => outcome?,
         Err(elapsed) => return Err(host.connection.failure("install the package")(elapsed.into())),
-    }
+    };
+    let (state, log) = match upgraded {
+        Upgraded::Running => return check_installation(turn).await,
+        Upgraded::Restored { log } => {
+            turn.await_node().await?;
+            ("so the host runs its earlier programs again", log)
+        }
+        Upgraded::Down { log } => (
+            "and the earlier programs cannot take its place, so the node is down",
+            log,
+        ),
+    };
+    let message = format!(
+        "the daemon of {package} did not start on {}, {state}: {log}",
+        turn.host().name()
+    );
+    // The installation has ended, so another upgrade need not wait for it. A down node counts as down without a grant,
+    // and may have taken the quorum with it.
+    let _ignored = tokio::time::timeout(RUN_FAREWELL, turn.release()).await;
+    Err(Error::Task {
+        message,
+        hint: "`journalctl -u shoald` on that host shows why; then run `shoal swarm upgrade` with a repaired package"
+            .to_owned(),
+    })
+}
+
+/// Waits until the new daemon is back in the swarm.
+async fn check_installation(turn: &Turn<'_>) -> Result<(), Error> {
+    let host = turn.host();
     turn.await_node().await?;
     if runs_installed_program(host).await? {
         return Ok(());

@@ -1,6 +1,7 @@
 //! Sends a release file to a host, where its programs can be tried before it is installed.
 
 use std::io;
+use std::time::Duration;
 
 use shoal_client::limits::UPLOAD_CHUNK_BYTES;
 use shoal_console::error::Error;
@@ -79,16 +80,52 @@ impl Upload {
 
     /// Installs the package, which restarts the daemon.
     pub(crate) async fn install(self, connection: &Connection) -> Result<(), Error> {
+        self.run_installer(connection, "", "").await.map(drop)
+    }
+
+    /// Installs the package over a working release, which is put back unless the new daemon starts within `patience`.
+    pub(crate) async fn upgrade(
+        self,
+        connection: &Connection,
+        data_root: &str,
+        patience: Duration,
+    ) -> Result<Upgraded, Error> {
+        let output = self
+            .run_installer(connection, data_root, &patience.as_secs().max(1).to_string())
+            .await?;
+        let (result, log) = output.split_once('\n').unwrap_or((&output, ""));
+        let log = log.trim().to_owned();
+        Ok(match result {
+            "" => Upgraded::Running,
+            "restored" => Upgraded::Restored { log },
+            _ => Upgraded::Down { log },
+        })
+    }
+
+    async fn run_installer(self, connection: &Connection, data_root: &str, patience: &str) -> Result<String, Error> {
         let inputs = [
             ("DIRECTORY", self.directory.as_str()),
             ("FORMAT", self.package.format.extension()),
+            ("INSTALL_PREFIX", self.package.format.install_prefix()),
+            ("DATA_ROOT", data_root),
+            ("PATIENCE", patience),
         ];
         let action = format!("install {}", self.package.name);
-        connection
-            .run(&action, &script::render(INSTALL_PACKAGE, &inputs))
-            .await?;
-        Ok(())
+        connection.run(&action, &script::render(INSTALL_PACKAGE, &inputs)).await
     }
+}
+
+/// The state of a host's daemon after an upgrade. `log` is the end of the installer's output.
+pub(crate) enum Upgraded {
+    Running,
+    /// The new daemon did not start, and the earlier one runs again.
+    Restored {
+        log: String,
+    },
+    /// The new daemon did not start, and the earlier one cannot take its place.
+    Down {
+        log: String,
+    },
 }
 
 /// Returns the file that fits the host's architecture and its kind of installation.
