@@ -215,6 +215,7 @@ impl Arguments {
             Command::Help { command } => help(&command),
             Command::Probe => shoal_hosts::serve_probes().await.map(|()| EXIT_SUCCESS),
             Command::Swarm(SwarmCommand::Create(args)) => hosts::create(args, &selection).await,
+            Command::Swarm(SwarmCommand::Upgrade(args)) => hosts::upgrade(args, selection.endpoint()?).await,
             Command::Context(command) => command.run(&selection).await,
             Command::Migrate(command) => command.run(&selection.config_dir()).await,
             Command::Logout(args) => logout(&args, &selection.config_dir()),

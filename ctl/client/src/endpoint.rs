@@ -70,6 +70,25 @@ impl Endpoint {
         }
     }
 
+    /// Returns the SSH destinations of the daemon, and of the other managers that its context names.
+    pub fn ssh_destinations(&self) -> Vec<Destination> {
+        let addresses = match &self.swarm {
+            Some(context) => context.managers.as_slice(),
+            None => std::slice::from_ref(&self.host),
+        };
+        let mut destinations = Vec::new();
+        for address in addresses {
+            if let DaemonAddress::Ssh(host) = address {
+                let host = SshHost {
+                    socket: None,
+                    ..host.clone()
+                };
+                destinations.push(Destination { host });
+            }
+        }
+        destinations
+    }
+
     /// Returns the selected context, if `swarm create` has made it.
     pub fn swarm_context(&self) -> Option<&SwarmContext> {
         self.swarm.as_deref()

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use shoal_client::Client;
+use shoal_client::{Client, Endpoint};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
-use shoal_hosts::{Reboot, Retirement, RolloutOptions, RolloutPlan, Ssh, Upgrade};
+use shoal_hosts::{Reboot, Repair, Retirement, RolloutOptions, RolloutPlan, Ssh, Upgrade};
 
 use super::flags::{ConfirmFlags, LocateFlags, PackageFlags};
 use crate::flags::duration::PositiveNanoseconds;
@@ -67,8 +67,11 @@ pub(crate) struct RetireArgs {
     node: String,
 }
 
-pub(crate) async fn upgrade(args: UpgradeArgs, client: &Client) -> Result<u8, Error> {
-    let mut upgrade = Upgrade::gather(client, &args.packages.package, args.rolling.options()).await?;
+pub(crate) async fn upgrade(args: UpgradeArgs, endpoint: Endpoint) -> Result<u8, Error> {
+    let Some(client) = connect_after_repair(&args, endpoint).await? else {
+        return Ok(EXIT_SUCCESS);
+    };
+    let mut upgrade = Upgrade::gather(&client, &args.packages.package, args.rolling.options()).await?;
     if upgrade.is_done() {
         print_line("Every host already runs this release.")?;
         return Ok(EXIT_SUCCESS);
@@ -79,6 +82,23 @@ pub(crate) async fn upgrade(args: UpgradeArgs, client: &Client) -> Result<u8, Er
         print_line("The swarm is upgraded.")?;
     }
     Ok(EXIT_SUCCESS)
+}
+
+/// Repairs the hosts whose daemons do not start, and connects. Returns `None` if a dry run ends at that repair.
+async fn connect_after_repair(args: &UpgradeArgs, endpoint: Endpoint) -> Result<Option<Client>, Error> {
+    let RolloutOptions { locator, timeout } = args.rolling.options();
+    let connection = Repair::find_manager(endpoint.clone()).await;
+    let repair = Repair::gather(&endpoint, connection.as_ref().ok(), &args.packages.package, &locator).await?;
+    let lines = repair.plan();
+    if lines.is_empty() {
+        return connection.map(Some);
+    }
+    lines.iter().try_for_each(|line| print_line(line))?;
+    if !args.rolling.confirm.proceed()? {
+        return Ok(None);
+    }
+    repair.apply(timeout).await?;
+    Client::connect(endpoint).await.map(Some)
 }
 
 pub(crate) async fn reboot(args: RebootArgs, client: &Client) -> Result<u8, Error> {

@@ -20,7 +20,7 @@ use super::settings::{Rotation, UpdateArgs, send, update};
 use super::tokens::{JoinTokenArgs, join_token};
 use super::unlock_text::unlock_text;
 use crate::failure::CommandError;
-use crate::hosts::{CreateArgs, UpgradeArgs, upgrade};
+use crate::hosts::{CreateArgs, UpgradeArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SwarmCommand {
@@ -96,7 +96,7 @@ impl SwarmCommand {
             Self::Addresses(args) => addresses(args, client).await?,
             Self::Backup(args) => backup(args, client).await?,
             Self::Ca(args) => ca(args, client).await?,
-            Self::Create(_) => unreachable!("it runs before any daemon is selected"),
+            Self::Create(_) | Self::Upgrade(_) => unreachable!("it makes its own connections"),
             Self::Init(args) => init(args, client).await?,
             Self::Join(args) => join(args, client).await?,
             Self::JoinToken(args) => join_token(args, client).await?,
@@ -107,7 +107,6 @@ impl SwarmCommand {
             Self::Unlock => unlock(client).await?,
             Self::UnlockKey(args) => unlock_key(args, client).await?,
             Self::Update(args) => update(*args, client).await?,
-            Self::Upgrade(args) => return upgrade(args, client).await,
         }
         Ok(EXIT_SUCCESS)
     }

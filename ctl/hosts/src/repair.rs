@@ -1,0 +1,136 @@
+//! Installs a package on the hosts whose daemons do not start, before `shoal swarm upgrade` turns to the others.
+//!
+//! Such a node is already down, so its repair costs the swarm nothing and needs no grant. It must also work without a
+//! manager, because the only one may be the broken one.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use shoal_client::limits::{CONNECT_TIMEOUT, STABLE_FOR};
+use shoal_client::nodes::list_nodes;
+use shoal_client::{Client, Destination, Endpoint};
+use shoal_console::error::{Error, Operation};
+use shoal_console::streams::print_line;
+use tokio::time::timeout;
+
+use crate::connection::Connection;
+use crate::locate::Locator;
+use crate::package::Packages;
+use crate::ssh::Ssh;
+use crate::upgrade::check_is_newer;
+use crate::upload::Upload;
+use crate::waiting::{Progress, wait_until_stable};
+use crate::{runner, spare};
+
+/// The hosts that SSH reaches, but whose daemons do not answer.
+#[derive(Debug)]
+pub struct Repair {
+    hosts: Vec<(Connection, Upload)>,
+    /// It must outlive the connections.
+    _ssh: Ssh,
+}
+
+impl Repair {
+    /// Connects to a manager that has a leader.
+    ///
+    /// # Errors
+    /// Fails if there is none. systemd accepts connections for a daemon that cannot start, so this has a time limit.
+    pub async fn find_manager(endpoint: Endpoint) -> Result<Client, Error> {
+        let address = endpoint.address();
+        let attempts = endpoint.ssh_destinations().len() + 1;
+        let connect = async {
+            let client = Client::connect(endpoint).await?;
+            list_nodes(&client).await?;
+            Ok(client)
+        };
+        let limit = CONNECT_TIMEOUT * u32::try_from(attempts).unwrap_or(1);
+        timeout(limit, connect).await.unwrap_or_else(|_elapsed| {
+            Err(Error::Task {
+                message: format!("the daemon at {address} does not answer"),
+                hint: "`journalctl -u shoald` on its host shows why".to_owned(),
+            })
+        })
+    }
+
+    /// Looks for such hosts among the absent nodes, and uploads the package to them. Without a `client`, it looks among
+    /// the managers that the endpoint names. It installs nothing.
+    ///
+    /// # Errors
+    /// Fails if the package does not fit one of them.
+    pub async fn gather(
+        endpoint: &Endpoint,
+        client: Option<&Client>,
+        packages: &[PathBuf],
+        locator: &Locator,
+    ) -> Result<Self, Error> {
+        let ssh = Ssh::new(&endpoint.config)?;
+        // Each login comes with the release that its node has last reported, if that is known.
+        let mut logins: Vec<(Result<Connection, Error>, String)> = Vec::new();
+        if let Some(client) = client {
+            let nodes = list_nodes(client).await?;
+            let absent = nodes.iter().filter(|node| spare::absence(node).is_some());
+            logins = join_all(absent.map(async |node| {
+                let login = locator.connect_by_name(&ssh, client, node).await;
+                (login, node.description.engine.engine_version.clone())
+            }))
+            .await;
+        } else {
+            for destination in endpoint.ssh_destinations() {
+                logins.push((ssh.connect(&destination).await, String::new()));
+            }
+        }
+        let mut hosts = Vec::new();
+        // The upgrade itself reports the hosts that cannot be reached.
+        for (login, release) in logins {
+            let Ok(connection) = login else { continue };
+            if connection.ask_daemon().await.is_ok() || !has_shoal(&connection).await {
+                continue;
+            }
+            let upload = Upload::send(&Packages::find(packages)?, &connection).await?;
+            check_is_newer(&upload.package, &release, &connection.destination.to_string())?;
+            if !upload.is_installed(&connection).await? {
+                hosts.push((connection, upload));
+            }
+        }
+        Ok(Self { hosts, _ssh: ssh })
+    }
+
+    /// Returns a line for each host to repair.
+    #[must_use]
+    pub fn plan(&self) -> Vec<String> {
+        let describe = |(connection, upload): &(Connection, Upload)| {
+            format!(
+                "{}: its daemon does not answer, so first install {}",
+                connection.destination, upload.package.name
+            )
+        };
+        self.hosts.iter().map(describe).collect()
+    }
+
+    /// Installs the package on each host, and waits for at most `limit` until its daemon answers.
+    ///
+    /// # Errors
+    /// Stops at the first host that fails.
+    pub async fn apply(self, limit: Duration) -> Result<(), Error> {
+        let steps = async {
+            for (connection, upload) in self.hosts {
+                let destination = &connection.destination;
+                upload.install(&connection).await?;
+                let poll = async || connection.ask_daemon().await.map(|_| Progress::Reached);
+                wait_until_stable(&format!("the daemon on {destination} answers"), limit, STABLE_FOR, poll).await?;
+                print_line(&format!("{destination}: repaired"))?;
+            }
+            Ok(())
+        };
+        runner::apply(Operation::Steps, steps).await
+    }
+}
+
+/// Returns whether the host is meant to run a daemon. One that someone has removed or disabled is left alone.
+async fn has_shoal(connection: &Connection) -> bool {
+    connection
+        .run("find the daemon", "systemctl --quiet is-enabled shoald.service")
+        .await
+        .is_ok()
+}
