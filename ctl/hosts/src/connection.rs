@@ -62,6 +62,13 @@ impl Connection {
         }
     }
 
+    /// Returns whether the host is meant to run a daemon, which nobody has removed or disabled.
+    pub(crate) async fn has_shoal(&self) -> bool {
+        self.run("find the daemon", "systemctl --quiet is-enabled shoald.service")
+            .await
+            .is_ok()
+    }
+
     /// Connects to whatever serves Docker's socket on the host.
     pub async fn docker_client(&self) -> Result<Client, Error> {
         let shell = RootShell {

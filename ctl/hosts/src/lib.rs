@@ -51,7 +51,7 @@ pub use plan::Takeover;
 pub use probe::serve_probes;
 pub use reboot::Reboot;
 pub use repair::Repair;
-pub use retire::Retirement;
+pub use retire::{RetireOptions, Retirement};
 pub use rolling::{RolloutOptions, RolloutPlan};
 pub use setup::{Setup, SetupOptions};
 pub use shoal_client::Destination;

@@ -129,7 +129,7 @@ impl Maintenance {
 
     /// Ends the run with the command's `outcome`. After a failure, it stays on record so that it can be resumed.
     /// `fallback` is tried too, because Ctrl-C also ends the SSH connections.
-    pub(crate) async fn end(self, outcome: Result<(), Error>, fallback: &Client) -> Result<(), Error> {
+    pub(crate) async fn end(&self, outcome: Result<(), Error>, fallback: &Client) -> Result<(), Error> {
         let token = self.token.clone();
         let Err(error) = outcome else {
             return self

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use shoal_client::limits::{CONNECT_TIMEOUT, STABLE_FOR};
 use shoal_client::nodes::list_nodes;
-use shoal_client::{Client, Destination, Endpoint};
+use shoal_client::{Client, Endpoint};
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::print_line;
 use tokio::time::timeout;
@@ -84,7 +84,7 @@ impl Repair {
         // The upgrade itself reports the hosts that cannot be reached.
         for (login, release) in logins {
             let Ok(connection) = login else { continue };
-            if connection.ask_daemon().await.is_ok() || !has_shoal(&connection).await {
+            if connection.ask_daemon().await.is_ok() || !connection.has_shoal().await {
                 continue;
             }
             let upload = Upload::send(&Packages::find(packages)?, &connection).await?;
@@ -125,12 +125,4 @@ impl Repair {
         };
         runner::apply(Operation::Steps, steps).await
     }
-}
-
-/// Returns whether the host is meant to run a daemon. One that someone has removed or disabled is left alone.
-async fn has_shoal(connection: &Connection) -> bool {
-    connection
-        .run("find the daemon", "systemctl --quiet is-enabled shoald.service")
-        .await
-        .is_ok()
 }

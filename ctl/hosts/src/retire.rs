@@ -3,9 +3,11 @@
 //! Each step is skipped if it is done, so a second run continues the first.
 
 mod losses;
+mod paths;
 
 use shoal_api::types::{
-    ContainerSummary, DiskUsage, Move, Node, NodeAvailability, NodeRole, NodeState, SystemInfo, VolumeRecord,
+    ContainerSummary, DiskUsage, Forecast, Move, Node, NodeAvailability, NodeRole, NodeState, PlanRequest, Service,
+    SystemInfo, VolumeRecord,
 };
 use shoal_client::drain::wait_for_drain;
 use shoal_client::nodes::{list_nodes, resolve};
@@ -14,15 +16,27 @@ use shoal_client::{Client, moves};
 use shoal_console::error::{Error, Operation};
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
+use shoal_syntax::maintenance::MaintenancePurpose;
 
 use crate::context;
 use crate::locate::{Locator, NodeLogin};
+use crate::maintenance::Maintenance;
 use crate::nodes::{inspect_node, is_reachable_manager, list_tasks, set_node};
 use crate::runner::{self, wait_until};
 use crate::ssh::Ssh;
 use losses::LocalVolumes;
+use paths::WrittenPaths;
 
 const ACTION: &str = "retire the node";
+
+/// What the user has asked for.
+#[derive(Debug)]
+pub struct RetireOptions {
+    pub moves_volumes: bool,
+    /// The paths of the host whose data may be left behind.
+    pub abandoned: Vec<String>,
+    pub locator: Locator,
+}
 
 /// The retirement of one node.
 #[derive(Debug)]
@@ -36,57 +50,60 @@ pub struct Retirement<'a> {
     /// `None` if the node is down, and its host cannot be reached.
     login: Option<NodeLogin>,
     volumes: LocalVolumes,
+    /// The paths with data that stays on the host.
+    left_paths: WrittenPaths,
+    maintenance: Maintenance,
 }
 
 impl<'a> Retirement<'a> {
-    /// Examines the node and its host, and changes nothing. Returns `None` if the swarm has no such node.
+    /// Examines the node and its host, and changes nothing.
     ///
     /// # Errors
-    /// Fails with all that the retirement would lose: data, containers or the quorum.
-    pub async fn gather(
-        ssh: &'a Ssh,
-        client: &'a Client,
-        name: &str,
-        moves_volumes: bool,
-        locator: Locator,
-    ) -> Result<Option<Self>, Error> {
+    /// Fails if there is no such node, and with all that the retirement would lose: data, tasks, containers or the quorum.
+    pub async fn gather(ssh: &'a Ssh, client: &'a Client, name: &str, options: RetireOptions) -> Result<Self, Error> {
+        let RetireOptions {
+            moves_volumes,
+            abandoned,
+            locator,
+        } = options;
         let nodes = list_nodes(client).await?;
         let Some(node) = find_node(client, &resolve(client, name).await?).await? else {
-            return Ok(None);
+            return Err(Error::NotFound {
+                kind: "node",
+                name: name.to_owned(),
+            });
         };
         locator.check(&nodes)?;
+        let maintenance = Maintenance::inspect(client, MaintenancePurpose::Retirement, &[&node.id]).await?;
         let volumes = if moves_volumes {
             LocalVolumes::Move
         } else {
             LocalVolumes::Stay
         };
         let records = fetch_records(client, ACTION).await?;
+        let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
         let mut problems = Vec::new();
-        if let Some(problem) = losses::quorum_problem(&node, &nodes) {
-            problems.push(problem);
-        }
+        problems.extend(losses::quorum_problem(&node, &nodes));
         problems.extend(losses::data_problems(&node, &records, volumes));
         problems.extend(losses::bind_problems(&node, &list_tasks(client, &node).await?));
-        let login = match locator.connect(ssh, client, &node).await {
-            Ok(login) => Some(login),
-            // The host has left in an earlier run, or it is dead.
-            Err(error) if node.status.state == NodeState::Down => {
-                let name = &node.description.hostname;
-                note(&format!(
-                    "WARNING: {name} is down, so its host is not checked or told to leave: {error}"
-                ));
-                None
-            }
-            Err(error) => {
-                problems.push(error);
-                None
-            }
-        };
+        problems.extend(losses::placement_problems(
+            &node,
+            &forecast_drain(client, &node).await?,
+            &services,
+        ));
+        let login = log_in(ssh, client, &locator, &node).await.unwrap_or_else(|error| {
+            problems.push(error);
+            None
+        });
+        let mut left_paths = WrittenPaths::new();
         if let Some(login) = &login {
             problems.extend(host_problems(&login.daemon, &node, &records).await?);
+            let candidates = paths::candidates(client, &node, &services).await?;
+            left_paths = paths::with_data(&login.connection, candidates).await?;
+            problems.extend(paths::problems(&node.description.hostname, &left_paths, &abandoned));
         }
         Error::all(problems)?;
-        Ok(Some(Self {
+        Ok(Self {
             ssh,
             client,
             locator,
@@ -94,7 +111,37 @@ impl<'a> Retirement<'a> {
             nodes,
             login,
             volumes,
-        }))
+            left_paths,
+            maintenance,
+        })
+    }
+
+    /// Returns the steps, for the user to confirm.
+    #[must_use]
+    pub fn plan(&self) -> Vec<String> {
+        let mut lines: Vec<String> = self.maintenance.describe().into_iter().collect();
+        lines.push(format!("Plan for {} (node {}):", self.name(), self.node.id));
+        lines.push(match self.volumes {
+            LocalVolumes::Move => "  move its tasks away, with their volumes".to_owned(),
+            LocalVolumes::Stay => "  move its tasks away".to_owned(),
+        });
+        if self.node.spec.role == NodeRole::Manager {
+            lines.push("  demote it".to_owned());
+        }
+        if let Some(login) = &self.login {
+            lines.push(format!("  have {} leave the swarm", login.connection.destination));
+        }
+        lines.push("  remove the node".to_owned());
+        for (path, service) in &self.left_paths {
+            lines.push(format!("  leave the files of service {service} in {path} behind"));
+        }
+        lines
+    }
+
+    /// Returns whether the host was searched for data, and has left the swarm.
+    #[must_use]
+    pub fn has_checked_host(&self) -> bool {
+        self.login.is_some()
     }
 
     /// Returns the node's host name.
@@ -118,14 +165,24 @@ impl<'a> Retirement<'a> {
     ///
     /// # Errors
     /// Fails at the first step that fails. The same command then continues.
-    pub async fn apply(&self) -> Result<(), Error> {
+    pub async fn apply(&mut self) -> Result<(), Error> {
+        self.maintenance.work_with(self.client).await?;
+        // The login on another manager must last until the run has ended.
+        let mut successor = None;
+        let outcome = self.take_steps(&mut successor).await;
+        self.maintenance.end(outcome, self.client).await
+    }
+
+    async fn take_steps(&mut self, successor: &mut Option<NodeLogin>) -> Result<(), Error> {
+        self.maintenance.ask_for(&self.node).await?;
         // The drain and the moves continue after Ctrl-C, and their waits have their own message for that. So they run
         // outside `runner::apply`, which would replace that message.
         self.drain().await?;
         let steps = async {
             // If the client is connected to the retiring node, the remaining requests must go to another manager.
-            let successor = self.leave_context().await?;
+            *successor = self.leave_context().await?;
             let manager = successor.as_ref().map_or(self.client, |login| &login.daemon);
+            self.maintenance.work_with(manager).await?;
             self.demote(manager).await?;
             self.remove(manager).await
         };
@@ -228,6 +285,37 @@ impl<'a> Retirement<'a> {
         };
         wait_until(&format!("{} is removed", self.name()), remove).await
     }
+}
+
+/// Logs in to the node's host. Returns `None` if the node is down, and its host is dead or has left in an earlier run.
+async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> Result<Option<NodeLogin>, Error> {
+    let error = match locator.connect(ssh, client, node).await {
+        Ok(login) => return Ok(Some(login)),
+        Err(error) if node.status.state != NodeState::Down => return Err(error),
+        Err(error) => error,
+    };
+    let name = &node.description.hostname;
+    let is_reachable = match locator.connect_by_name(ssh, client, node).await {
+        Ok(connection) => connection.ask_daemon().await.is_err() && connection.has_shoal().await,
+        Err(_) => false,
+    };
+    if is_reachable {
+        let message = format!("{name} is up, but its daemon does not answer, so its data cannot be checked: {error}");
+        let hint = format!("start shoald there; or power the host off, or give it up with `shoal node rm {name}`");
+        return Err(Error::usage(message, hint));
+    }
+    note(&format!(
+        "WARNING: {name} is down, so its host is not checked or told to leave: {error}"
+    ));
+    Ok(None)
+}
+
+async fn forecast_drain(client: &Client, node: &Node) -> Result<Forecast, Error> {
+    let request = PlanRequest {
+        drain: vec![node.id.clone()],
+        ..PlanRequest::default()
+    };
+    client.post("/shoal/plan", ACTION).json(&request).fetch().await
 }
 
 /// Returns `None` if the swarm has no such node.

@@ -273,7 +273,7 @@ pub(crate) fn writes_to_host(mount: &Mount) -> bool {
 }
 
 /// Predicts whether the managers keep the service's tasks on a node in maintenance.
-fn has_local_data(service: &Service) -> bool {
+pub(crate) fn has_local_data(service: &Service) -> bool {
     let spec = &service.spec;
     if spec.mode.global.is_some() {
         return false;

@@ -6,7 +6,7 @@ use clap::Args;
 use shoal_client::{Client, Endpoint};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
-use shoal_hosts::{Reboot, Repair, Retirement, RolloutOptions, RolloutPlan, Ssh, Upgrade};
+use shoal_hosts::{Reboot, Repair, RetireOptions, Retirement, RolloutOptions, RolloutPlan, Ssh, Upgrade};
 
 use super::flags::{ConfirmFlags, LocateFlags, PackageFlags};
 use crate::flags::duration::PositiveNanoseconds;
@@ -60,6 +60,11 @@ pub(crate) struct RetireArgs {
     /// Move tasks with their local volumes to other nodes
     #[arg(long)]
     move_volumes: bool,
+    /// A path of the host whose files may be left behind
+    #[arg(long, value_name = "path")]
+    abandon: Vec<String>,
+    #[command(flatten)]
+    confirm: ConfirmFlags,
     #[command(flatten)]
     locate: LocateFlags,
     /// The node's name or ID
@@ -113,16 +118,24 @@ pub(crate) async fn reboot(args: RebootArgs, client: &Client) -> Result<u8, Erro
 
 pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Error> {
     let ssh = Ssh::new(&client.endpoint().config)?;
-    let Some(retirement) = Retirement::gather(&ssh, client, &args.node, args.move_volumes, args.locate.into()).await?
-    else {
-        print_line(&format!("The swarm has no node {}, so nothing was done.", args.node))?;
-        return Ok(EXIT_SUCCESS);
+    let options = RetireOptions {
+        moves_volumes: args.move_volumes,
+        abandoned: args.abandon,
+        locator: args.locate.into(),
     };
+    let mut retirement = Retirement::gather(&ssh, client, &args.node, options).await?;
+    retirement.plan().iter().try_for_each(|line| print_line(line))?;
+    if !args.confirm.proceed()? {
+        return Ok(EXIT_SUCCESS);
+    }
     retirement.apply().await?;
     if retirement.leaves_two_managers() {
         note("WARNING: the swarm has two managers, so losing either one blocks all changes; promote a third");
     }
     print_line(&format!("Node {} is retired.", retirement.name()))?;
+    if !retirement.has_checked_host() {
+        note("WARNING: its host was not checked for data; if it still exists, look before you delete it");
+    }
     Ok(EXIT_SUCCESS)
 }
 

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{ContainerSummary, Node, NodeState, Task, Volume, VolumeRecord};
+use shoal_api::types::{ContainerSummary, Forecast, Node, NodeState, Service, Task, Volume, VolumeRecord};
 use shoal_client::volume_records::describe as describe_record;
 use shoal_console::error::Error;
 
 use crate::nodes::{is_reachable_manager, is_task};
-use crate::spare::writes_to_host;
+use crate::spare::{has_local_data, writes_to_host};
 
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
@@ -102,6 +102,35 @@ pub(super) fn bind_problems(node: &Node, tasks: &[Task]) -> Vec<Error> {
     }
     let problem = |path| Error::usage(format!("a task keeps data in {path} on {host}"), save_and_drain(host));
     paths.into_iter().map(problem).collect()
+}
+
+/// Names the services whose tasks no other node could take. A drain would wait for those forever.
+pub(super) fn placement_problems(node: &Node, drain: &Forecast, services: &[Service]) -> Vec<Error> {
+    if node.status.state != NodeState::Ready {
+        return Vec::new();
+    }
+    let mut problems = Vec::new();
+    for forecast in drain.services.iter().filter(|forecast| !forecast.waiting.is_empty()) {
+        // A task with local data waits for its move, and the other checks cover that data.
+        let is_stateless = services
+            .iter()
+            .any(|service| service.id == forecast.service_id && !has_local_data(service));
+        let is_whole_now = forecast.before >= forecast.wanted;
+        if is_stateless && is_whole_now {
+            let name = &forecast.name;
+            problems.push(Error::usage(
+                format!(
+                    "no other node can take the tasks of service {name} from {}",
+                    node.description.hostname
+                ),
+                format!(
+                    "`shoal plan --drain {}` shows why; change the service, or scale it down",
+                    node.description.hostname
+                ),
+            ));
+        }
+    }
+    problems
 }
 
 /// Names the host's containers that belong to no task.

@@ -1,0 +1,118 @@
+//! Finds the paths of a host in which services have left data.
+//!
+//! No move copies such a path, and it may belong to a service that is global, scaled to zero, or removed. So the paths
+//! that any service can write to are collected, and the host is asked which of them it has.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use shoal_api::types::{Home, Node, Service};
+use shoal_client::Client;
+use shoal_console::error::Error;
+
+use super::ACTION;
+use crate::connection::Connection;
+use crate::script;
+use crate::spare::writes_to_host;
+
+const FIND_DATA: &str = include_str!("../../scripts/find-data.sh");
+
+/// The paths that agents mount to watch or manage their host. They have its own files, and not a service's data.
+const HOST_PATHS: [&str; 8] = [
+    "/",
+    "/etc",
+    "/tmp",
+    "/var",
+    "/var/log",
+    "/var/lib/docker",
+    "/var/lib/docker/containers",
+    "/var/lib/shoal",
+];
+const HOST_TREES: [&str; 6] = ["/dev", "/lib", "/proc", "/run", "/sys", "/var/run"];
+
+/// By path, a service that can or could write to it.
+pub(super) type WrittenPaths = BTreeMap<String, String>;
+
+/// Lists the paths that services can write to on any node, and those that the managers remember on this one.
+pub(super) async fn candidates(client: &Client, node: &Node, services: &[Service]) -> Result<WrittenPaths, Error> {
+    // A daemon from before format version 17 cannot list the homes of all stacks.
+    let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_any().await?;
+    Ok(written_paths(node, services, &homes.unwrap_or_default()))
+}
+
+fn written_paths(node: &Node, services: &[Service], homes: &[Home]) -> WrittenPaths {
+    let mut paths = WrittenPaths::new();
+    for home in homes.iter().filter(|home| home.node_id == node.id) {
+        paths.extend(home.paths.iter().map(|path| (path.clone(), home.service.clone())));
+    }
+    for service in services {
+        let mounts = service
+            .spec
+            .task_template
+            .container_spec
+            .iter()
+            .flat_map(|container| &container.mounts);
+        let written = mounts.filter(|mount| writes_to_host(mount));
+        paths.extend(written.map(|mount| (mount.source.clone(), service.spec.name.clone())));
+    }
+    paths.retain(|path, _| !belongs_to_host(Path::new(path)));
+    paths
+}
+
+fn belongs_to_host(path: &Path) -> bool {
+    HOST_PATHS.iter().any(|own| path == Path::new(own)) || HOST_TREES.iter().any(|tree| path.starts_with(tree))
+}
+
+/// Keeps the paths that have files on the host.
+pub(super) async fn with_data(connection: &Connection, mut paths: WrittenPaths) -> Result<WrittenPaths, Error> {
+    let list: String = paths.keys().flat_map(|path| [path.as_str(), "\n"]).collect();
+    let script = script::render(FIND_DATA, &[]);
+    let found = connection
+        .run_with("look for the services' data", &script, list.as_bytes())
+        .await?;
+    paths.retain(|path, _| found.lines().any(|line| line == path));
+    Ok(paths)
+}
+
+/// Refuses each path that the user has not given up by name.
+pub(super) fn problems(host: &str, paths: &WrittenPaths, abandoned: &[String]) -> Vec<Error> {
+    let is_abandoned = |path: &String| abandoned.iter().any(|named| Path::new(named) == Path::new(path));
+    let refuse = |(path, service): (&String, &String)| {
+        Error::usage(
+            format!("{host} has files in {path}, to which service {service} writes"),
+            format!("save what you need, and add --abandon {path}"),
+        )
+    };
+    paths
+        .iter()
+        .filter(|(path, _)| !is_abandoned(path))
+        .map(refuse)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_paths_of_all_services_and_of_this_node_s_homes_count_until_they_are_named() {
+        let service = |name: &str, source: &str| {
+            let container = json!({"Mounts": [{"Type": "bind", "Source": source}]});
+            json!({"Spec": {"Name": name, "TaskTemplate": {"ContainerSpec": container}}})
+        };
+        let services: Vec<Service> =
+            from_value(json!([service("global", "/srv/cache"), service("agent", "/var/log/")])).unwrap();
+        let home = |node: &str, path: &str| json!({"Service": "removed", "NodeID": node, "Paths": [path]});
+        let homes: Vec<Home> = from_value(json!([home("a", "/srv/shop/data"), home("b", "/srv/other")])).unwrap();
+        let node: Node = from_value(json!({"ID": "a"})).unwrap();
+        let paths = written_paths(&node, &services, &homes);
+        assert_eq!(paths.keys().collect::<Vec<_>>(), ["/srv/cache", "/srv/shop/data"]);
+        let refused = problems("a", &paths, &["/srv/cache/".to_owned()]);
+        assert_eq!(
+            refused.iter().map(Error::to_string).collect::<Vec<_>>(),
+            ["a has files in /srv/shop/data, to which service removed writes"]
+        );
+    }
+}
