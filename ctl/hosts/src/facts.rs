@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use shoal_api::types::{DoctorCheck, LocalNodeState, SwarmInfo};
 
 use crate::firewall::{Firewall, Port};
@@ -20,6 +20,8 @@ pub struct Facts {
     /// The addresses that other hosts might reach. The first is the one at which the SSH login arrived, if that is
     /// usable.
     pub(crate) addresses: Vec<IpAddr>,
+    /// All its lasting addresses with their interfaces, including those that are not chosen by default.
+    pub(crate) interfaces: Vec<(String, IpAddr)>,
     pub routes: Vec<Ipv4Net>,
     /// Seconds by which the host's clock differs from this machine's.
     pub(crate) clock_skew: u64,
@@ -63,6 +65,26 @@ impl Facts {
         is_in_shoal_swarm || self.is_in_docker_swarm
     }
 
+    /// Keeps only the addresses that match one of the `choices`: an address, a subnet, or the name of an interface.
+    pub(crate) fn keep_addresses(&mut self, choices: &[String]) {
+        if choices.is_empty() {
+            return;
+        }
+        let is_chosen = |interface: &str, address: IpAddr| {
+            choices.iter().any(|choice| {
+                let is_in_subnet = choice.parse::<IpNet>().is_ok_and(|subnet| subnet.contains(&address));
+                choice == interface || choice.parse() == Ok(address) || is_in_subnet
+            })
+        };
+        // An address behind NAT is on no interface.
+        self.addresses.retain(|address| is_chosen("", *address));
+        for (interface, address) in &self.interfaces {
+            if is_chosen(interface, *address) && !self.addresses.contains(address) {
+                self.addresses.push(*address);
+            }
+        }
+    }
+
     /// Parses the output of the survey's script, which ran between the Unix times `start` and `end` of this machine.
     pub(crate) fn parse(output: &str, user: &str, start: u64, end: u64) -> Self {
         let mut facts = Self::default();
@@ -76,7 +98,11 @@ impl Facts {
                 }
                 ["version", _program, version, ..] => facts.installed_version = (*version).to_owned(),
                 ["address", _index, interface, _family, address, flags @ ..] => {
-                    if let Some(address) = usable_address(interface, address, flags) {
+                    let Some(address) = lasting_address(address, flags) else {
+                        continue;
+                    };
+                    facts.interfaces.push(((*interface).to_owned(), address));
+                    if !is_container_interface(interface) {
                         facts.addresses.push(address);
                     }
                 }
@@ -104,10 +130,10 @@ fn clock_skew(host_time: u64, start: u64, end: u64) -> u64 {
     host_time.abs_diff(host_time.clamp(start, end))
 }
 
-/// Parses `ADDRESS[/LENGTH]` from `ip address`. Returns `None` if it will not last, or other hosts cannot reach it.
-fn usable_address(interface: &str, address: &str, flags: &[&str]) -> Option<IpAddr> {
+/// Parses `ADDRESS[/LENGTH]` from `ip address`. Returns `None` if it will not last.
+fn lasting_address(address: &str, flags: &[&str]) -> Option<IpAddr> {
     let is_transient = flags.contains(&"temporary") || flags.contains(&"deprecated");
-    if is_transient || is_container_interface(interface) {
+    if is_transient {
         return None;
     }
     address.split('/').next()?.parse().ok()
@@ -120,7 +146,11 @@ fn is_container_interface(name: &str) -> bool {
         .get(2..8)
         .is_some_and(|tag| tag.bytes().all(|digit| digit.is_ascii_hexdigit()));
     let is_shoals = name.starts_with('s') && has_tag;
-    is_shoals || ["docker", "br-", "virbr"].iter().any(|prefix| name.starts_with(prefix))
+    // Docker's names end in twelve digits of the network's ID. Other bridges, such as br-lan, may well be the LAN.
+    let is_dockers = name
+        .strip_prefix("br-")
+        .is_some_and(|id| id.len() == 12 && id.bytes().all(|digit| digit.is_ascii_hexdigit()));
+    is_shoals || is_dockers || ["docker", "virbr"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]
@@ -138,6 +168,8 @@ address 2: eth0    inet6 2001:db8::9/64 scope global temporary dynamic \       v
 address 2: eth0    inet6 2001:db8::1/64 scope global \       valid_lft forever
 address 3: docker0    inet 172.17.0.1/16 scope global docker0\       valid_lft forever
 address 4: sb671866    inet 172.18.0.1/16 scope global sb671866\       valid_lft forever
+address 6: br-0123456789ab    inet 172.19.0.1/16 scope global
+address 7: br-lan    inet 192.168.1.2/24 scope global
 address 5: tun0    inet 10.8.0.6 peer 10.8.0.5/32 scope global tun0\       valid_lft forever
 route default via 192.0.2.254 dev eth0
 route 10.8.0.5 dev tun0 proto kernel
@@ -147,7 +179,7 @@ firewall ufw
 ";
         let facts = Facts::parse(output, "admin", 1030, 1031);
         let addresses: Vec<String> = facts.addresses.iter().map(IpAddr::to_string).collect();
-        assert_eq!(addresses, ["192.0.2.1", "2001:db8::1", "10.8.0.6"]);
+        assert_eq!(addresses, ["192.0.2.1", "2001:db8::1", "192.168.1.2", "10.8.0.6"]);
         assert_eq!(
             facts.routes.iter().map(Ipv4Net::to_string).collect::<Vec<_>>(),
             ["10.8.0.5/32", "192.0.2.0/24"]
@@ -158,5 +190,17 @@ firewall ufw
             (Some("admin"), "0.2.0")
         );
         assert!(facts.is_in_a_swarm(), "a stopped daemon's data counts");
+        for (choice, expected) in [
+            ("virbr0", &[][..]),
+            ("docker0", &["172.17.0.1"]),
+            ("10.0.0.0/8", &["10.8.0.6"]),
+        ] {
+            let mut facts = facts.clone();
+            facts.keep_addresses(&[choice.to_owned()]);
+            assert_eq!(
+                facts.addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>(),
+                expected
+            );
+        }
     }
 }

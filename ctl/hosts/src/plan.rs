@@ -171,7 +171,8 @@ impl Plan {
             host_plan.address = chosen.next().flatten();
             if host_plan.address.is_none() {
                 let problem = "has no address that the other hosts could reach";
-                let fix = "give all hosts an IPv4 address, or all an IPv6 address";
+                let fix =
+                    "give all hosts an IPv4 address, or all an IPv6 address; --advertise-addr must match one of each";
                 self.findings.refuse(&host.name, problem, fix);
             }
         }

@@ -36,6 +36,8 @@ pub struct SetupOptions {
     pub opens_firewalls: bool,
     /// Release files, or directories of them. Empty selects the default places.
     pub packages: Vec<PathBuf>,
+    /// The addresses, subnets or interfaces that the nodes may advertise. Empty lets the plan choose.
+    pub addresses: Vec<String>,
 }
 
 /// The hosts of one command, with the plan for them.
@@ -80,7 +82,10 @@ impl<'a> Setup<'a> {
             .map(|destination| SurveyedHost::survey(ssh, destination));
         let surveys = join_all(surveys).await;
         let mut problems = Vec::new();
-        let hosts = runner::keep_failures(surveys, &mut problems);
+        let mut hosts = runner::keep_failures(surveys, &mut problems);
+        for host in &mut hosts {
+            host.facts.keep_addresses(&options.addresses);
+        }
         Ok(Self {
             problems,
             ..Self::new(ssh, options, request, hosts)

@@ -104,6 +104,7 @@ impl From<SetupFlags> for SetupOptions {
         Self {
             opens_firewalls: flags.open_firewall,
             packages: flags.packages.package,
+            ..Self::default()
         }
     }
 }

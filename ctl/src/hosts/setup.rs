@@ -8,7 +8,7 @@ use shoal_client::Client;
 use shoal_client::select::Selection;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print, print_line};
-use shoal_hosts::{Addition, Creation, Destination, NewSwarm, Ssh};
+use shoal_hosts::{Addition, Creation, Destination, NewSwarm, SetupOptions, Ssh};
 use shoal_syntax::human::counted;
 
 use super::flags::{ConfirmFlags, LocateFlags, SetupFlags};
@@ -20,6 +20,9 @@ struct JoinFlags {
     confirm: ConfirmFlags,
     #[command(flatten)]
     setup: SetupFlags,
+    /// An address, a subnet or an interface through which the nodes reach each other (default: the best that works)
+    #[arg(long, value_name = "list", value_delimiter = ',')]
+    advertise_addr: Vec<String>,
     /// [USER@]HOST or ssh://[USER@]HOST[:PORT], where the user is root or may use sudo
     #[arg(required = true, value_name = "DESTINATION")]
     destinations: Vec<Destination>,
@@ -81,6 +84,7 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
     let JoinFlags {
         confirm,
         setup,
+        advertise_addr,
         destinations,
     } = join;
     if let Some(count) = managers
@@ -96,7 +100,16 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
         managers,
         floating_addresses: floating_address,
     };
-    let mut creation = Creation::gather(&ssh, selection, swarm, &setup.into()).await?;
+    let mut creation = Creation::gather(
+        &ssh,
+        selection,
+        swarm,
+        &SetupOptions {
+            addresses: advertise_addr,
+            ..setup.into()
+        },
+    )
+    .await?;
     if let Some(plan) = creation.setup.describe() {
         print(&format!(
             "{plan}The context {context:?} becomes the current one, for `docker` too.\n"
@@ -114,6 +127,7 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
     let JoinFlags {
         confirm,
         setup,
+        advertise_addr,
         destinations,
     } = args.join;
     let ssh = Ssh::new(&client.endpoint().config)?;
@@ -122,7 +136,10 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
         client,
         &destinations,
         args.role,
-        &setup.into(),
+        &SetupOptions {
+            addresses: advertise_addr,
+            ..setup.into()
+        },
         args.locate.into(),
     )
     .await?;
