@@ -18,6 +18,13 @@ pub(crate) const NODE_PORT: u16 = 2377;
 pub(crate) const DATA_PORT: u16 = 4789;
 /// The subnet of the nodes' addresses inside the WireGuard tunnels. Encrypted VXLAN packets come from it.
 const TUNNEL_SUBNET: &str = "fd53:9b1c:74e2::/48";
+/// The source of a rule that admits everyone, as ufw writes it.
+const ANYWHERE: &str = "any";
+const ROUTE_PORTS: [u16; 2] = [80, 443];
+
+/// Prints the default zone of firewalld, and the zones that have an interface or a source. A packet meets the rules of
+/// only one of them.
+const FIREWALLD_ZONES: &str = "firewall-cmd --get-default-zone; firewall-cmd --get-active-zones | cut -d' ' -f1";
 
 pub(crate) const DETECT_FIREWALL: &str = include_str!("../scripts/detect-firewall.sh");
 
@@ -87,12 +94,14 @@ impl SwarmPorts {
 }
 
 /// The settings of a swarm that decide what its hosts' firewalls must admit.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct NetworkSettings {
     pub(crate) ports: SwarmPorts,
     pub(crate) is_encrypted: bool,
     /// The address pool for overlay networks. It contains the ingress network, from which the offload probes come.
     pub(crate) pool: String,
+    /// Visitors may reach the default ports of routes.
+    pub(crate) admits_visitors: bool,
 }
 
 /// Admits traffic from one address or subnet.
@@ -134,6 +143,9 @@ impl NetworkSettings {
             is_optional: !self.is_encrypted,
             ..Rule::new(TUNNEL_SUBNET, "udp", &[ports.vxlan_in_wireguard()])
         });
+        if self.admits_visitors {
+            rules.push(Rule::new(ANYWHERE, "tcp", &ROUTE_PORTS));
+        }
         rules
     }
 }
@@ -163,13 +175,17 @@ impl Rule {
         let family = if source.contains(':') { "ipv6" } else { "ipv4" };
         let mut flags = String::new();
         for port in &self.ports {
+            if source == ANYWHERE {
+                flags += &format!(" --add-port={port}/{protocol}");
+                continue;
+            }
             let rule =
                 format!("rule family={family} source address={source} port port={port} protocol={protocol} accept");
             flags += &format!(" --add-rich-rule='{rule}'");
         }
         [
-            format!("firewall-cmd{flags}"),
-            format!("firewall-cmd --permanent{flags}"),
+            format!("  firewall-cmd --zone=$zone{flags}"),
+            format!("  firewall-cmd --zone=$zone --permanent{flags}"),
         ]
     }
 }
@@ -200,7 +216,11 @@ impl Firewall {
                 Self::Firewalld => lines.extend(rule.firewalld_commands()),
             }
         }
-        lines.join("\n")
+        let commands = lines.join("\n");
+        match self {
+            Self::Ufw => commands,
+            Self::Firewalld => format!("for zone in $({FIREWALLD_ZONES}); do\n{commands}\ndone"),
+        }
     }
 }
 

@@ -101,6 +101,8 @@ pub(crate) fn plan(request: &SetupRequest, existing: Option<&ExistingSwarm>, hos
     let nodes: &[Node] = existing.map_or(&[], |existing| &existing.nodes);
     let mut plan = Plan::default();
     plan.network.ports = swarm_ports(request, existing);
+    // A migration changes nothing about who reaches the hosts.
+    plan.network.admits_visitors = request.takeover.is_none();
     plan.peers = nodes.iter().filter_map(|node| node.status.addr.parse().ok()).collect();
     for host in hosts {
         let host_plan = HostPlan::current(host, nodes);

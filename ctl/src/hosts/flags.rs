@@ -92,7 +92,7 @@ pub(crate) struct PackageFlags {
 
 #[derive(Args, Debug)]
 pub(crate) struct SetupFlags {
-    /// Allow the swarm's ports between the nodes in ufw or firewalld
+    /// Allow the swarm's ports between the nodes in ufw or firewalld, and TCP 80 and 443 on new nodes for routes
     #[arg(long)]
     open_firewall: bool,
     #[command(flatten)]

@@ -84,7 +84,12 @@ impl Plan {
     fn changes(&self, request: &SetupRequest, host: &Facts, host_plan: &HostPlan, swarm_step: &str) -> Vec<String> {
         let mut changes = Vec::new();
         if self.opens_firewalls(request) && host.firewall.is_some() {
-            changes.push("open the firewall".to_owned());
+            let visitors = if self.network.admits_visitors {
+                ", with TCP 80 and 443 for all"
+            } else {
+                ""
+            };
+            changes.push(format!("open the firewall{visitors}"));
         }
         if let Some(trial) = &host.trial {
             if !trial.is_current {

@@ -15,13 +15,14 @@ use shoal_console::streams::note;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, SSH, WAIT_FOR_VOLUMES};
 
 use super::{Setup, facts};
+use crate::firewall::{self, NetworkSettings};
 use crate::limits::HOSTS_AT_ONCE_MAX;
 use crate::locate::Locator;
 use crate::nodes::{is_reachable_manager, set_node};
 use crate::plan::{Firewalls, HostPlan};
 use crate::runner::{self, wait_until};
+use crate::script;
 use crate::survey::SurveyedHost;
-use crate::{firewall, script};
 
 const START_DAEMON: &str = include_str!("../../scripts/start-daemon.sh");
 const GRANT_ACCESS: &str = include_str!("../../scripts/grant-access.sh");
@@ -71,9 +72,14 @@ impl Setup<'_> {
     async fn open_firewalls_of_other_nodes(&self, locator: &Locator) {
         let Some(manager) = &self.manager else { return };
         let sources: Vec<IpAddr> = self.plan.host_addresses().collect();
+        // Whoever has set those nodes up has decided on their visitors.
+        let network = NetworkSettings {
+            admits_visitors: false,
+            ..self.plan.network.clone()
+        };
         let open = async |node: &Node| {
             let login = locator.connect(self.ssh, manager, node).await?;
-            firewall::open(&login.connection, &self.plan.network, &sources).await
+            firewall::open(&login.connection, &network, &sources).await
         };
         let open_or_warn = async |node: &Node| {
             if let Err(error) = open(node).await {
