@@ -17,5 +17,6 @@ echo "version $(shoald --version 2>/dev/null)"
 ip -o address show up scope global | sed 's/^/address /'
 ip -o -4 route show | sed 's/^/route /'
 if systemctl is-active --quiet shoald.service; then echo running; fi
+command -v restic >/dev/null || echo no-restic
 if has_swarm_data shoal; then echo shoal-swarm; fi
 if has_swarm_data docker; then echo docker-swarm; fi

@@ -29,6 +29,8 @@ pub struct Facts {
     /// The user who logs in, if that user is neither root nor in the group `docker`, and so cannot use the API's
     /// socket.
     pub(crate) user_without_access: Option<String>,
+    /// The command installs restic on a new host that lacks it.
+    pub(crate) needs_restic: bool,
     /// Empty if Shoal is not installed.
     pub(crate) installed_version: String,
     /// `None` unless the daemon runs.
@@ -114,6 +116,7 @@ impl Facts {
                 // The script only sees that the daemon runs. The caller replaces this placeholder with the daemon's own
                 // report.
                 ["running"] => facts.swarm = Some(SwarmInfo::default()),
+                ["no-restic"] => facts.needs_restic = true,
                 ["shoal-swarm"] => facts.has_swarm_data = true,
                 ["docker-swarm"] => facts.is_in_docker_swarm = true,
                 _ => {}

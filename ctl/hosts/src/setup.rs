@@ -25,9 +25,9 @@ use crate::limits::HOSTS_AT_ONCE_MAX;
 use crate::package::Packages;
 use crate::plan::{self, ExistingSwarm, HostPlan, Plan, SetupRequest, Takeover};
 use crate::probe::ProbeTarget;
+use crate::runner;
 use crate::ssh::Ssh;
 use crate::survey::SurveyedHost;
-use crate::{context, runner};
 
 /// The flags that all three commands have.
 #[derive(Clone, Debug, Default)]
@@ -121,7 +121,8 @@ impl<'a> Setup<'a> {
             ..SetupRequest::default()
         };
         for SurveyedHost { facts, .. } in &mut hosts {
-            // Docker's swarm is no obstacle here, and a migration does not change the user's groups.
+            // Docker's swarm is no obstacle here, and a migration changes neither the user's groups nor other packages.
+            facts.needs_restic = false;
             facts.is_in_docker_swarm = false;
             facts.user_without_access = None;
             // The node keeps the address that it has in Docker.

@@ -95,6 +95,9 @@ impl Plan {
             if !trial.is_current {
                 changes.push(format!("install {}", trial.package));
             }
+            if host.needs_restic {
+                changes.push("install restic".to_owned());
+            }
             changes.push(swarm_step.to_owned());
         }
         if let Some(node) = &host_plan.node {

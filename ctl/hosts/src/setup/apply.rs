@@ -12,6 +12,7 @@ use shoal_client::nodes::list_nodes;
 use shoal_client::swarm::{fetch_swarm, limited_logs};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
+use shoal_fs::chain;
 use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, SSH, WAIT_FOR_VOLUMES};
 
 use super::{Setup, facts};
@@ -25,6 +26,7 @@ use crate::script;
 use crate::survey::SurveyedHost;
 
 const START_DAEMON: &str = include_str!("../../scripts/start-daemon.sh");
+const INSTALL_RESTIC: &str = include_str!("../../scripts/install-restic.sh");
 const GRANT_ACCESS: &str = include_str!("../../scripts/grant-access.sh");
 
 /// The size of each of a task's log files, in a swarm that limits them.
@@ -210,6 +212,9 @@ async fn install(host: &mut SurveyedHost) -> Result<(), Error> {
             note(&format!("{}: installing {}", facts.name, upload.package.name));
             upload.install(connection).await?;
         }
+        if facts.needs_restic {
+            install_restic(connection).await;
+        }
         commands += &script::render(START_DAEMON, &[]);
     }
     if let Some(user) = &facts.user_without_access {
@@ -223,6 +228,19 @@ async fn install(host: &mut SurveyedHost) -> Result<(), Error> {
     }
     host.daemon = Some(connection.client().await?);
     Ok(())
+}
+
+/// A failure is only a warning, because a node needs restic for nothing but backups.
+async fn install_restic(connection: &Connection) {
+    if let Err(error) = connection
+        .run("install restic", &script::render(INSTALL_RESTIC, &[]))
+        .await
+    {
+        note(&format!(
+            "WARNING: {}\n  Install it yourself before you make backups.",
+            chain(&error)
+        ));
+    }
 }
 
 /// Joins the swarm, unless the host is in it. Returns the node's ID.
