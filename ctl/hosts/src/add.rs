@@ -1,11 +1,13 @@
 //! `shoal node add`: joins hosts to a swarm, and adds the new managers to its context.
 
-use shoal_api::types::NodeRole;
+use shoal_api::types::{Node, NodeRole, NodeState};
 use shoal_client::nodes::list_nodes;
 use shoal_client::{Client, Destination};
 use shoal_console::error::{Error, Operation};
 
+use crate::limits::TOLERANT_MANAGERS;
 use crate::locate::Locator;
+use crate::nodes::{inspect_node, is_reachable_manager, set_node};
 use crate::plan::SetupRequest;
 use crate::setup::{Setup, SetupOptions};
 use crate::ssh::Ssh;
@@ -51,5 +53,50 @@ impl<'a> Addition<'a> {
     pub async fn apply(mut self) -> Result<(), Error> {
         runner::apply(Operation::Steps, self.setup.apply(&self.locator)).await?;
         context::change_managers(self.client, |managers| self.setup.add_managers(managers))
+    }
+}
+
+/// Workers whose promotion would let the swarm survive the loss of a manager.
+#[derive(Debug)]
+pub struct Promotion {
+    nodes: Vec<Node>,
+}
+
+impl Promotion {
+    /// Returns `None` if the swarm has three managers, or too few ready nodes for that.
+    ///
+    /// # Errors
+    /// Fails if the nodes cannot be listed.
+    pub async fn find(client: &Client) -> Result<Option<Self>, Error> {
+        let (managers, mut workers): (Vec<Node>, Vec<Node>) = list_nodes(client)
+            .await?
+            .into_iter()
+            .partition(|node| node.spec.role == NodeRole::Manager);
+        let lacking = TOLERANT_MANAGERS.saturating_sub(managers.len());
+        workers.retain(|node| node.status.state == NodeState::Ready);
+        workers.sort_by_key(|node| node.created_at);
+        workers.truncate(lacking);
+        Ok((lacking > 0 && workers.len() == lacking).then_some(Self { nodes: workers }))
+    }
+
+    #[must_use]
+    pub fn names(&self) -> Vec<&str> {
+        self.nodes
+            .iter()
+            .map(|node| node.description.hostname.as_str())
+            .collect()
+    }
+
+    /// Promotes the nodes, and waits until they vote.
+    ///
+    /// # Errors
+    /// Fails at the first that does not.
+    pub async fn apply(self, client: &Client) -> Result<(), Error> {
+        for Node { id, description, .. } in &self.nodes {
+            set_node(client, id, |spec| spec.role = NodeRole::Manager).await?;
+            let votes = async || Ok(is_reachable_manager(&inspect_node(client, id).await?));
+            runner::wait_until(&format!("{} is a manager", description.hostname), votes).await?;
+        }
+        Ok(())
     }
 }

@@ -40,7 +40,7 @@ mod upgrade;
 mod upload;
 mod waiting;
 
-pub use add::Addition;
+pub use add::{Addition, Promotion};
 pub use connection::{Connection, Session};
 pub use create::{Creation, NewSwarm};
 pub use discover::discover;

@@ -20,6 +20,10 @@ pub(crate) struct ConfirmFlags {
 }
 
 impl ConfirmFlags {
+    pub(super) fn asks(&self) -> bool {
+        asks(self.yes)
+    }
+
     /// Returns whether to carry out the plan that was just shown. Fails if the user declines.
     pub(super) fn proceed(&self) -> Result<bool, Error> {
         if self.dry_run {

@@ -7,8 +7,8 @@ use shoal_api::types::NodeRole;
 use shoal_client::Client;
 use shoal_client::select::Selection;
 use shoal_console::error::{EXIT_SUCCESS, Error};
-use shoal_console::streams::{note, print, print_line};
-use shoal_hosts::{Addition, Creation, Destination, NewSwarm, SetupOptions, Ssh};
+use shoal_console::streams::{agrees, note, print, print_line};
+use shoal_hosts::{Addition, Creation, Destination, NewSwarm, Promotion, SetupOptions, Ssh};
 use shoal_syntax::human::counted;
 
 use super::flags::{ConfirmFlags, LocateFlags, SetupFlags};
@@ -150,8 +150,27 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
     if confirm.proceed()? {
         addition.apply().await?;
         print_line("The nodes are ready.")?;
+        if args.role.is_none() {
+            offer_managers(client, confirm.asks()).await?;
+        }
     }
     Ok(EXIT_SUCCESS)
+}
+
+/// Offers three managers to a swarm that has grown to three nodes. Without a question, it only prints the command.
+async fn offer_managers(client: &Client, asks: bool) -> Result<(), Error> {
+    let Some(promotion) = Promotion::find(client).await? else {
+        return Ok(());
+    };
+    let names = promotion.names();
+    let command = format!("shoal node promote {}", names.join(" "));
+    note("With three managers, the swarm would keep working after the loss of any one host.");
+    if asks && agrees(&format!("Promote {}?", names.join(" and ")))? {
+        promotion.apply(client).await?;
+        return print_line("The swarm has three managers.");
+    }
+    note(&format!("To get them, run `{command}`."));
+    Ok(())
 }
 
 pub(crate) async fn connect(args: ConnectArgs, selection: &Selection) -> Result<(), Error> {

@@ -4,9 +4,7 @@ use shoal_api::types::{Node, NodeRole};
 
 use super::{HostPlan, Plan, SetupRequest};
 use crate::facts::Facts;
-
-/// The fewest managers that tolerate the loss of one.
-const TOLERANT_MANAGERS: usize = 3;
+use crate::limits::TOLERANT_MANAGERS;
 
 impl Plan {
     /// Promotes the first hosts, and warns if the swarm cannot then lose a manager. `nodes` are the existing ones.
