@@ -22,6 +22,7 @@ pub mod limits;
 mod locate;
 mod maintenance;
 mod nodes;
+mod own_programs;
 mod package;
 mod plan;
 mod probe;

@@ -9,6 +9,10 @@ use sha2::{Digest, Sha256};
 use shoal_client::limits::{CLIENT_FILE_BYTES_MAX, UPLOAD_CHUNK_BYTES};
 use shoal_console::error::Error;
 use shoal_console::input;
+use shoal_console::streams::note;
+use tempfile::TempDir;
+
+use crate::own_programs;
 
 /// The kind of a release file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +64,8 @@ pub(crate) struct Package {
 #[derive(Debug)]
 pub(crate) struct Packages {
     files: Vec<Package>,
+    /// Holds the file that was made from the programs beside this client, if there were no release files.
+    improvised: Option<TempDir>,
 }
 
 impl Packages {
@@ -75,6 +81,12 @@ impl Packages {
         for place in &places {
             files.extend(packages_at(place)?);
         }
+        if files.is_empty()
+            && requested.is_empty()
+            && let Some(programs) = own_programs::directory()
+        {
+            return Self::of_programs(&programs);
+        }
         let versions = files.iter().map(|package| version_numbers(&package.version));
         let newest = versions.max().unwrap_or_default();
         let is_newest = |package: &Package| version_numbers(&package.version) == newest;
@@ -88,7 +100,31 @@ impl Packages {
         for package in &mut files {
             package.verify()?;
         }
-        Ok(Self { files })
+        Ok(Self {
+            files,
+            improvised: None,
+        })
+    }
+
+    fn of_programs(programs: &Path) -> Result<Self, Error> {
+        note(&format!(
+            "Found no release files, so the hosts get the programs in {}.",
+            programs.display()
+        ));
+        let failed = Error::file("pack the programs in", programs);
+        let directory = TempDir::new().map_err(failed)?;
+        let path = own_programs::pack(programs, directory.path()).map_err(failed)?;
+        let mut files = packages_at(&path)?;
+        files.iter_mut().try_for_each(Package::measure)?;
+        Ok(Self {
+            files,
+            improvised: Some(directory),
+        })
+    }
+
+    /// Returns whether the hosts get this machine's programs, which were not built for other systems.
+    pub(crate) fn is_improvised(&self) -> bool {
+        self.improvised.is_some()
     }
 
     /// Returns the files' digests, sorted.
@@ -235,7 +271,7 @@ mod tests {
     use super::*;
 
     /// Writes files whose content is their name, with their checksums.
-    fn release(names: &[&str]) -> (tempfile::TempDir, Vec<PathBuf>) {
+    fn release(names: &[&str]) -> (TempDir, Vec<PathBuf>) {
         let directory = tempfile::tempdir().unwrap();
         let mut sums = String::new();
         for name in names {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use shoal_client::limits::UPLOAD_CHUNK_BYTES;
 use shoal_console::error::Error;
+use shoal_fs::chain;
 use tokio::fs::File;
 use tokio::io::BufReader;
 
@@ -30,6 +31,18 @@ pub(crate) struct Upload {
 impl Upload {
     /// Unpacks the package that fits the host in a temporary directory there, and checks that its daemon runs.
     pub(crate) async fn send(packages: &Packages, connection: &Connection) -> Result<Self, Error> {
+        match Self::try_send(packages, connection).await {
+            Err(error) if packages.is_improvised() => Err(Error::Task {
+                message: format!("{} cannot use this machine's programs: {}", connection.destination, chain(&error)),
+                hint: "they need its architecture, a glibc as new as its own, and no Shoal from a deb or an rpm; otherwise \
+                       build release files with deploy/install.sh or deploy/package.sh"
+                    .to_owned(),
+            }),
+            outcome => outcome,
+        }
+    }
+
+    async fn try_send(packages: &Packages, connection: &Connection) -> Result<Self, Error> {
         let package = choose(packages, connection).await?;
         let action = format!("unpack and run {}", package.name);
         let failed = connection.failure(&action);

@@ -89,7 +89,7 @@ impl From<LocateFlags> for Locator {
 #[derive(Args, Debug)]
 pub(crate) struct PackageFlags {
     /// A release file, or a directory of them, beside its SHA256SUMS (default: the current directory, and the files
-    /// that the install script has kept)
+    /// that the install script has kept, or else the programs beside this one)
     #[arg(long, value_name = "path")]
     pub(super) package: Vec<PathBuf>,
 }
