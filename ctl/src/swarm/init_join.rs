@@ -1,11 +1,14 @@
 //! `shoal swarm init` and `shoal swarm join`.
 
+use std::net::SocketAddr;
+
 use clap::Args;
 use shoal_api::types::{InitRequest, JoinRequest, NodeAvailability, SystemInfo};
 use shoal_client::Client;
 use shoal_client::swarm::{fetch_swarm, fetch_unlock_key};
 use shoal_console::error::Error;
 use shoal_console::streams::{print, print_line};
+use shoal_hosts::SafeSettings;
 
 use super::settings::SettingsFlags;
 use super::tokens::{JoinRole, join_text};
@@ -51,6 +54,10 @@ pub(crate) struct InitArgs {
     /// Force create a new cluster from current state
     #[arg(long)]
     force_new_cluster: bool,
+    /// Take the settings of `swarm create`: tasks wait for their volumes, logs are limited, and networks are encrypted
+    /// unless --advertise-addr is a private address; other flags override them
+    #[arg(long, conflicts_with = "force_new_cluster")]
+    safe_defaults: bool,
 }
 
 #[derive(Args, Debug)]
@@ -78,6 +85,13 @@ pub(crate) async fn init(args: InitArgs, client: &Client) -> Result<(), Error> {
         subnet_size: args.default_addr_pool_mask_length,
         ..InitRequest::default()
     };
+    if args.safe_defaults {
+        let address = &request.advertise_addr;
+        let known = address
+            .parse()
+            .or_else(|_| address.parse::<SocketAddr>().map(|address| address.ip()));
+        SafeSettings::for_address(known.ok()).apply(&mut request.spec);
+    }
     args.settings.apply(&mut request.spec);
     request.spec.encryption_config.auto_lock_managers = args.autolock;
     let node: String = client

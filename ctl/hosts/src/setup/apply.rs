@@ -9,28 +9,27 @@ use futures_util::future::join_all;
 use shoal_api::types::{InitRequest, JoinRequest, Node, NodeRole, NodeSpec, NodeState, SwarmSpec, SystemInfo};
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
-use shoal_client::swarm::{fetch_swarm, limited_logs};
+use shoal_client::swarm::fetch_swarm;
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_fs::chain;
-use shoal_syntax::label::{CREATED_WITH, ENCRYPT_NETWORKS, SSH, WAIT_FOR_VOLUMES};
+use shoal_syntax::label::{CREATED_WITH, SSH};
 
 use super::{Setup, facts};
+use crate::connection::Connection;
 use crate::firewall::{self, NetworkSettings};
 use crate::limits::HOSTS_AT_ONCE_MAX;
 use crate::locate::Locator;
 use crate::nodes::{is_reachable_manager, set_node};
 use crate::plan::{Firewalls, HostPlan};
 use crate::runner::{self, wait_until};
+use crate::safe_settings::SafeSettings;
 use crate::script;
 use crate::survey::SurveyedHost;
 
 const START_DAEMON: &str = include_str!("../../scripts/start-daemon.sh");
 const INSTALL_RESTIC: &str = include_str!("../../scripts/install-restic.sh");
 const GRANT_ACCESS: &str = include_str!("../../scripts/grant-access.sh");
-
-/// The size of each of a task's log files, in a swarm that limits them.
-const LOG_FILE_SIZE: &str = "10m";
 
 impl Setup<'_> {
     /// Carries out the plan, and returns a manager's client. Call it under the [`runner`].
@@ -146,13 +145,11 @@ impl Setup<'_> {
         };
         let names: Vec<&str> = self.hosts.iter().map(SurveyedHost::name).collect();
         spec.labels.insert(CREATED_WITH.to_owned(), names.join(","));
-        spec.labels.insert(WAIT_FOR_VOLUMES.to_owned(), "true".to_owned());
-        if self.plan.network.is_encrypted {
-            spec.labels.insert(ENCRYPT_NETWORKS.to_owned(), "true".to_owned());
-        }
-        if self.plan.limits_logs {
-            spec.task_defaults.log_driver = Some(limited_logs(LOG_FILE_SIZE));
-        }
+        let settings = SafeSettings {
+            encrypts_networks: self.plan.network.is_encrypted,
+            limits_logs: self.plan.limits_logs,
+        };
+        settings.apply(&mut spec);
         spec
     }
 
