@@ -20,6 +20,7 @@ mod dialer;
 pub mod drain;
 pub mod dry_run;
 mod endpoint;
+pub mod floating;
 pub mod host;
 pub mod images;
 pub mod limits;

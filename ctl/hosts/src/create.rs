@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use shoal_client::floating::check_added;
 use shoal_client::select::Selection;
 use shoal_client::swarm::fetch_swarm;
 use shoal_client::{Client, Destination, SwarmContext};
@@ -90,7 +91,8 @@ impl<'a> Creation<'a> {
                 Ok(true)
             };
             wait_until("the swarm has its floating addresses", add_addresses).await?;
-            self.try_context().await
+            self.try_context().await?;
+            check_added(&manager, &self.setup.request.floating_addresses).await
         };
         runner::apply(Operation::Steps, steps).await
     }

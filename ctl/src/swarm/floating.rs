@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use clap::Args;
 use shoal_api::types::{FloatingCommand, FloatingStatus, SwarmSpec};
 use shoal_client::Client;
+use shoal_client::floating::fetch_floating;
 use shoal_console::error::Error;
 use shoal_console::streams::{print_formatted, print_line};
 use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_COMMAND};
@@ -16,7 +17,7 @@ use crate::output::{Inspection, Listing, Row, Style};
 pub(super) struct FloatingFlags {
     /// Add an address that one serving node holds
     #[arg(long, value_name = "ip", value_delimiter = ',')]
-    floating_address_add: Vec<IpAddr>,
+    pub(super) floating_address_add: Vec<IpAddr>,
     /// Remove a floating address if it exists
     #[arg(long, value_name = "ip", value_delimiter = ',')]
     floating_address_rm: Vec<IpAddr>,
@@ -44,7 +45,7 @@ impl FloatingFlags {
         }
         if !labels.is_empty() {
             // An older daemon would store the labels and ignore them. It lacks this endpoint, so the request fails.
-            fetch(client).await?;
+            fetch_floating(client).await?;
         }
         Ok(labels)
     }
@@ -72,17 +73,9 @@ impl FloatingFlags {
     }
 }
 
-async fn fetch(client: &Client) -> Result<FloatingStatus, Error> {
-    client
-        .get("/shoal/swarm/addresses", "read the floating addresses")
-        .fetch()
-        .await
-        .map_err(Error::or_unsupported)
-}
-
 pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<(), Error> {
     let inspection = Inspection::new(args.format.as_deref())?;
-    let status = fetch(client).await?;
+    let status = fetch_floating(client).await?;
     if args.format.is_some() {
         return print_formatted(&inspection.render_as::<FloatingStatus>(&[serde_json::json!(status)])?);
     }
@@ -100,6 +93,8 @@ fn address_listing(status: &FloatingStatus) -> Listing {
             entry.fault.clone()
         } else if let Some(previous) = &entry.previous {
             format!("taking over from {}", previous.name)
+        } else if !entry.warning.is_empty() {
+            format!("held, but {}", entry.warning)
         } else {
             "held".to_owned()
         };

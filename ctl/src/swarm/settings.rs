@@ -3,6 +3,7 @@
 use clap::Args;
 use shoal_api::types::{SwarmSpec, SystemInfo};
 use shoal_client::Client;
+use shoal_client::floating::check_added;
 use shoal_client::swarm::{fetch_swarm, fetch_unlock_key, limited_logs};
 use shoal_console::error::Error;
 use shoal_console::streams::{print, print_line};
@@ -141,6 +142,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     let mut flag_labels = args.routes.into_labels()?;
     flag_labels.extend(args.backups.into_labels());
     flag_labels.extend(args.dns.into_labels(&spec, client).await?);
+    let added_addresses = args.floating.floating_address_add.clone();
     flag_labels.extend(args.floating.into_labels(&spec, client).await?);
     let plain_flags = [
         (ALERT_DELAY, args.alert_delay),
@@ -176,7 +178,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     if spec.encryption_config.auto_lock_managers && !was_autolocked {
         print(&unlock_text(&fetch_unlock_key(client).await?))?;
     }
-    Ok(())
+    check_added(client, &added_addresses).await
 }
 
 /// Fails if the daemon is too old for swarm-wide defaults of route options. It would store their labels and ignore
