@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Builds the release files in target/dist: shoal_VERSION_ARCH.deb, .rpm and .tar.gz for amd64 and arm64, install-shoal.sh
 # and SHA256SUMS. If SHOAL_DOWNLOAD_URL is set, it becomes the place that install-shoal.sh downloads from.
-# Usage: deploy/package.sh [--profile CARGO_PROFILE | DIRECTORY...]
+# Usage: deploy/package.sh [--native] [--profile CARGO_PROFILE | DIRECTORY...]
+# With --native, builds only for this machine's architecture.
 # With directories, one for each architecture, packages the three programs in them instead of building them. Those of
 # this machine's architecture write the man pages and completions. Needs dpkg-deb and rpmbuild, but not root.
 set -euo pipefail
@@ -13,11 +14,16 @@ fail() {
 }
 profile=release
 directories=()
+machines=(x86_64 aarch64)
+if [ "${1:-}" = --native ]; then
+    machines=("$(uname -m)")
+    shift
+fi
 if [ "${1:-}" = --profile ] && [ $# = 2 ]; then
     profile=$2
 else
     for directory; do
-        [ -f "$directory/shoald" ] || fail "'$directory' has no shoald; usage: package.sh [--profile CARGO_PROFILE | DIRECTORY...]"
+        [ -f "$directory/shoald" ] || fail "'$directory' has no shoald; usage: package.sh [--native] [--profile CARGO_PROFILE | DIRECTORY...]"
         directories+=("$(realpath "$directory")")
     done
 fi
@@ -34,7 +40,7 @@ url=${SHOAL_DOWNLOAD_URL:-}
 compression=1
 if [ ${#directories[@]} = 0 ]; then
     compression=9
-    for target in {x86_64,aarch64}-unknown-linux-gnu; do
+    for target in "${machines[@]/%/-unknown-linux-gnu}"; do
         # RHEL 9 has the oldest glibc of the distributions whose kernel is new enough.
         SHOAL_LINK_ORDER=1 CARGO_PROFILE_RELEASE_STRIP=symbols deploy/cross.sh build "$target.2.34" --profile "$profile"
         directories+=("${CARGO_TARGET_DIR:-target}/$target/${profile/#%dev/debug}")
