@@ -16,5 +16,8 @@ pub(crate) const RUN_EXPIRY: Duration = Duration::from_hours(1);
 /// How long an installation may go on after its client has gone. It waits two minutes for the package manager's lock.
 pub(crate) const INSTALLATION_TIME: Duration = Duration::from_mins(3);
 
+/// How long a node may look ready after its host was told to reboot. systemd gives each unit 90 seconds to stop.
+pub(crate) const SHUTDOWN_TIME: Duration = Duration::from_mins(3);
+
 /// The length of each text in a run's record.
 pub(crate) const RUN_TEXT_BYTES: usize = 256;

@@ -2,17 +2,17 @@
 
 use shoal_proto::model::{
     ControlError, ControlErrorKind, ControlReply, MaintenancePurpose, MaintenanceRequest, MaintenanceRun,
-    MaintenanceRunId, Meta, NodeState, RunDriver, RunState,
+    MaintenanceRunId, Meta, Node, NodeState, RunDriver, RunState, Timestamp,
 };
-use shoal_syntax::label::MAINTENANCE;
+use shoal_syntax::label::{MAINTENANCE, REBOOT_FROM};
 
 use super::labels::forget_reboots;
 use super::runs::{describe, may_be_installing, state, view};
 use super::spare;
 use crate::ObjectKey;
-use crate::limits::{INSTALLATION_TIME, RUN_TEXT_BYTES};
+use crate::limits::{INSTALLATION_TIME, RUN_TEXT_BYTES, SHUTDOWN_TIME};
 use crate::lookup::find_node_strictly;
-use crate::names::{node_name, utc};
+use crate::names::{display_name, node_name, utc};
 use crate::random::Random;
 use crate::reconcile::membership::MembersView;
 use crate::store::PendingState;
@@ -197,7 +197,8 @@ fn cancel(pending: &mut PendingState) -> Result<(), ControlError> {
     check_no_installation(pending, &run)?;
     // A node that is away stays in maintenance, so that its tasks with local data go on waiting for it.
     let granted = run.granted.and_then(|id| pending.tables().node(id));
-    if granted.is_some_and(|node| node.status.state == NodeState::Ready) {
+    if let Some(node) = granted.filter(|node| node.status.state == NodeState::Ready) {
+        check_no_shutdown(&run, node, pending.now())?;
         end_grant(pending, &run);
     }
     delete(pending, &run);
@@ -218,6 +219,20 @@ fn check_no_installation(pending: &PendingState, run: &MaintenanceRun) -> Result
         describe(run),
         node_name(pending.tables(), node),
         utc(run.renewed_at + INSTALLATION_TIME)
+    )))
+}
+
+/// A node still looks ready while its host shuts down.
+fn check_no_shutdown(run: &MaintenanceRun, node: &Node, now: Timestamp) -> Result<(), ControlError> {
+    let is_over_at = run.renewed_at + SHUTDOWN_TIME;
+    if !node.spec.labels.contains_key(REBOOT_FROM) || now >= is_over_at {
+        return Ok(());
+    }
+    Err(conflict(format!(
+        "{} may be shutting down for {}; run that command again to finish it, or wait until {}",
+        display_name(node),
+        describe(run),
+        utc(is_over_at)
     )))
 }
 
