@@ -7,6 +7,7 @@ mod backups;
 mod canaries;
 mod floating;
 mod generated;
+mod grants;
 mod group_backups;
 mod group_moves;
 mod groups;

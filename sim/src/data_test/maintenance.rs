@@ -16,7 +16,12 @@ const MAINTENANCE: &str = "shoal.maintenance";
 const REBOOT_FROM: &str = "shoal.reboot-from";
 const READY_TO_REBOOT: &str = "ready to reboot";
 
-fn set_label(swarm: &mut Swarm, host: HostId, key: &str, value: Option<&str>) -> Result<ControlReply, ControlError> {
+pub(super) fn set_label(
+    swarm: &mut Swarm,
+    host: HostId,
+    key: &str,
+    value: Option<&str>,
+) -> Result<ControlReply, ControlError> {
     // The node's status may still be changing, which would outdate its version.
     swarm.run_for(seconds(2));
     swarm.run_until("there is a leader", |_| true);
@@ -42,7 +47,7 @@ fn message(swarm: &Swarm, host: HostId) -> Option<&str> {
     Some(&swarm.tables()?.node(swarm.world.hosts[host.0].node)?.status.message)
 }
 
-fn is_ready_to_reboot(swarm: &Swarm, host: HostId) -> bool {
+pub(super) fn is_ready_to_reboot(swarm: &Swarm, host: HostId) -> bool {
     message(swarm, host).is_some_and(|message| message.starts_with(READY_TO_REBOOT))
 }
 
@@ -51,7 +56,7 @@ pub(super) fn begin_maintenance(swarm: &mut Swarm, host: HostId) {
     swarm.run_while("the node is ready to reboot", |swarm| !is_ready_to_reboot(swarm, host));
 }
 
-fn shut_down(swarm: &mut Swarm, host: HostId) {
+pub(super) fn shut_down(swarm: &mut Swarm, host: HostId) {
     swarm.world.feed_agent(host, Input::HostShutdown);
     swarm.run_while("the tasks have stopped", |swarm| {
         swarm.world.hosts[host.0]
@@ -71,7 +76,7 @@ fn boot_and_end(swarm: &mut Swarm, host: HostId) {
     set_label(swarm, host, MAINTENANCE, None).unwrap();
 }
 
-fn web(replicas: u64) -> ServiceSpec {
+pub(super) fn web(replicas: u64) -> ServiceSpec {
     let mode = ServiceMode::Replicated { replicas };
     let mut spec = ServiceSpec {
         name: "web".to_owned(),
@@ -82,7 +87,7 @@ fn web(replicas: u64) -> ServiceSpec {
     spec
 }
 
-fn deploy(swarm: &mut Swarm, spec: ServiceSpec) {
+pub(super) fn deploy(swarm: &mut Swarm, spec: ServiceSpec) {
     swarm
         .request(ControlRequest::CreateService { spec: Box::new(spec) })
         .unwrap();
@@ -97,7 +102,7 @@ fn is_settled(tables: &Tables) -> bool {
 }
 
 /// Returns the host of each running container.
-fn containers(swarm: &Swarm) -> Vec<HostId> {
+pub(super) fn containers(swarm: &Swarm) -> Vec<HostId> {
     swarm
         .world
         .hosts

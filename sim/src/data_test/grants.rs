@@ -1,0 +1,298 @@
+//! Two clients that reboot the hosts of one swarm, each without knowing of the other.
+
+use std::collections::BTreeMap;
+
+use shoal_proto::format::FormatVersion;
+use shoal_proto::model::{
+    ControlError, ControlReply, ControlRequest, MaintenancePurpose, MaintenanceRequest, MaintenanceView, NodeState,
+    RunState, Timestamp,
+};
+use shoal_syntax::label::{MAINTENANCE, REBOOT_FROM};
+
+use super::backups::seconds;
+use super::maintenance::{containers, deploy, is_ready_to_reboot, set_label, shut_down, web};
+use super::swarm::{HOSTS, MANAGERS, Swarm, seeds};
+use crate::network::HostId;
+use crate::rng::SimRng;
+
+const STEPS: usize = 250;
+
+fn maintain(swarm: &mut Swarm, request: MaintenanceRequest) -> Result<ControlReply, ControlError> {
+    swarm.request(ControlRequest::Maintain {
+        request: Box::new(request),
+    })
+}
+
+fn current_run(swarm: &mut Swarm) -> Option<MaintenanceView> {
+    match swarm.request(ControlRequest::GetMaintenance) {
+        Ok(ControlReply::Maintenance(view)) => view.map(|view| *view),
+        other => panic!("{}: expected the run, got {other:?}", swarm.case),
+    }
+}
+
+/// Begins a reboot for the client `token`, or resumes the abandoned one.
+fn begin(swarm: &mut Swarm, token: &str) -> Result<ControlReply, ControlError> {
+    let abandoned = current_run(swarm).filter(|view| view.state == RunState::Abandoned);
+    let request = MaintenanceRequest::Begin {
+        token: token.to_owned(),
+        owner: format!("{token}@laptop"),
+        purpose: MaintenancePurpose::Reboot,
+        arguments: "all".to_owned(),
+        resumes: abandoned.map(|view| view.run.id),
+    };
+    maintain(swarm, request)
+}
+
+fn ask_for(swarm: &mut Swarm, token: &str, host: HostId) -> Result<ControlReply, ControlError> {
+    let request = MaintenanceRequest::Grant {
+        token: token.to_owned(),
+        node: format!("h{}", host.0),
+    };
+    maintain(swarm, request)
+}
+
+fn refusal(outcome: Result<ControlReply, ControlError>) -> String {
+    outcome.unwrap_err().to_string()
+}
+
+/// What a client does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Begin,
+    Choose,
+    Evacuate(HostId),
+    AwaitReturn(HostId),
+}
+
+#[derive(Debug)]
+struct Client {
+    /// Empty for a client from before format version 17, which only sets labels.
+    token: String,
+    phase: Phase,
+    /// Its laptop sleeps until then.
+    wakes_at: Timestamp,
+}
+
+/// A reboot that has been started, and goes on without its client.
+#[derive(Debug, Clone, Copy)]
+enum Power {
+    GoesDownAt(Timestamp),
+    BootsAt(Timestamp),
+}
+
+struct Team {
+    swarm: Swarm,
+    rng: SimRng,
+    rebooting: BTreeMap<HostId, Power>,
+    reboots: usize,
+    refusals: usize,
+}
+
+impl Team {
+    /// Lets the client take its next step, or be interrupted.
+    fn act(&mut self, client: &mut Client) {
+        let now = self.swarm.world.now();
+        if now < client.wakes_at {
+            return;
+        }
+        if self.rng.chance(20) {
+            client.wakes_at = now + self.rng.millis(5_000..60_000);
+        } else if self.rng.chance(60) {
+            self.interrupt(client);
+        } else if let Ok(phase) = self.advance(client) {
+            client.phase = phase;
+        } else {
+            self.refusals += 1;
+            self.interrupt(client);
+        }
+    }
+
+    /// Ends the client's process, with or without a farewell. Its user may cancel the run, and starts a new process.
+    fn interrupt(&mut self, client: &mut Client) {
+        if !client.token.is_empty() {
+            let token = std::mem::replace(&mut client.token, self.rng.bits().to_string());
+            if self.rng.chance(700) {
+                let _lost = maintain(&mut self.swarm, MaintenanceRequest::Stop { token });
+            }
+        }
+        if self.rng.chance(200) {
+            let _refused = maintain(&mut self.swarm, MaintenanceRequest::Cancel);
+        }
+        client.phase = Phase::Begin;
+    }
+
+    fn advance(&mut self, client: &Client) -> Result<Phase, ControlError> {
+        let token = client.token.clone();
+        let has_grants = !token.is_empty();
+        if has_grants && client.phase != Phase::Begin {
+            maintain(&mut self.swarm, MaintenanceRequest::Renew { token: token.clone() })?;
+        }
+        match client.phase {
+            Phase::Begin if has_grants => begin(&mut self.swarm, &token).map(|_| Phase::Choose),
+            Phase::Begin => Ok(Phase::Choose),
+            Phase::Choose => {
+                let host = self.choose_host();
+                if has_grants {
+                    ask_for(&mut self.swarm, &token, host)?;
+                } else {
+                    set_label(&mut self.swarm, host, MAINTENANCE, Some("true"))?;
+                }
+                Ok(Phase::Evacuate(host))
+            }
+            Phase::Evacuate(host) if self.can_log_in(host) && is_ready_to_reboot(&self.swarm, host) => {
+                if has_grants {
+                    ask_for(&mut self.swarm, &token, host)?;
+                }
+                let boot = self.rng.bits().to_string();
+                set_label(&mut self.swarm, host, REBOOT_FROM, Some(&boot))?;
+                let down_at = self.swarm.world.now() + self.rng.millis(0..15_000);
+                self.rebooting.insert(host, Power::GoesDownAt(down_at));
+                self.reboots += 1;
+                Ok(Phase::AwaitReturn(host))
+            }
+            Phase::AwaitReturn(host) if self.can_log_in(host) && self.is_ready(host) => {
+                if has_grants {
+                    maintain(&mut self.swarm, MaintenanceRequest::Release { token })?;
+                } else {
+                    set_label(&mut self.swarm, host, MAINTENANCE, None)?;
+                }
+                Ok(Phase::Choose)
+            }
+            waiting @ (Phase::Evacuate(_) | Phase::AwaitReturn(_)) => Ok(waiting),
+        }
+    }
+
+    /// Mostly returns a host that someone has left in maintenance, as a command that is run again does.
+    fn choose_host(&mut self) -> HostId {
+        self.swarm.run_until("there is a leader", |_| true);
+        let tables = self.swarm.tables().unwrap();
+        let unfinished = self.swarm.world.hosts.iter().find(|host| {
+            let node = tables.node(host.node).unwrap();
+            node.spec.labels.contains_key(MAINTENANCE)
+        });
+        match unfinished {
+            Some(host) if self.rng.chance(500) => host.id,
+            Some(_) | None => HostId(self.rng.index(HOSTS)),
+        }
+    }
+
+    fn can_log_in(&self, host: HostId) -> bool {
+        !self.rebooting.contains_key(&host)
+    }
+
+    fn is_ready(&self, host: HostId) -> bool {
+        let id = self.swarm.world.hosts[host.0].node;
+        let node = self.swarm.tables().and_then(|tables| tables.node(id));
+        node.is_some_and(|node| node.status.state == NodeState::Ready)
+    }
+
+    /// Lets a second pass, and checks after every event that the quorum and the service are there.
+    fn wait(&mut self) {
+        for (host, power) in self.rebooting.clone() {
+            let now = self.swarm.world.now();
+            match power {
+                Power::GoesDownAt(time) if time <= now => {
+                    shut_down(&mut self.swarm, host);
+                    let boot_at = now + self.rng.millis(3_000..30_000);
+                    self.rebooting.insert(host, Power::BootsAt(boot_at));
+                }
+                Power::BootsAt(time) if time <= now => {
+                    self.swarm.world.boot(host);
+                    self.rebooting.remove(&host);
+                }
+                Power::GoesDownAt(_) | Power::BootsAt(_) => {}
+            }
+        }
+        let managers_away = self.rebooting.keys().filter(|host| host.0 < MANAGERS).count();
+        assert!(managers_away <= 1, "{}: {:?}", self.swarm.case, self.rebooting);
+        let until = self.swarm.world.now() + seconds(1);
+        self.swarm.run_while("a second has passed", |swarm| {
+            assert!(!containers(swarm).is_empty(), "{}: no task runs", swarm.case);
+            swarm.world.now() < until || swarm.tables().is_none()
+        });
+    }
+}
+
+#[test]
+fn clients_that_start_abandon_and_resume_at_random_never_cost_the_quorum_or_the_last_task() {
+    let (mut reboots, mut refusals) = (0, 0);
+    for seed in seeds("0..4") {
+        let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "two clients");
+        let mut spec = web(1);
+        if seed % 4 >= 2 {
+            spec.task.placement.constraints = vec!["node.role==worker".to_owned()];
+        }
+        deploy(&mut swarm, spec);
+        let second_token = if seed % 2 == 0 { "bob" } else { "" };
+        let mut clients = ["alice", second_token].map(|token| Client {
+            token: token.to_owned(),
+            phase: Phase::Begin,
+            wakes_at: swarm.world.now(),
+        });
+        let mut team = Team {
+            swarm,
+            rng: SimRng::new(seed),
+            rebooting: BTreeMap::new(),
+            reboots: 0,
+            refusals: 0,
+        };
+        for _ in 0..STEPS {
+            for client in &mut clients {
+                team.act(client);
+            }
+            team.wait();
+        }
+        reboots += team.reboots;
+        refusals += team.refusals;
+    }
+    assert!(reboots >= 8 && refusals >= 8, "{reboots} reboots, {refusals} refusals");
+}
+
+#[test]
+fn a_run_belongs_to_its_client_until_that_is_silent_and_is_then_a_problem() {
+    let mut swarm = Swarm::form(1, FormatVersion::CURRENT, "an abandoned run");
+    begin(&mut swarm, "alice").unwrap();
+    ask_for(&mut swarm, "alice", HostId(1)).unwrap();
+    assert!(refusal(begin(&mut swarm, "bob")).contains("the reboot that alice@laptop began"));
+    assert!(refusal(maintain(&mut swarm, MaintenanceRequest::Cancel)).contains("is still running"));
+
+    swarm.run_for(seconds(120));
+    let problems = format!("{:?}", swarm.request(ControlRequest::ListProblems { since: None }));
+    assert!(problems.contains("MaintenanceAbandoned"), "{problems}");
+
+    begin(&mut swarm, "bob").unwrap();
+    assert!(refusal(ask_for(&mut swarm, "alice", HostId(1))).contains("no longer carries out"));
+    assert!(refusal(ask_for(&mut swarm, "bob", HostId(2))).contains("has not finished with h1"));
+}
+
+#[test]
+fn an_earlier_client_is_refused_a_second_manager() {
+    let mut swarm = Swarm::form(2, FormatVersion::CURRENT, "labels");
+    set_label(&mut swarm, HostId(0), MAINTENANCE, Some("true")).unwrap();
+    let second = set_label(&mut swarm, HostId(1), MAINTENANCE, Some("true"));
+    assert!(refusal(second).contains("the managers would lose their quorum"));
+    set_label(&mut swarm, HostId(MANAGERS), MAINTENANCE, Some("true")).unwrap();
+}
+
+#[test]
+fn a_run_cannot_be_cancelled_while_its_host_may_be_shutting_down() {
+    let mut swarm = Swarm::form(3, FormatVersion::CURRENT, "cancel");
+    begin(&mut swarm, "alice").unwrap();
+    ask_for(&mut swarm, "alice", HostId(1)).unwrap();
+    set_label(&mut swarm, HostId(1), REBOOT_FROM, Some("boot")).unwrap();
+    let token = "alice".to_owned();
+    maintain(&mut swarm, MaintenanceRequest::Stop { token }).unwrap();
+    assert!(refusal(maintain(&mut swarm, MaintenanceRequest::Cancel)).contains("may be shutting down"));
+
+    swarm.run_for(seconds(181));
+    maintain(&mut swarm, MaintenanceRequest::Cancel).unwrap();
+    assert_eq!(current_run(&mut swarm), None);
+    let labels = &swarm
+        .tables()
+        .unwrap()
+        .node(swarm.world.hosts[1].node)
+        .unwrap()
+        .spec
+        .labels;
+    assert!(labels.is_empty(), "{labels:?}");
+}
