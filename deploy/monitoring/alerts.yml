@@ -122,6 +122,18 @@ groups:
           summary: Messages to channel {{ $labels.name }} are not delivered.
           description: *status
 
+      - alert: ShoalMaintenanceAbandoned
+        expr: shoal:problem{rule="maintenance_abandoned"}
+        annotations:
+          summary: A reboot, an upgrade or a retirement was not finished.
+          description: *status
+
+      - alert: ShoalRoutePortClosed
+        expr: shoal:problem{rule="route_port_closed"}
+        annotations:
+          summary: A node's firewall closes the ports of its routes.
+          description: *status
+
       - alert: ShoalFloatingAddressDown
         expr: shoal:problem{rule="floating_address_down"}
         annotations:

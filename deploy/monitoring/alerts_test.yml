@@ -45,6 +45,8 @@ tests:
       - {series: 'shoal_problem{rule="quorum_at_risk", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="root_certificate_expiring", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="mixed_versions", name="swarm"}', values: '1'}
+      - {series: 'shoal_problem{rule="maintenance_abandoned", name="swarm"}', values: '1'}
+      - {series: 'shoal_problem{rule="route_port_closed", name="host1"}', values: '1'}
       - {series: 'shoal_problem{rule="floating_address_down", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="floating_command_failing", name="swarm"}', values: '1'}
       - {series: 'shoal_problem{rule="address_records_stale", name="swarm"}', values: '1'}
@@ -98,6 +100,14 @@ tests:
         exp_alerts:
           - exp_labels: {rule: mixed_versions, name: swarm}
             exp_annotations: {summary: "The nodes run different versions of Shoal.", description: *status}
+      - alertname: ShoalMaintenanceAbandoned
+        exp_alerts:
+          - exp_labels: {rule: maintenance_abandoned, name: swarm}
+            exp_annotations: {summary: "A reboot, an upgrade or a retirement was not finished.", description: *status}
+      - alertname: ShoalRoutePortClosed
+        exp_alerts:
+          - exp_labels: {rule: route_port_closed, name: host1}
+            exp_annotations: {summary: "A node's firewall closes the ports of its routes.", description: *status}
       - alertname: ShoalFloatingAddressDown
         exp_alerts:
           - exp_labels: {rule: floating_address_down, name: swarm}
