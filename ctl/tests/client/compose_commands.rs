@@ -62,7 +62,7 @@ fn run(arguments: &str, special: impl Fn(&RecordedRequest) -> Option<FakeRespons
                 "/services/shop_web" => service("web"),
                 "/services/shop_db" => service("db"),
                 "/tasks" | "/secrets" | "/configs" | "/networks" | "/shoal/volume-records" => json!([]),
-                path if path.ends_with("/homes") => json!([]),
+                path if path.ends_with("/homes") || path.ends_with("/directories") => json!([]),
                 path if path.starts_with("/distribution") => json!({"Descriptor": {"digest": "sha256:new"}}),
                 _ => json!({}),
             })

@@ -172,6 +172,7 @@ impl Swarm {
                 self.changes.push(format!("delete {name}"));
                 json!({})
             }
+            ("GET", [.., "directories"]) => json!([]),
             _ => json!({}),
         })
     }

@@ -2,7 +2,7 @@
 //! stack's [claims](crate::claims).
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use shoal_values::refusal::Refusal;
 
@@ -23,8 +23,8 @@ struct Respelled {
     claim: usize,
     /// The path as the claim spells it.
     claimed: PathBuf,
-    /// Where the claim's directory is, as seen from this checkout.
-    directory: PathBuf,
+    /// Where the claim's directory is, as seen from this checkout, if that is known.
+    directory: Option<PathBuf>,
     /// The local path.
     path: PathBuf,
 }
@@ -39,8 +39,12 @@ impl Plan<'_> {
         if input.intent.uses_checkout {
             return respelled.iter().try_for_each(|found| self.check_all_follow(found));
         }
-        for path in self.used_paths().filter(|path| self.has_data(path)) {
-            self.check_is_own(claims, path)?;
+        for path in self.used_paths() {
+            if self.has_data(path) {
+                self.check_is_own(claims, path)?;
+            } else if self.would_hide_bind(&directory, path) {
+                check_namesake(input, path)?;
+            }
         }
         match respelled.first() {
             Some(found) => Err(refuse_respelled(input, found)),
@@ -122,6 +126,16 @@ impl Plan<'_> {
         }
     }
 
+    /// Returns whether the path would get a new copy, although a node has a directory that may be spelled like it. The
+    /// copy would then take that directory's place for everyone.
+    fn would_hide_bind(&self, directory: &Directory, path: &Path) -> bool {
+        let spelling = directory.relative(path);
+        let spelling = spelling.strip_prefix(".").unwrap_or(&spelling);
+        let mut bound = self.input.swarm.homes.iter().flat_map(|home| &home.paths);
+        matches!(self.decisions.get(path), Some(Storage::Copy(_)))
+            && bound.any(|real| Path::new(real).ends_with(spelling))
+    }
+
     /// Finds the written copies that the files reach by another spelling, and would therefore miss.
     fn respelled(&self, claims: Claims<'_>) -> Vec<Respelled> {
         let here = claims.checkout.path;
@@ -139,13 +153,16 @@ impl Plan<'_> {
             let paths = project_paths.into_iter().filter(is_sent).chain(host_paths.clone());
             let paths: Vec<&Path> = paths.map(PathBuf::as_path).collect();
             // Only Git can show that this checkout's own directory was elsewhere.
-            let there = if claims.own == Some(index) {
+            let located = if claims.own == Some(index) {
                 claims.checkout.at_git_position(&claim.marks)
             } else {
                 claims.checkout.locate(&claim.marks, &paths)
             };
-            let Some(there) = there else { continue };
+            if located.is_none() && claims.own == Some(index) {
+                continue;
+            }
             for claimed in &claim.written {
+                let there = located.clone().unwrap_or_else(|| assumed_subdirectory(here, claimed));
                 let real = normalize(&there.join(claimed));
                 let own_meaning = normalize(&here.join(claimed));
                 // A moved directory takes along the paths that its files spell as before.
@@ -155,7 +172,7 @@ impl Plan<'_> {
                     found.push(Respelled {
                         claim: index,
                         claimed: claimed.clone(),
-                        directory: there.clone(),
+                        directory: located.clone(),
                         path: real,
                     });
                 }
@@ -269,6 +286,13 @@ impl Plan<'_> {
     }
 }
 
+/// Returns a directory below `here` from which the `claimed` path leads back into `here`. Without Git, nothing else shows
+/// that another directory's `../data` is this one's `./data`.
+fn assumed_subdirectory(here: &Path, claimed: &Path) -> PathBuf {
+    let steps_up = claimed.components().take_while(|step| *step == Component::ParentDir);
+    steps_up.fold(here.to_owned(), |path, _| path.join("unknown"))
+}
+
 fn claims_of<'a>(input: Input<'a>, directory: &'a Directory) -> Claims<'a> {
     Claims::new(&input.swarm.claims, directory, input.disk, input.intent.meaning)
 }
@@ -322,11 +346,18 @@ fn refuse_namesake(input: Input<'_>, path: &Path, other_directory: Option<PathBu
 }
 
 fn refuse_respelled(input: Input<'_>, respelled: &Respelled) -> Refusal {
-    let other = respelled.directory.display();
-    let way_back = if input.disk.find(&respelled.directory) == Found::Nothing {
-        format!("use a commit that has {other}, and run the command there")
-    } else {
-        format!("add --project-directory {other}, and write the paths relative to it")
+    let way_back = match &respelled.directory {
+        None => format!(
+            "use the directory whose Compose file mounts {}",
+            respelled.claimed.display()
+        ),
+        Some(other) if input.disk.find(other) == Found::Nothing => {
+            format!("use a commit that has {}, and run the command there", other.display())
+        }
+        Some(other) => format!(
+            "add --project-directory {}, and write the paths relative to it",
+            other.display()
+        ),
     };
     Refusal::new(
         format!(

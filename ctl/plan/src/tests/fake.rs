@@ -128,6 +128,13 @@ impl World {
         self.disk.texts.insert(path.into(), text.to_owned());
     }
 
+    /// Gives `/p/shop` and another directory the same Compose file.
+    pub(super) fn add_checkout(&mut self, directory: &str) {
+        for checkout in ["/p/shop", directory] {
+            self.write(&format!("{checkout}/compose.yaml"), "services:");
+        }
+    }
+
     /// Reads services such as `db: {volumes: [./data:/d]}`, one on each line. All get an image.
     pub(super) fn read(&self, services: &str) -> Stack {
         let lines = services

@@ -148,6 +148,7 @@ fn what_services_have_written_stays_the_data_of_the_path() {
 fn a_bind_stays_on_its_node() {
     for client in [None, Some("b".to_owned())] {
         let mut world = World::on_node();
+        world.add_checkout("/q/checkout");
         world.up("db: {volumes: [./data:/d, ../shared:/s]}");
         world.swarm.client_node = client;
         world.directory = "/q/checkout";
@@ -375,6 +376,7 @@ fn another_checkout_sends_a_path_only_with_a_service_that_mounts_it() {
             .is_empty()
     };
     let mut world = World::elsewhere();
+    world.add_checkout("/q/shop");
     world.up(DB);
     world.intent.selected = Some(Names::new());
     world.intent.started = Names::from_iter(["shop_db".to_owned()]);
