@@ -1,9 +1,11 @@
-//! Tests that `shoal` selects the same daemon as `docker`, using contexts that `docker` created.
+//! Tests that `shoal` and `docker` share their contexts, and select the same daemon.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use crate::fake::text;
+use serde_json::{Value, json};
+
+use crate::fake::{FakeDaemon, ok, text};
 use crate::sandbox::{Sandbox, address, named_daemon};
 
 #[test]
@@ -101,4 +103,62 @@ fn registry_credentials_come_from_the_config_flag() {
         &format!("{client} --config . pull web:1"),
         "invalid client configuration in ./config.json",
     );
+}
+
+#[test]
+fn docker_uses_the_contexts_that_shoal_writes() {
+    let sandbox = Sandbox::new();
+    let daemons = ["one", "two"].map(named_daemon);
+    let [one, two] = daemons.each_ref().map(address);
+    sandbox.stdout(&format!(
+        "shoal context create one --description first --docker host={one} && shoal context use one"
+    ));
+    assert_eq!(sandbox.reached_by("docker"), "one");
+    assert_eq!(sandbox.stdout("shoal context show"), "one");
+    sandbox.assert_fails("shoal context create one", "already exists");
+
+    sandbox.stdout("shoal context export one && docker context import copy one.dockercontext");
+    sandbox.stdout("docker context export copy - | shoal context import back -");
+    sandbox.stdout(&format!("shoal context update copy --docker host={two}"));
+    assert_eq!(sandbox.reached_by("docker -c copy"), "two");
+    assert_eq!(sandbox.reached_by("docker -c back"), "one");
+    let description = "context inspect --format '{{.Metadata.Description}}' back";
+    assert_eq!(sandbox.stdout(&format!("shoal {description}")), "first");
+
+    sandbox.assert_fails("shoal context rm one", "is in use");
+    sandbox.stdout("shoal context rm --force one");
+    assert_eq!(sandbox.stdout("shoal context ls -q"), "default\nback\ncopy");
+    assert_eq!(sandbox.stdout("docker context ls -q"), "back\ncopy\ndefault");
+}
+
+/// A manager of the swarm `id`, whose only volume has that name.
+fn manager_of(id: &'static str) -> FakeDaemon {
+    FakeDaemon::start(move |request| {
+        let swarm = json!({"LocalNodeState": "active", "ControlAvailable": true, "Cluster": {"ID": id}});
+        ok(match request.path() {
+            "/info" => json!({"Swarm": swarm}),
+            _ => json!({"Volumes": [{"Name": id}]}),
+        })
+    })
+}
+
+#[test]
+fn a_context_sends_nothing_to_a_host_that_now_manages_another_swarm() {
+    let sandbox = Sandbox::new();
+    let (reused, remaining) = (manager_of("staging"), manager_of("production"));
+    sandbox.stdout(&format!("shoal context create prod --docker host={}", address(&reused)));
+    let directory = sandbox.stdout("shoal context inspect --format '{{.Storage.MetadataPath}}' prod");
+    let path = sandbox.path(&directory).join("meta.json");
+    let set_managers = |managers: &[String]| {
+        let mut meta: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        meta["Metadata"] = json!({"ShoalSwarm": "production", "ShoalManagers": managers});
+        fs::write(&path, meta.to_string()).unwrap();
+    };
+
+    set_managers(&[address(&reused), address(&remaining)]);
+    assert_eq!(sandbox.reached_by("shoal -c prod"), "production");
+    set_managers(&[address(&reused)]);
+    sandbox.assert_fails("shoal -c prod volume rm data", "now manages another swarm");
+    let requests = reused.take();
+    assert!(requests.iter().all(|request| !request.path().starts_with("/volumes")));
 }
