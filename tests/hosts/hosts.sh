@@ -16,11 +16,11 @@ fail() {
 
 usage() {
     cat >&2 <<USAGE
-Usage: $0 up [--sudo-password] [--docker] [--vm] COUNT    start host1 to hostCOUNT, at most 99
-       $0 exec HOST|laptop COMMAND...                     run a command as root
+Usage: $0 up [--sudo-password] [--docker|--minimal] [--vm] COUNT    start host1 to hostCOUNT, at most 99
+       $0 exec HOST|laptop COMMAND...                               run a command as root
        $0 power-off HOST
        $0 power-on HOST
-       $0 down                                            stop and delete everything
+       $0 down                                                      stop and delete everything
 USAGE
     exit 2
 }
@@ -198,7 +198,7 @@ up() {
     while [ $# -gt 1 ]; do
         case $1 in
         --sudo-password) sudo_tag= ;;
-        --docker) root_options=(--docker) ;;
+        --docker | --minimal) root_options=("$1") ;;
         --vm) create=create_vm ;;
         *) usage ;;
         esac
