@@ -88,6 +88,18 @@ next_build() {
     (cd "$2" && sha256sum shoal_* >SHA256SUMS)
 }
 
+# Usage: broken_build RELEASE_FILES DIRECTORY. Writes a package whose daemon passes every check, and then does not start.
+broken_build() {
+    local package
+    package=$(echo "$1"/shoal_*_amd64.deb)
+    mkdir "$2"
+    dpkg-deb --raw-extract "$package" "$2/files"
+    echo >>"$2/files/usr/bin/shoald"
+    sed -i 's|^ExecStart=.*|ExecStart=/bin/false|' "$2/files/usr/lib/systemd/system/shoald.service"
+    dpkg-deb -Zzstd -z1 --build "$2/files" "$2/${package##*/}" >/dev/null
+    (cd "$2" && sha256sum shoal_* >SHA256SUMS)
+}
+
 # Usage: holders ADDRESS HOST... Prints the hosts whose kernel has the address.
 holders() {
     local host
@@ -97,16 +109,13 @@ holders() {
 }
 is_held_by() { equal "$(holders "$floating" "${@:2}")" "$1"; }
 
-# Usage: hand_over_to HOST ALL_HOSTS... A node in maintenance gives up the floating address, and does not get it back.
+# Usage: hand_over_to HOST ALL_HOSTS... A node that serves no routes gives up the floating address, and does not get it back.
 hand_over_to() {
     local host
-    for host in "${@:2}"; do
-        [ "$host" = "$1" ] || shoal node update --label-add shoal.maintenance=true "$host" >/dev/null
-    done
+    shoal swarm update --proxy-nodes "node.hostname==$1" >/dev/null
     eventually is_held_by "$@"
-    for host in "${@:2}"; do
-        [ "$host" = "$1" ] || shoal node update --label-rm shoal.maintenance "$host" >/dev/null
-    done
+    shoal swarm update --proxy-nodes '' >/dev/null
+    for host in "${@:2}"; do eventually serves "$host"; done
 }
 
 serves() {

@@ -6,7 +6,7 @@ is_vm=false
 if [ "${1:-}" = --vm ]; then is_vm=true && shift; fi
 [ $# = 0 ] || [ $# = 2 ] || { echo "usage: tests/hosts/run.sh [--vm] [RELEASE_FILES OLD_RELEASE_FILES]" >&2; exit 2; }
 repository=$(realpath "$(dirname "$0")/../..")
-old_commit=db27912
+old_commit=a3011dc4
 release=$(realpath -m "${1:-$repository/target/dist}")
 old_release=$(realpath -m "${2:-$repository/target/dist-$old_commit}")
 cd "$repository"
@@ -103,6 +103,15 @@ upgrade_old_swarm() {
     laptop docker context create old --docker host=ssh://admin@host1 >/dev/null 2>&1
     laptop docker context use old >/dev/null 2>&1
     release_shop old_client
+    place_order host1
+
+    step "survive a package whose daemon does not start"
+    local before
+    before=$(containers)
+    broken_build "$release" "$home/broken"
+    refused "runs its earlier programs again" with_sudo swarm upgrade --yes --package "$home/broken"
+    eventually are_ready
+    equal "$(containers)" "$before"
     place_order host1
 
     step "upgrade it"
