@@ -89,7 +89,7 @@ impl ConfigDir {
 
     pub fn remove_context(&self, name: &str) -> Result<(), Error> {
         for directory in self.context_paths(name) {
-            unless_missing(fs::remove_dir_all(&directory)).map_err(Error::file("remove", &directory))?;
+            unless_missing(shoal_fs::remove_tree(&directory)).map_err(Error::file("remove", &directory))?;
         }
         Ok(())
     }

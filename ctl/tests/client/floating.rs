@@ -51,10 +51,8 @@ fn the_flags_edit_the_list_of_addresses() {
     ] {
         let fake = daemon(true);
         assert_eq!(run(&fake, &format!("swarm update {flags}")).0, Some(0));
-        assert_eq!(
-            fake.take().pop().unwrap().json()["Labels"]["shoal.floating.addresses"],
-            expected
-        );
+        let update = fake.take().into_iter().rfind(|request| request.method == "POST");
+        assert_eq!(update.unwrap().json()["Labels"]["shoal.floating.addresses"], expected);
     }
 }
 
