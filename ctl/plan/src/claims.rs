@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::directory::{Directory, normalize, overlap};
-use crate::facts::Disk;
+use crate::disk::Disk;
 use crate::intent::Meaning;
 use crate::marks::{Checkout, Likeness, Marks};
 

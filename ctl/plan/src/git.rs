@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::directory::normalize;
-use crate::facts::{Disk, Found};
+use crate::disk::{Disk, Found};
 
 /// A place that is the same in every clone and worktree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

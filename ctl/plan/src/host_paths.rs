@@ -9,7 +9,8 @@ use std::path::PathBuf;
 use shoal_api::types::{NodeHostPaths, ServiceSpec};
 use shoal_values::refusal::Refusal;
 
-use crate::facts::{Found, Input};
+use crate::disk::Found;
+use crate::facts::Input;
 use crate::held_binds::{HeldBinds, refuse_vanished};
 use crate::intent::{Meaning, Names};
 use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use shoal_compose::FILE_NAMES;
 
 use crate::directory::{normalize, overlap, short_digest};
-use crate::facts::{Disk, Found};
+use crate::disk::{Disk, Found};
 use crate::git::{self, GitPosition};
 use crate::limits::{MARKS_MAX, OUTER_DIRECTORIES_MAX};
 

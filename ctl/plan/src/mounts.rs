@@ -14,7 +14,8 @@ use shoal_syntax::label::FILL_FROM;
 
 use crate::copies::{CopyVolume, TOP};
 use crate::directory::{Directory, normalize};
-use crate::facts::{Found, Input};
+use crate::disk::Found;
+use crate::facts::Input;
 use crate::held_binds::HeldBinds;
 use crate::homes::can_run_on_client_node;
 use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};

@@ -9,7 +9,8 @@ use shoal_values::refusal::Refusal;
 
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
-use crate::facts::{Found, Input};
+use crate::disk::Found;
+use crate::facts::Input;
 use crate::transfers::CopyUpdate;
 use crate::uses::Uses;
 

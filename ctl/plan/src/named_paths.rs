@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::claims::{Claim, Claims};
 use crate::copies::CopyVolume;
 use crate::directory::Directory;
-use crate::facts::Disk;
+use crate::disk::Disk;
 use crate::intent::Meaning;
 use crate::sent_record::SentRecord;
 

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use crate::directory::Directory;
-use crate::facts::{Found, Input};
+use crate::disk::Found;
+use crate::facts::Input;
 use crate::paths::{BindReason, ImmutableReason, Storage};
 use crate::uses::Uses;
 

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use crate::directory::{Directory, short_digest};
-use crate::facts::Disk;
+use crate::disk::Disk;
 
 /// Names a local path by the deepest directory that contains both it and the project.
 pub(crate) fn origin_of(disk: &dyn Disk, directory: &Directory, path: &Path) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::facts::{Disk, Found};
+use crate::disk::{Disk, Found};
 
 /// Paths that every host has, with what is below them. A service that mounts one wants that of the host it runs on.
 const SYSTEM_PATHS: &[&str] = &[

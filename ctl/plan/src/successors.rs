@@ -11,7 +11,8 @@ use shoal_syntax::reference::Parts;
 use shoal_values::refusal::Refusal;
 
 use crate::container_names;
-use crate::facts::{Found, Input};
+use crate::disk::Found;
+use crate::facts::Input;
 use crate::intent::Meaning;
 use crate::life_cycle::ContainerIdentity;
 use crate::spec::{container, is_bind, mounts, source_path, subpath, target_path, volume_device};

@@ -11,7 +11,8 @@ use shoal_api::types::{Mount, TaskState, Timestamp};
 
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
-use crate::facts::{FileInfo, Found, Input, SwarmFacts};
+use crate::disk::{FileInfo, Found};
+use crate::facts::{Input, SwarmFacts};
 use crate::intent::Meaning;
 use crate::limits::{
     INLINE_FILE_BYTES_MAX, INLINE_FILES_BYTES_MAX, INLINE_FILES_MAX, SECRET_OR_CONFIG_NAME_LENGTH_MAX,

@@ -8,7 +8,8 @@ use std::path::Path;
 use shoal_syntax::label::{SNAPSHOT_BINDS, STANDBY};
 use shoal_values::refusal::Refusal;
 
-use crate::facts::{Found, Input};
+use crate::disk::Found;
+use crate::facts::Input;
 use crate::held_binds::{Holder, refuse_vanished};
 use crate::intent::Meaning;
 
