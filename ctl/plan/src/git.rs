@@ -13,9 +13,18 @@ use crate::disk::{Disk, Found};
 pub(crate) struct GitPosition {
     /// The last part of the URL of the remote `origin`, without `.git`. A repository without that remote has the name of
     /// its directory, which is what its clones see.
-    pub(crate) repository: String,
+    repository: String,
+    /// The part of that URL before the name, such as a team. Empty unless the remote is on a server.
+    owner: String,
     /// The path from the root of the working tree.
     pub(crate) path: PathBuf,
+}
+
+impl GitPosition {
+    pub(crate) fn is_in_repository_of(&self, other: &Self) -> bool {
+        let have_two_owners = !self.owner.is_empty() && !other.owner.is_empty() && self.owner != other.owner;
+        self.repository == other.repository && !have_two_owners
+    }
 }
 
 /// Returns the root of the working tree that contains the directory.
@@ -30,8 +39,10 @@ pub(crate) fn position(disk: &dyn Disk, directory: &Path) -> Option<GitPosition>
     let git_directory = common_directory(disk, root);
     let config = disk.read_text(&git_directory.join("config")).unwrap_or_default();
     let own_location = git_directory.to_string_lossy();
+    let (owner, repository) = owner_and_name(origin_url(&config).unwrap_or(&own_location));
     Some(GitPosition {
-        repository: repository_name(origin_url(&config).unwrap_or(&own_location)).to_owned(),
+        repository: repository.to_owned(),
+        owner: owner.to_lowercase(),
         path: directory.strip_prefix(root).ok()?.to_owned(),
     })
 }
@@ -63,11 +74,14 @@ fn origin_url(config: &str) -> Option<&str> {
     settings.find(|(key, _)| key.trim() == "url").map(|(_, url)| url.trim())
 }
 
-/// Returns `shop` for `git@example.com:team/shop.git`, and for `/home/alice/shop/.git`.
-fn repository_name(location: &str) -> &str {
+/// Returns `team` and `shop` for `git@example.com:team/shop.git`. A local path, such as `/home/alice/shop/.git`, has no owner.
+fn owner_and_name(location: &str) -> (&str, &str) {
+    let is_on_server = location.contains(':') && !location.starts_with("file:");
     let location = location
         .trim_end_matches(['/', '.'])
         .trim_end_matches(".git")
         .trim_end_matches('/');
-    location.rsplit(['/', ':']).next().unwrap_or_default()
+    let mut parts = location.rsplit(['/', ':']);
+    let name = parts.next().unwrap_or_default();
+    (parts.next().filter(|_| is_on_server).unwrap_or_default(), name)
 }

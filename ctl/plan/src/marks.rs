@@ -67,11 +67,13 @@ impl<'a> Checkout<'a> {
             return Likeness::SameDirectory;
         }
         let mut is_at_other_position = false;
+        let mut is_in_other_repository = false;
         if let Some((own, marked)) = git::position(self.disk, self.path).zip(marks.git.as_ref()) {
-            if own == *marked {
+            is_at_other_position = own.path != marked.path;
+            is_in_other_repository = !own.is_in_repository_of(marked);
+            if !is_at_other_position && !is_in_other_repository {
                 return Likeness::SameGitPosition;
             }
-            is_at_other_position = own.path != marked.path;
         }
         // If the marked directory is still at its position, this one is not the result of moving it.
         if is_at_other_position
@@ -92,7 +94,8 @@ impl<'a> Checkout<'a> {
         }
         let has_similar_file = marks.files.is_empty() || self.has_file_name(marks);
         let is_abandoned = marks.identities.is_empty();
-        if has_similar_file && self.nesting() == marks.nesting && !is_at_other_position && !is_abandoned {
+        let differs_in_git = is_at_other_position || is_in_other_repository;
+        if has_similar_file && self.nesting() == marks.nesting && !differs_in_git && !is_abandoned {
             Likeness::Similar
         } else {
             Likeness::Other
@@ -101,6 +104,13 @@ impl<'a> Checkout<'a> {
 
     /// Adds this checkout's marks. `file` is its first Compose file.
     pub(crate) fn leave_marks(self, marks: &mut Marks, file: &Path) {
+        let position = git::position(self.disk, self.path);
+        // Once Git has moved the directory, its earlier place may get another Compose file in any checkout.
+        if let Some((own, marked)) = position.as_ref().zip(marks.git.as_ref())
+            && own.path != marked.path
+        {
+            marks.identities.clear();
+        }
         if let Some(identity) = self.identity() {
             push_latest(&mut marks.identities, identity);
         }
@@ -110,8 +120,8 @@ impl<'a> Checkout<'a> {
             push_latest(&mut marks.files, mark);
         }
         // An export has no position, and leaves that of the clones as it is.
-        if let Some(position) = git::position(self.disk, self.path) {
-            marks.git = Some(position);
+        if position.is_some() {
+            marks.git = position;
         }
         marks.nesting = self.nesting().to_owned();
     }
@@ -150,7 +160,7 @@ impl<'a> Checkout<'a> {
     pub(crate) fn at_git_position(self, marks: &Marks) -> Option<PathBuf> {
         let marked = marks.git.as_ref()?;
         let root = git::working_tree(self.disk, self.path)?;
-        let is_same_repository = git::position(self.disk, self.path)?.repository == marked.repository;
+        let is_same_repository = git::position(self.disk, self.path)?.is_in_repository_of(marked);
         let path = normalize(&root.join(&marked.path));
         // A repository with another name may be a fork, if it has the marked file there.
         let is_fork = path != self.path && self.at(&path).has_file_name(marks);

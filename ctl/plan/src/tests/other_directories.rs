@@ -17,8 +17,7 @@ impl World {
     fn clone_of(&mut self, repository: &str, root: &str) {
         self.put(root, Found::Directory);
         self.put(&format!("{root}/.git"), Found::Directory);
-        let config =
-            format!("[core]\n\tbare = false\n[remote \"origin\"]\n\turl = git@example.com:team/{repository}.git\n");
+        let config = format!("[core]\n\tbare = false\n[remote \"origin\"]\n\turl = git@example.com:{repository}.git\n");
         self.write(&format!("{root}/.git/config"), &config);
     }
 
@@ -49,7 +48,7 @@ fn released(first: &'static str, services: &str, clones: &[&str]) -> World {
     // A checkout usually lacks the data that services write.
     world.remove("/p/shop/data");
     for root in clones {
-        world.clone_of("shop", root);
+        world.clone_of("team/shop", root);
     }
     assert!(is_copy(&world.up_in(first, "production", services)));
     world
@@ -79,7 +78,7 @@ fn no_other_directory_gets_the_data_whatever_the_layout() {
                     World::elsewhere()
                 };
                 for root in clones {
-                    world.clone_of("shop", root);
+                    world.clone_of("team/shop", root);
                 }
                 world.up_in(first, "production", DB);
                 world.swarm.client_node = None;
@@ -109,12 +108,17 @@ fn a_checkout_shows_its_position_in_git_or_the_same_file() {
 #[test]
 fn another_repository_is_no_checkout_and_neither_is_the_one_around_a_submodule() {
     let mut world = World::elsewhere();
-    world.clone_of("shop", "/p/shop");
-    world.clone_of("deployment", "/p/shop/deploy");
-    world.clone_of("blog", "/p/blog");
+    world.clone_of("team/shop", "/p/shop");
+    world.clone_of("team/deployment", "/p/shop/deploy");
+    world.clone_of("team/blog", "/p/blog");
     world.up_in("/p/shop/deploy", "production", DB);
     assert_eq!(world.up_in("/p/shop", "development", DB), NAMESAKE);
-    assert_eq!(world.up_in("/p/blog", "blog", DB), NAMESAKE);
+    world.clone_of("others/deployment", "/p/others");
+    for meaning in [Meaning::Compose, Meaning::Swarm] {
+        world.intent.meaning = meaning;
+        assert_eq!(world.up_in("/p/blog", "blog", DB), NAMESAKE);
+        assert_eq!(world.up_in("/p/others", "others", DB), NAMESAKE);
+    }
 }
 
 #[test]
@@ -158,6 +162,7 @@ fn a_directory_that_git_has_moved_needs_no_flag() {
     let mut world = released("/p/shop/deploy", DB, &["/p/shop", "/ci/job"]);
     assert!(is_copy(&world.up_in("/ci/job/production", "production", DB)));
     assert_eq!(world.up_in("/ci/job/deploy", "tests", DB), NAMESAKE);
+    assert_eq!(world.up_in("/p/shop/deploy", "tests", DB), NAMESAKE);
 }
 
 #[test]
