@@ -51,14 +51,10 @@ pub(crate) struct Claims<'a> {
 }
 
 impl<'a> Claims<'a> {
-    pub(crate) fn new(all: &'a [Claim], directory: &'a Directory, disk: &'a dyn Disk, meaning: Meaning) -> Self {
-        let checkout = Checkout {
-            path: &directory.path,
-            disk,
-        };
+    pub(crate) fn new(all: &'a [Claim], checkout: Checkout<'a>, meaning: Meaning) -> Self {
         let needed = match meaning {
             Meaning::Swarm => Likeness::Similar,
-            Meaning::Compose => Likeness::SameFile,
+            Meaning::Compose => Likeness::SameServices,
         };
         let matches = all.iter().map(|claim| checkout.likeness(&claim.marks)).zip(0..);
         let best = matches.filter(|(likeness, _)| *likeness >= needed).max();

@@ -8,13 +8,14 @@
 //! - It has the same position in the same Git repository.
 //! - It has the same Compose file, byte for byte, and neither Git nor a directory around it says otherwise.
 //!
-//! `shoal up` has always served pipelines that unpack each release into a new directory. For it, a Compose file with the
-//! same name and the same surroundings is enough.
+//! Some pipelines unpack each release into a new directory, without Git. For them, a Compose file with the same name, the
+//! same services and the same surroundings is enough. `shoal up` has always accepted other services too.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use shoal_compose::FILE_NAMES;
+use shoal_compose::{FILE_NAMES, Stack};
 
 use crate::directory::{normalize, overlap, short_digest};
 use crate::disk::{Disk, Found};
@@ -29,6 +30,8 @@ pub(crate) struct Marks {
     identities: Vec<String>,
     /// The versions of the Compose files that they have used, the latest last.
     files: Vec<FileMark>,
+    /// A digest of the names of the services in its last release's files.
+    services: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     git: Option<GitPosition>,
     /// The path to the directory from the outermost one nearby that has a Compose file.
@@ -49,6 +52,8 @@ pub(crate) enum Likeness {
     Other,
     /// Nothing shows that it is another directory, and nothing that it is a checkout of the same.
     Similar,
+    /// It is similar, and its files have the same services.
+    SameServices,
     SameFile,
     SameGitPosition,
     SameDirectory,
@@ -59,6 +64,8 @@ pub(crate) enum Likeness {
 pub(crate) struct Checkout<'a> {
     pub(crate) path: &'a Path,
     pub(crate) disk: &'a dyn Disk,
+    /// The project that the command has read there, if it matters.
+    pub(crate) stack: Option<&'a Stack>,
 }
 
 impl<'a> Checkout<'a> {
@@ -95,10 +102,12 @@ impl<'a> Checkout<'a> {
         let has_similar_file = marks.files.is_empty() || self.has_file_name(marks);
         let is_abandoned = marks.identities.is_empty();
         let differs_in_git = is_at_other_position || is_in_other_repository;
-        if has_similar_file && self.nesting() == marks.nesting && !differs_in_git && !is_abandoned {
-            Likeness::Similar
-        } else {
+        if !has_similar_file || self.nesting() != marks.nesting || differs_in_git || is_abandoned {
             Likeness::Other
+        } else if self.services().is_some_and(|services| services == marks.services) {
+            Likeness::SameServices
+        } else {
+            Likeness::Similar
         }
     }
 
@@ -124,6 +133,11 @@ impl<'a> Checkout<'a> {
             marks.git = position;
         }
         marks.nesting = self.nesting().to_owned();
+    }
+
+    /// Marks the services of a release. A one-off task's files may have only a few of them.
+    pub(crate) fn leave_services(self, marks: &mut Marks) {
+        marks.services = self.services().unwrap_or_default();
     }
 
     /// Returns where the marked directory is or was, as seen from this checkout. It is looked for at its position in
@@ -171,11 +185,22 @@ impl<'a> Checkout<'a> {
     where
         'a: 'b,
     {
-        Checkout { path, disk: self.disk }
+        Checkout {
+            path,
+            disk: self.disk,
+            stack: None,
+        }
     }
 
     fn identity(self) -> Option<String> {
         Some(short_digest(&self.disk.identity(self.path)?))
+    }
+
+    fn services(self) -> Option<String> {
+        let stack = self.stack?;
+        let active = stack.services.iter().map(|service| &service.spec.name);
+        let names: BTreeSet<&str> = active.chain(&stack.inactive_services).map(String::as_str).collect();
+        Some(short_digest(&Vec::from_iter(names).join(" ")))
     }
 
     fn has_identity(self, marks: &Marks) -> bool {

@@ -7,6 +7,7 @@ use crate::copies::CopyVolume;
 use crate::directory::Directory;
 use crate::disk::Disk;
 use crate::intent::Meaning;
+use crate::marks::Checkout;
 use crate::sent_record::SentRecord;
 
 /// The paths that some Compose files mount, in any profile.
@@ -30,7 +31,13 @@ impl NamedPaths {
         let Some(copy) = candidates.find(|copy| copy.name == volume) else {
             return false;
         };
-        let claims = Claims::new(&self.claims, &self.directory, disk, Meaning::Compose);
+        // The same services are too weak a sign for a deletion.
+        let checkout = Checkout {
+            path: &self.directory.path,
+            disk,
+            stack: None,
+        };
+        let claims = Claims::new(&self.claims, checkout, Meaning::Compose);
         let is_own = |local: &Path| {
             let is_named = self.paths.iter().any(|named| local.starts_with(named));
             is_named && claims.namesake(local).is_none()

@@ -13,7 +13,7 @@ use crate::directory::{Directory, normalize, overlap};
 use crate::disk::Found;
 use crate::facts::Input;
 use crate::intent::Names;
-use crate::marks::Marks;
+use crate::marks::{Checkout, Likeness, Marks};
 use crate::notes::WARNING;
 use crate::path_kinds::is_system_path;
 use crate::paths::{BindReason, Storage};
@@ -271,6 +271,9 @@ impl Plan<'_> {
             }
         }
         claims.checkout.leave_marks(&mut own.marks, &stack.file);
+        if intent.one_off.is_none() {
+            claims.checkout.leave_services(&mut own.marks);
+        }
         match claims.own {
             Some(index) => all[index] = own,
             None => all.push(own),
@@ -295,7 +298,12 @@ fn assumed_subdirectory(here: &Path, claimed: &Path) -> PathBuf {
 }
 
 fn claims_of<'a>(input: Input<'a>, directory: &'a Directory) -> Claims<'a> {
-    Claims::new(&input.swarm.claims, directory, input.disk, input.intent.meaning)
+    let checkout = Checkout {
+        path: &directory.path,
+        disk: input.disk,
+        stack: Some(input.stack),
+    };
+    Claims::new(&input.swarm.claims, checkout, input.intent.meaning)
 }
 
 /// Returns whether the swarm has a volume in which the project directory `base` would keep the path.

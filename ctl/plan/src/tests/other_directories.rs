@@ -6,6 +6,7 @@ use super::fake::World;
 use crate::*;
 
 const DB: &str = "db: {volumes: [./data:/d]}";
+const WITH_TESTS: &str = "db: {volumes: [./data:/d]}\ntests: {init: true}";
 const OUTSIDE: &str = "db: {volumes: [../data:/d]}";
 const NAMESAKE: &str = "stack shop was released from another directory, so ./data would get that directory's data";
 
@@ -86,7 +87,7 @@ fn no_other_directory_gets_the_data_whatever_the_layout() {
                     world.down();
                 }
                 let case = format!("{first} {then} {clones:?} {is_on_node} {is_down}");
-                assert_eq!(world.up_in(then, "tests", DB), NAMESAKE, "{case}");
+                assert_eq!(world.up_in(then, "tests", WITH_TESTS), NAMESAKE, "{case}");
             }
         }
     }
@@ -122,11 +123,12 @@ fn another_repository_is_no_checkout_and_neither_is_the_one_around_a_submodule()
 }
 
 #[test]
-fn shoal_up_accepts_a_new_release_directory_but_not_a_subdirectory() {
-    let mut world = released("/releases/1", DB, &[]);
-    assert_eq!(world.up_in("/releases/2", "edited", DB), NAMESAKE);
+fn a_new_release_directory_is_accepted_but_not_a_subdirectory() {
+    let mut world = released("/releases/0", DB, &[]);
+    assert!(is_copy(&world.up_in("/releases/1", "another image", DB)));
+    assert_eq!(world.up_in("/releases/2", "edited", WITH_TESTS), NAMESAKE);
     world.intent.meaning = Meaning::Swarm;
-    assert!(is_copy(&world.up(DB)));
+    assert!(is_copy(&world.up(WITH_TESTS)));
     world.remove("/releases");
     world.write("/releases/3/compose.yaml", "edited again");
     assert_eq!(world.up_in("/releases/3/tests", "tests", DB), NAMESAKE);
