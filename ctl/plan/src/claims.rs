@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::directory::{Directory, normalize, overlap};
-use crate::disk::Disk;
+use crate::directory::{normalize, overlap};
 use crate::intent::Meaning;
 use crate::marks::{Checkout, Likeness, Marks};
 
@@ -63,6 +62,10 @@ impl<'a> Claims<'a> {
             own: best.map(|(_, index)| index),
             checkout,
         }
+    }
+
+    pub(crate) fn own(self) -> Option<&'a Claim> {
+        self.own.map(|index| &self.all[index])
     }
 
     pub(crate) fn others(self) -> impl Iterator<Item = &'a Claim> {

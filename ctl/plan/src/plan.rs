@@ -54,7 +54,10 @@ impl<'a> Plan<'a> {
         let refreshed = &deployment.refreshed;
         let mut held = HeldBinds::of(input.swarm);
         let uses = Uses::collect(input, &held, refreshed);
-        held.find_earlier_directory(&Directory::of(input.stack), &uses.paths(), &uses.host_paths);
+        // The paths of this directory's other Compose files also show where the node's checkout is.
+        let claimed = directories::claimed_paths(input);
+        let known_paths = claimed.iter().map(PathBuf::as_path).chain(uses.paths()).collect();
+        held.find_earlier_directory(&Directory::of(input.stack), &known_paths, &uses.host_paths);
         let decisions = paths::decide(input, &uses, &held)?;
         let new_host_paths = host_paths::new_host_paths(input, &uses, &held);
         let host_paths = host_paths::locate(input, &new_host_paths)?;

@@ -12,7 +12,7 @@ use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, overlap};
 use crate::disk::Found;
 use crate::facts::Input;
-use crate::intent::Names;
+use crate::intent::{Meaning, Names};
 use crate::marks::{Checkout, Likeness, Marks};
 use crate::notes::WARNING;
 use crate::path_kinds::is_system_path;
@@ -61,7 +61,11 @@ impl Plan<'_> {
                 claims.checkout.locate(&claim.marks, &[]),
             ));
         }
-        if claims.own.is_some() {
+        let here = claims.checkout.path;
+        if claims
+            .own()
+            .is_some_and(|own| own.overlapping(here, path).next().is_some())
+        {
             return Ok(());
         }
         let is_same_path = |claim: &Claim| {
@@ -72,12 +76,18 @@ impl Plan<'_> {
             return Ok(());
         }
         // A bind on a node is found by the end of its path, which another directory's spelling may share by chance.
-        let is_bound = matches!(self.decisions.get(path), Some(Storage::Bind { .. }));
-        let is_guessed = is_bound && !claims.all.is_empty();
-        // A stack from before format version 17 has no claims. Other services in a subdirectory of a project are
-        // probably its tests.
-        let seems_to_be_tests = claims.checkout.is_nested() && self.has_other_services();
-        if is_guessed || seems_to_be_tests {
+        let is_guessed = matches!(
+            self.decisions.get(path),
+            Some(Storage::Bind { source, .. }) if normalize(Path::new(source)) != path
+        );
+        let is_foreign = if claims.all.is_empty() {
+            // A stack from `stack deploy` or from before format version 17 has no claims, so only its services tell.
+            let is_compose = self.input.intent.meaning == Meaning::Compose;
+            self.has_other_services() && (claims.checkout.is_nested() || is_guessed && is_compose)
+        } else {
+            is_guessed || claims.own.is_none() && claims.checkout.is_nested() && self.has_other_services()
+        };
+        if is_foreign {
             return Err(refuse_namesake(self.input, path, None));
         }
         Ok(())
@@ -295,6 +305,16 @@ impl Plan<'_> {
 fn assumed_subdirectory(here: &Path, claimed: &Path) -> PathBuf {
     let steps_up = claimed.components().take_while(|step| *step == Component::ParentDir);
     steps_up.fold(here.to_owned(), |path, _| path.join("unknown"))
+}
+
+/// Returns the local paths that this checkout has claimed, with any of its Compose files.
+pub(super) fn claimed_paths(input: Input<'_>) -> Vec<PathBuf> {
+    let directory = Directory::of(input.stack);
+    let claimed = claims_of(input, &directory)
+        .own()
+        .into_iter()
+        .flat_map(|own| &own.paths);
+    claimed.map(|path| normalize(&directory.path.join(path))).collect()
 }
 
 fn claims_of<'a>(input: Input<'a>, directory: &'a Directory) -> Claims<'a> {

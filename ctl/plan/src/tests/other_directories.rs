@@ -281,3 +281,33 @@ fn stored_claims_keep_their_form() {
     let claims: Vec<Claim> = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&claims).unwrap(), stored);
 }
+
+/// Returns a swarm whose node has released `./postgres/data`, and a client elsewhere that has a clone in `/ci/job`.
+fn released_on_node() -> World {
+    let mut world = World::on_node();
+    world.clone_of("team/shop", "/p/shop");
+    world.clone_of("team/shop", "/ci/job");
+    world.put("/p/shop/postgres/data", Found::Directory);
+    world.up_in("/p/shop", "production", "db: {volumes: [./postgres/data:/d]}");
+    world.swarm.client_node = None;
+    world
+}
+
+#[test]
+fn a_path_does_not_get_a_nodes_directory_that_only_ends_alike() {
+    let tests = "tests: {volumes: [./data:/d]}";
+    let outcome = released_on_node().up_in("/ci/job", "tests", tests);
+    assert!(!outcome.contains("postgres"), "{outcome}");
+
+    let mut world = released_on_node();
+    assert!(is_copy(&world.up_in(
+        "/ci/job/tests",
+        "tests",
+        "lint: {volumes: [./out:/o]}"
+    )));
+    assert_eq!(world.up(tests), NAMESAKE);
+
+    let mut world = released_on_node();
+    world.swarm.claims.clear();
+    assert_eq!(world.up_in("/ci/job/tests", "tests", tests), NAMESAKE);
+}
