@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
+use shoal_api::types::ServiceSpec;
 use shoal_values::refusal::Refusal;
 
 use super::Plan;
 use crate::claims::{Claim, Claims};
-use crate::copies::CopyVolume;
+use crate::copies::{CopyVolume, stack_of_copy};
 use crate::directory::{Directory, normalize, overlap};
 use crate::disk::Found;
 use crate::facts::Input;
@@ -17,6 +18,7 @@ use crate::marks::{Checkout, Likeness, Marks};
 use crate::notes::WARNING;
 use crate::path_kinds::is_system_path;
 use crate::paths::{BindReason, Storage};
+use crate::spec::{binds, mounts, source_path, target_path};
 
 /// A copy that services have written to, and that this checkout's files name by another spelling.
 struct Respelled {
@@ -49,8 +51,44 @@ impl Plan<'_> {
         }
         match respelled.first() {
             Some(found) => Err(refuse_respelled(input, found)),
-            None => Ok(()),
+            None => self.check_no_copy_is_left(claims),
         }
+    }
+
+    /// Refuses to take a service from a written copy to an empty one, unless Git or the directory's identity shows that
+    /// the Compose file is where it was. Otherwise, the file may have moved, and its new path may mean the same data.
+    fn check_no_copy_is_left(&self, claims: Claims<'_>) -> Result<(), Refusal> {
+        let is_in_place = |own: &Claim| claims.checkout.likeness(&own.marks) >= Likeness::SameGitPosition;
+        if claims.all.is_empty() || claims.own().is_some_and(is_in_place) || self.input.intent.one_off.is_some() {
+            return Ok(());
+        }
+        for used in self.uses.all.iter().filter(|used| used.is_released && used.is_writable) {
+            let is_empty_copy =
+                matches!(self.decisions.get(&used.path), Some(Storage::Copy(_))) && !self.has_data(&used.path);
+            if let Some(spec) = used
+                .spec
+                .filter(|spec| is_empty_copy && self.replaces_copy(spec, &used.path))
+            {
+                let path = Directory::of(self.input.stack).relative(&used.path);
+                return Err(Refusal::new(
+                    format!(
+                        "service {} would leave the data that it has written, and start with {} from here",
+                        spec.name,
+                        path.display()
+                    ),
+                    "mount the path as the last release did; or `down` and `fetch` the data that way, put it here, and \
+                     add --use-checkout",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the service mounts the path where its deployed definition has a writable copy.
+    fn replaces_copy(&self, spec: &ServiceSpec, path: &Path) -> bool {
+        let deployed_mounts = self.input.swarm.deployed(&spec.name).into_iter().flat_map(mounts);
+        let mut copies = deployed_mounts.filter(|mount| !mount.read_only && stack_of_copy(&mount.source).is_some());
+        copies.any(|copy| binds(spec).any(|bind| source_path(bind) == path && target_path(bind) == target_path(copy)))
     }
 
     fn check_is_own(&self, claims: Claims<'_>, path: &Path) -> Result<(), Refusal> {

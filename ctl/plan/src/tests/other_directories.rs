@@ -311,3 +311,15 @@ fn a_path_does_not_get_a_nodes_directory_that_only_ends_alike() {
     world.swarm.claims.clear();
     assert_eq!(world.up_in("/ci/job/tests", "tests", tests), NAMESAKE);
 }
+
+#[test]
+fn a_file_that_has_moved_in_an_export_does_not_start_its_service_empty() {
+    let mut world = released("/releases/1", DB, &[]);
+    let refusal = "service shop_db would leave the data that it has written, and start with ../data from here";
+    assert_eq!(world.up_in("/exports/2/deploy", "moved", OUTSIDE), refusal);
+    assert!(is_copy(&world.up_in(
+        "/releases/1",
+        "edited",
+        "db: {volumes: [./new:/d]}"
+    )));
+}
