@@ -145,6 +145,7 @@ impl NewHostPath<'_> {
         // answered.
         if holders.is_empty() {
             self.check_silent_nodes(input, chosen)?;
+            self.check_is_not_local(input)?;
             return Ok(None);
         }
         let is_holder = |node: &str| holders.iter().any(|holder| holder.node_id == node);
@@ -222,6 +223,23 @@ impl NewHostPath<'_> {
             ),
             "run the command again when that node is back, or choose a node with a constraint such as \
              node.hostname==NAME under deploy.placement.constraints",
+        ))
+    }
+
+    /// Fails if a service would read an empty directory, where Compose would show it the files of the client's machine.
+    fn check_is_not_local(&self, input: Input<'_>) -> Result<(), Refusal> {
+        let was_asked = !input.swarm.host_paths.is_empty();
+        let is_local = input.swarm.client_node.is_none() && !input.disk.find(&self.path).is_lacking();
+        if self.is_writable || !was_asked || !is_local || input.intent.meaning == Meaning::Swarm {
+            return Ok(());
+        }
+        Err(Refusal::new(
+            format!(
+                "{} reads {}, which is on this machine but on no node",
+                self.spec.name,
+                self.key()
+            ),
+            "write it as a relative path, so that it is sent, or copy it to a node",
         ))
     }
 

@@ -4,6 +4,7 @@ use shoal_api::types::{HostPath, NodeHostPaths};
 use shoal_syntax::label::{HOME, HOME_PATHS_ON};
 
 use super::fake::World;
+use crate::Found;
 use crate::spec::binds;
 
 const DB: &str = "db: {volumes: [/srv/db:/d]}";
@@ -134,4 +135,14 @@ fn a_read_only_path_that_no_node_has_is_created_on_a_home() {
         assert_eq!(spec.labels[HOME], "true");
         assert!(binds(spec).all(|mount| mount.bind_options.as_ref().unwrap().create_mountpoint));
     }
+}
+
+#[test]
+fn a_path_that_only_the_client_has_is_not_read_as_an_empty_directory() {
+    let mut world = with_answers(World::elsewhere(), ["-", "-"]);
+    world.put("/srv/db", Found::Directory);
+    assert_eq!(
+        place(world, "db: {volumes: [/srv/db:/d:ro]}"),
+        "shop_db reads /srv/db, which is on this machine but on no node"
+    );
 }
