@@ -14,6 +14,7 @@ use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService, default_image_name};
 use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
+use shoal_plan::one_off::may_be_template;
 use shoal_plan::{Builds, ImageUpdates, Intent, Names, image_deployed_at};
 use shoal_syntax::label::{COMPOSE_CONTAINER, ONE_OFF_OF, STOPPED};
 
@@ -370,8 +371,8 @@ impl KeptImages<'_> {
         if is_same { Some(deployed) } else { None }
     }
 
-    /// Returns any deployed service of the project that has the same image as this one. Outside the files, a stopped
-    /// one does not count, because it may be the template of a one-off task.
+    /// Returns any deployed service of the project that has the same image as this one. A one-off task and its
+    /// template do not count.
     fn deployed_sibling(&self, service: &StackService) -> Option<&Service> {
         self.known.services.iter().find(|deployed| {
             let labels = &deployed.spec.labels;
@@ -380,7 +381,8 @@ impl KeptImages<'_> {
                 .services
                 .iter()
                 .any(|other| other.spec.name == deployed.spec.name);
-            let is_lasting = is_in_files || !(labels.contains_key(STOPPED) || labels.contains_key(ONE_OFF_OF));
+            let is_template = labels.contains_key(STOPPED) && may_be_template(&deployed.spec.name);
+            let is_lasting = is_in_files || !(is_template || labels.contains_key(ONE_OFF_OF));
             is_lasting && labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL)
         })
     }
