@@ -69,10 +69,11 @@ create_laptop() {
 # Writes what a hosting provider would into the upper layer of a host's root.
 configure() {
     local etc=$state/$1/upper/etc
-    mkdir -p "$state/$1"/{work,root} "$etc"/{ssh/sshd_config.d,sudoers.d}
+    mkdir -p "$state/$1"/{work,root} "$etc"/{apt,ssh/sshd_config.d,sudoers.d}
     echo "$1" >"$etc/hostname"
     printf '127.0.0.1 localhost\n127.0.1.1 %s\n' "$1" >"$etc/hosts"
     : >"$etc/resolv.conf"
+    : >"$etc/apt/sources.list"
     tr -d - </proc/sys/kernel/random/uuid >"$etc/machine-id"
     echo "admin ALL=(ALL:ALL) $2ALL" >"$etc/sudoers.d/admin"
     ssh-keygen -q -t ed25519 -N '' -f "$etc/ssh/ssh_host_ed25519_key"

@@ -28,8 +28,8 @@ step "start a service on the worker"
 mkdir "$home/web"
 cp "$(command -v busybox)" "$home/web"
 echo hello >"$home/web/index.html"
-tar -C "$home/web" -cf "$home/web.tar" .
-shoal import "$home/web.tar" web >/dev/null
+printf 'FROM scratch\nCOPY . /\n' >"$home/web/Dockerfile"
+shoal build --quiet --tag web "$home/web" >/dev/null
 shoal service create --quiet --name web --publish 8080:80 --constraint node.hostname==host2 --stop-signal KILL \
     web /busybox httpd -f -h / >/dev/null
 eventually answers host1
