@@ -45,7 +45,8 @@ step "build, installs and lints"
 # The build needs only a C compiler, so the rest is installed meanwhile.
 command -v cc >/dev/null || tests/scripts/install-packages.sh
 mkdir -p target
-(tests/scripts/install-packages.sh && tests/scripts/install-tools.sh && tests/scripts/lint.sh) >target/lint.log 2>&1 &
+(tests/scripts/install-packages.sh && tests/scripts/install-tools.sh && tests/scripts/debian-root.sh --minimal &&
+    tests/scripts/lint.sh) >target/lint.log 2>&1 &
 lints=$!
 failed=()
 build || failed+=(build)
@@ -80,6 +81,8 @@ run_tests_of_other_programs() {
     else
         echo "SKIPPED, because these programs are installed with micromamba, which is missing"
     fi
+    step "hosts with sshd"
+    tests/hosts/short.sh || status=1
     step dashboard
     SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug npm --prefix ctl/ui test || status=1
     return $status
@@ -90,7 +93,7 @@ run_tests_of_other_programs >target/other-tests.log 2>&1 &
 others=$!
 # Most tests wait for much of their time. More of them than this would only add the load of idle daemons.
 run_tests $(($(nproc) + 2)) || failed+=(tests)
-wait $others || failed+=("Traefik, buildx, Compose, SeaweedFS or the dashboard")
+wait $others || failed+=("Traefik, buildx, Compose, SeaweedFS, the hosts with sshd or the dashboard")
 cat target/other-tests.log
 
 step leftovers
