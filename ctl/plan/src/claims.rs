@@ -68,6 +68,12 @@ impl<'a> Claims<'a> {
         self.own.map(|index| &self.all[index])
     }
 
+    /// Returns whether Git or the directory's identity shows that this checkout is where its claim was made.
+    pub(crate) fn is_in_place(self) -> bool {
+        self.own()
+            .is_some_and(|own| self.checkout.likeness(&own.marks) >= Likeness::SameGitPosition)
+    }
+
     pub(crate) fn others(self) -> impl Iterator<Item = &'a Claim> {
         let indexed = self.all.iter().enumerate();
         indexed

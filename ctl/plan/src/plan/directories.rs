@@ -14,7 +14,7 @@ use crate::directory::{Directory, normalize, overlap};
 use crate::disk::Found;
 use crate::facts::Input;
 use crate::intent::{Meaning, Names};
-use crate::marks::{Checkout, Likeness, Marks};
+use crate::marks::{Checkout, Marks};
 use crate::notes::WARNING;
 use crate::path_kinds::is_system_path;
 use crate::paths::{BindReason, Storage};
@@ -58,8 +58,7 @@ impl Plan<'_> {
     /// Refuses to take a service from a written copy to an empty one, unless Git or the directory's identity shows that
     /// the Compose file is where it was. Otherwise, the file may have moved, and its new path may mean the same data.
     fn check_no_copy_is_left(&self, claims: Claims<'_>) -> Result<(), Refusal> {
-        let is_in_place = |own: &Claim| claims.checkout.likeness(&own.marks) >= Likeness::SameGitPosition;
-        if claims.all.is_empty() || claims.own().is_some_and(is_in_place) || self.input.intent.one_off.is_some() {
+        if claims.all.is_empty() || claims.is_in_place() || self.input.intent.one_off.is_some() {
             return Ok(());
         }
         for used in self.uses.all.iter().filter(|used| used.is_released && used.is_writable) {
@@ -207,7 +206,7 @@ impl Plan<'_> {
             } else {
                 claims.checkout.locate(&claim.marks, &paths)
             };
-            if located.is_none() && claims.own == Some(index) {
+            if located.is_none() && claims.own == Some(index) && claims.is_in_place() {
                 continue;
             }
             for claimed in &claim.written {

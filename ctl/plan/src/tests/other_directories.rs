@@ -277,7 +277,7 @@ fn a_stack_without_claims_is_kept_from_the_tests_below_it() {
 
 #[test]
 fn stored_claims_keep_their_form() {
-    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"git":{"repository":"shop","path":"deploy"},"nesting":"deploy"},"paths":["./data"],"written":["./data"]}]"#;
+    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"services":"56ef","git":{"repository":"shop","owner":"team","path":"deploy"},"nesting":"deploy"},"paths":["./data"],"written":["./data"]}]"#;
     let claims: Vec<Claim> = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&claims).unwrap(), stored);
 }
