@@ -119,8 +119,9 @@ impl Plan<'_> {
         );
         let is_foreign = if claims.all.is_empty() {
             // A stack from `stack deploy` or from before format version 17 has no claims, so only its services tell.
-            let is_compose = self.input.intent.meaning == Meaning::Compose;
-            self.has_other_services() && (claims.checkout.is_nested() || is_guessed && is_compose)
+            // `shoal up` may add or drop some.
+            let is_doubtful = self.input.intent.meaning == Meaning::Compose || !self.has_deployed_service();
+            self.has_other_services() && (claims.checkout.is_nested() || is_guessed && is_doubtful)
         } else {
             is_guessed || claims.own.is_none() && claims.checkout.is_nested() && self.has_other_services()
         };
@@ -128,6 +129,14 @@ impl Plan<'_> {
             return Err(refuse_namesake(self.input, path, None));
         }
         Ok(())
+    }
+
+    fn has_deployed_service(&self) -> bool {
+        let Input { stack, swarm, .. } = self.input;
+        stack
+            .services
+            .iter()
+            .any(|service| swarm.deployed(&service.spec.name).is_some())
     }
 
     /// Returns whether the files and the swarm disagree on which services the stack has.
@@ -305,7 +314,9 @@ impl Plan<'_> {
             let is_claimed_by_other = claims
                 .others()
                 .any(|claim| claim.overlapping(&directory.path, path).next().is_some());
-            if is_claimed_by_other && !may_take {
+            // The command has checked only the paths that it uses.
+            let is_foreign = !intent.uses_checkout && self.has_data(path) && self.check_is_own(claims, path).is_err();
+            if is_foreign || is_claimed_by_other && !may_take {
                 continue;
             }
             for other in &mut all {

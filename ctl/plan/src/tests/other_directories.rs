@@ -313,6 +313,16 @@ fn a_path_does_not_get_a_nodes_directory_that_only_ends_alike() {
 }
 
 #[test]
+fn a_command_claims_no_data_that_it_has_not_checked() {
+    let services = "tests: {volumes: [./data:/d]}\nlint: {init: true}";
+    let mut world = released_on_node();
+    world.intent.selected = Some(["shop_lint".to_owned()].into());
+    assert_ne!(world.up_in("/ci/job/tests", "tests", services), NAMESAKE);
+    world.intent.selected = None;
+    assert_eq!(world.up(services), NAMESAKE);
+}
+
+#[test]
 fn a_file_that_has_moved_in_an_export_does_not_start_its_service_empty() {
     let mut world = released("/releases/1", DB, &[]);
     let refusal = "service shop_db would leave the data that it has written, and start with ../data from here";
