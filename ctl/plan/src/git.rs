@@ -14,16 +14,17 @@ pub(crate) struct GitPosition {
     /// The last part of the URL of the remote `origin`, without `.git`. A repository without that remote has the name of
     /// its directory, which is what its clones see.
     repository: String,
-    /// The part of that URL before the name, such as a team. Empty unless the remote is on a server.
-    owner: String,
+    /// The path in that URL before the name, such as a team. Empty unless the remote is on a server.
+    owner: PathBuf,
     /// The path from the root of the working tree.
     pub(crate) path: PathBuf,
 }
 
 impl GitPosition {
     pub(crate) fn is_in_repository_of(&self, other: &Self) -> bool {
-        let have_two_owners = !self.owner.is_empty() && !other.owner.is_empty() && self.owner != other.owner;
-        self.repository == other.repository && !have_two_owners
+        // A server may put a prefix before the owner in its HTTPS or its SSH addresses.
+        let is_same_owner = self.owner.ends_with(&other.owner) || other.owner.ends_with(&self.owner);
+        self.repository == other.repository && is_same_owner
     }
 }
 
@@ -42,7 +43,7 @@ pub(crate) fn position(disk: &dyn Disk, directory: &Path) -> Option<GitPosition>
     let (owner, repository) = owner_and_name(origin_url(&config).unwrap_or(&own_location));
     Some(GitPosition {
         repository: repository.to_owned(),
-        owner: owner.to_lowercase(),
+        owner,
         path: directory.strip_prefix(root).ok()?.to_owned(),
     })
 }
@@ -75,13 +76,57 @@ fn origin_url(config: &str) -> Option<&str> {
 }
 
 /// Returns `team` and `shop` for `git@example.com:team/shop.git`. A local path, such as `/home/alice/shop/.git`, has no owner.
-fn owner_and_name(location: &str) -> (&str, &str) {
-    let is_on_server = location.contains(':') && !location.starts_with("file:");
+fn owner_and_name(location: &str) -> (PathBuf, &str) {
     let location = location
         .trim_end_matches(['/', '.'])
         .trim_end_matches(".git")
         .trim_end_matches('/');
-    let mut parts = location.rsplit(['/', ':']);
-    let name = parts.next().unwrap_or_default();
-    (parts.next().filter(|_| is_on_server).unwrap_or_default(), name)
+    let name = location.rsplit(['/', ':']).next().unwrap_or_default();
+    let path_on_server = match location.split_once("://") {
+        Some(("file", _)) => None,
+        Some((_, address)) => address.split_once('/'),
+        None => location.split_once(':'),
+    };
+    let owner = path_on_server
+        .and_then(|(_, path)| path.strip_suffix(name))
+        .unwrap_or_default();
+    // Azure DevOps has `_git` only in its HTTPS addresses.
+    let parts = owner.split('/').filter(|part| !part.is_empty() && *part != "_git");
+    (parts.map(str::to_lowercase).collect(), name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn are_same(first: &str, second: &str) -> bool {
+        let [first, second] = [first, second].map(|location| {
+            let (owner, name) = owner_and_name(location);
+            GitPosition {
+                repository: name.to_owned(),
+                owner,
+                path: PathBuf::new(),
+            }
+        });
+        first.is_in_repository_of(&second)
+    }
+
+    #[test]
+    fn the_addresses_of_one_repository_match_and_those_of_two_do_not() {
+        for (first, second, expected) in [
+            ("git@h:team/shop.git", "https://ci:token@h/Team/shop", true),
+            ("ssh://git@h:7999/team/shop.git", "https://h/scm/team/shop.git", true),
+            ("git@h:v3/org/shop/deploy", "https://org@h/org/shop/_git/deploy", true),
+            ("git@h:team/shop.git", "/home/alice/shop/.git", true),
+            ("git@h:team/shop.git", "git@h:team/blog.git", false),
+            ("git@h:shop/infra/deploy.git", "git@h:blog/infra/deploy.git", false),
+            (
+                "https://h/org/shop/_git/deploy",
+                "https://h/org/blog/_git/deploy",
+                false,
+            ),
+        ] {
+            assert_eq!(are_same(first, second), expected, "{first} {second}");
+        }
+    }
 }
