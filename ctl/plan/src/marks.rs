@@ -21,6 +21,7 @@ use crate::directory::{normalize, overlap, short_digest};
 use crate::disk::{Disk, Found};
 use crate::git::{self, GitPosition};
 use crate::limits::{MARKS_MAX, OUTER_DIRECTORIES_MAX};
+use crate::template_name::may_be_template;
 
 /// What the checkouts of one project directory have shown. Its JSON form is stored data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -199,6 +200,7 @@ impl<'a> Checkout<'a> {
     fn services(self) -> Option<String> {
         let stack = self.stack?;
         let active = stack.services.iter().map(|service| &service.spec.name);
+        let active = active.filter(|name| !may_be_template(name));
         let names: BTreeSet<&str> = active.chain(&stack.inactive_services).map(String::as_str).collect();
         Some(short_digest(&Vec::from_iter(names).join(" ")))
     }

@@ -19,6 +19,7 @@ use self::settings::Settings;
 use crate::facts::SwarmFacts;
 use crate::life_cycle::ContainerIdentity;
 use crate::spec::{container, mounts};
+use crate::template_name;
 
 pub(crate) use dependencies::check_dependencies;
 pub use dependencies::check_dependency_settings;
@@ -26,23 +27,13 @@ pub use dependencies::check_dependency_settings;
 /// The longest name of a service.
 const NAME_LENGTH_MAX: usize = 63;
 
-/// What stands between the service's name and the suffix in the name of a template.
-const INFIX: &str = "-run-";
-
-/// Returns whether a service is named as templates are.
-#[must_use]
-pub fn may_be_template(service: &str) -> bool {
-    let suffix = service.rsplit_once(INFIX).map(|(_, suffix)| suffix);
-    suffix.is_some_and(|suffix| suffix.bytes().all(|byte| byte.is_ascii_hexdigit()))
-}
-
 /// Adds the template for a service, and returns its name. `suffix` is a hexadecimal number that makes that name unique.
 pub fn add_template(stack: &mut Stack, service: &str, suffix: &str) -> Option<String> {
     let mut template = stack.services.iter().find(|other| other.spec.name == service)?.clone();
     template.pre_start.clear();
     template.is_implied_job = false;
     let spec = &mut template.spec;
-    let ending = format!("{INFIX}{suffix}");
+    let ending = template_name::ending(suffix);
     spec.name = service
         .chars()
         .take(NAME_LENGTH_MAX - ending.len())

@@ -14,7 +14,7 @@ use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService, default_image_name};
 use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
-use shoal_plan::one_off::may_be_template;
+use shoal_plan::may_be_template;
 use shoal_plan::{Builds, ImageUpdates, Intent, Names, image_deployed_at};
 use shoal_syntax::label::{COMPOSE_CONTAINER, ONE_OFF_OF, STOPPED};
 
