@@ -5,7 +5,7 @@
 //!
 //! Invariant: a directory gets data that it has not claimed only with `--use-checkout`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -22,8 +22,8 @@ pub struct Claim {
     pub(crate) marks: Marks,
     /// As its files spell them, such as `./data`.
     pub(crate) paths: BTreeSet<PathBuf>,
-    /// Those of the paths that services can write to.
-    pub(crate) written: BTreeSet<PathBuf>,
+    /// Those of the paths that services can write to, each with its mounts as `SERVICE:TARGET`.
+    pub(crate) written: BTreeMap<PathBuf, BTreeSet<String>>,
 }
 
 impl Claim {

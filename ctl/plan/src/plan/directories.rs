@@ -4,12 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
-use shoal_api::types::ServiceSpec;
 use shoal_values::refusal::Refusal;
 
 use super::Plan;
 use crate::claims::{Claim, Claims};
-use crate::copies::{CopyVolume, stack_of_copy};
+use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, overlap};
 use crate::disk::Found;
 use crate::facts::Input;
@@ -18,7 +17,8 @@ use crate::marks::{Checkout, Marks};
 use crate::notes::WARNING;
 use crate::path_kinds::is_system_path;
 use crate::paths::{BindReason, Storage};
-use crate::spec::{binds, mounts, source_path, target_path};
+use crate::spec::{binds, target_path};
+use crate::template_name::service_of;
 
 /// A copy that services have written to, and that this checkout's files name by another spelling.
 struct Respelled {
@@ -49,45 +49,49 @@ impl Plan<'_> {
                 check_namesake(input, path)?;
             }
         }
-        match respelled.first() {
-            Some(found) => Err(refuse_respelled(input, found)),
-            None => self.check_no_copy_is_left(claims),
+        if let Some(found) = respelled.first() {
+            return Err(refuse_respelled(input, found));
+        }
+        match self.replaced_paths(claims).first() {
+            Some((claimed, path)) => Err(refuse_replaced(claimed, path)),
+            None => Ok(()),
         }
     }
 
-    /// Refuses to take a service from a written copy to an empty one, unless Git or the directory's identity shows that
-    /// the Compose file is where it was. Otherwise, the file may have moved, and its new path may mean the same data.
-    fn check_no_copy_is_left(&self, claims: Claims<'_>) -> Result<(), Refusal> {
-        if claims.all.is_empty() || claims.is_in_place() || self.input.intent.one_off.is_some() {
-            return Ok(());
+    /// Finds the empty copies that a service would mount in place of a path that it has written, as pairs of that path
+    /// and the new one. The Compose file may have moved, and then both mean the same data. There are none if Git or the
+    /// directory's identity shows that the file is where it was.
+    fn replaced_paths<'c>(&self, claims: Claims<'c>) -> Vec<(&'c PathBuf, PathBuf)> {
+        if claims.is_in_place() {
+            return Vec::new();
         }
-        for used in self.uses.all.iter().filter(|used| used.is_released && used.is_writable) {
-            let is_empty_copy =
-                matches!(self.decisions.get(&used.path), Some(Storage::Copy(_))) && !self.has_data(&used.path);
-            if let Some(spec) = used
-                .spec
-                .filter(|spec| is_empty_copy && self.replaces_copy(spec, &used.path))
-            {
-                let path = Directory::of(self.input.stack).relative(&used.path);
-                return Err(Refusal::new(
-                    format!(
-                        "service {} would leave the data that it has written, and start with {} from here",
-                        spec.name,
-                        path.display()
-                    ),
-                    "mount the path as the last release did; or `down` and `fetch` the data that way, put it here, and \
-                     add --use-checkout",
-                ));
+        let directory = Directory::of(self.input.stack);
+        let is_empty_copy =
+            |path: &&PathBuf| matches!(self.decisions.get(*path), Some(Storage::Copy(_))) && !self.has_data(path);
+        let mut found = Vec::new();
+        for path in self.used_paths().filter(is_empty_copy) {
+            let spelling = directory.relative(path);
+            let mounts = self.writable_mounts(path);
+            for (claimed, earlier_mounts) in claims.all.iter().flat_map(|claim| &claim.written) {
+                if *claimed != spelling && !earlier_mounts.is_disjoint(&mounts) {
+                    found.push((claimed, spelling.clone()));
+                }
             }
         }
-        Ok(())
+        found
     }
 
-    /// Returns whether the service mounts the path where its deployed definition has a writable copy.
-    fn replaces_copy(&self, spec: &ServiceSpec, path: &Path) -> bool {
-        let deployed_mounts = self.input.swarm.deployed(&spec.name).into_iter().flat_map(mounts);
-        let mut copies = deployed_mounts.filter(|mount| !mount.read_only && stack_of_copy(&mount.source).is_some());
-        copies.any(|copy| binds(spec).any(|bind| source_path(bind) == path && target_path(bind) == target_path(copy)))
+    /// Returns the writable mounts of a path, as `SERVICE:TARGET`.
+    fn writable_mounts(&self, path: &Path) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        for spec in self.input.stack.services.iter().map(|service| &service.spec) {
+            for bind in binds(spec).filter(|bind| !bind.read_only) {
+                if self.uses.path_of(bind).is_some_and(|mounted| mounted == path) {
+                    found.insert(format!("{}:{}", service_of(&spec.name), target_path(bind).display()));
+                }
+            }
+        }
+        found
     }
 
     fn check_is_own(&self, claims: Claims<'_>, path: &Path) -> Result<(), Refusal> {
@@ -218,7 +222,7 @@ impl Plan<'_> {
             if located.is_none() && claims.own == Some(index) && claims.is_in_place() {
                 continue;
             }
-            for claimed in &claim.written {
+            for claimed in claim.written.keys() {
                 let there = located.clone().unwrap_or_else(|| assumed_subdirectory(here, claimed));
                 let real = normalize(&there.join(claimed));
                 let own_meaning = normalize(&here.join(claimed));
@@ -267,17 +271,22 @@ impl Plan<'_> {
     /// Warns of each copy that `--use-checkout` leaves behind.
     pub(super) fn warn_of_abandoned_copies(&self) -> Vec<String> {
         let directory = Directory::of(self.input.stack);
-        let warn = |found: Respelled| {
+        let claims = claims_of(self.input, &directory);
+        let mut abandoned = BTreeSet::new();
+        for found in self.respelled(claims) {
+            abandoned.insert((found.claimed, directory.relative(&found.path)));
+        }
+        for (claimed, path) in self.replaced_paths(claims) {
+            abandoned.insert((claimed.clone(), path));
+        }
+        let warn = |(claimed, path): (PathBuf, PathBuf)| {
             format!(
                 "{WARNING}{} starts with the files here; what services have written stays in the swarm's copy of {}",
-                directory.relative(&found.path).display(),
-                found.claimed.display()
+                path.display(),
+                claimed.display()
             )
         };
-        self.respelled(claims_of(self.input, &directory))
-            .into_iter()
-            .map(warn)
-            .collect()
+        abandoned.into_iter().map(warn).collect()
     }
 
     /// Returns the claims that the managers must store before the release, or `None` if they stay as they are.
@@ -325,7 +334,8 @@ impl Plan<'_> {
             }
             own.paths.insert(directory.relative(path));
             if self.uses.is_written(path) {
-                own.written.insert(directory.relative(path));
+                let known = own.written.entry(directory.relative(path)).or_default();
+                known.extend(self.writable_mounts(path));
             }
         }
         claims.checkout.leave_marks(&mut own.marks, &stack.file);
@@ -418,6 +428,17 @@ fn refuse_namesake(input: Input<'_>, path: &Path, other_directory: Option<PathBu
         format!(
             "for separate data, use another --project-name; {share}if this is the same project, and its files are up \
              to date, run `up` with --use-checkout"
+        ),
+    )
+}
+
+fn refuse_replaced(claimed: &Path, path: &Path) -> Refusal {
+    let (claimed, path) = (claimed.display(), path.display());
+    Refusal::new(
+        format!("{path} would take the place of {claimed}, but would lack what the services have written there"),
+        format!(
+            "for separate data, use another --project-name; to keep the data, `down` and `fetch` it with the files that \
+             mount {claimed}, put it in {path}, and add --use-checkout"
         ),
     )
 }

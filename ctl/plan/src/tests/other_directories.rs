@@ -277,7 +277,7 @@ fn a_stack_without_claims_is_kept_from_the_tests_below_it() {
 
 #[test]
 fn stored_claims_keep_their_form() {
-    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"services":"56ef","git":{"repository":"shop","owner":"team","path":"deploy"},"nesting":"deploy"},"paths":["./data"],"written":["./data"]}]"#;
+    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"services":"56ef","git":{"repository":"shop","owner":"team","path":"deploy"},"nesting":"deploy"},"paths":["./data"],"written":{"./data":["shop_db:/d"]}}]"#;
     let claims: Vec<Claim> = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&claims).unwrap(), stored);
 }
@@ -325,8 +325,10 @@ fn a_command_claims_no_data_that_it_has_not_checked() {
 #[test]
 fn a_file_that_has_moved_in_an_export_does_not_start_its_service_empty() {
     let mut world = released("/releases/1", DB, &[]);
-    let refusal = "service shop_db would leave the data that it has written, and start with ../data from here";
+    let refusal = "../data would take the place of ./data, but would lack what the services have written there";
     assert_eq!(world.up_in("/exports/2/deploy", "moved", OUTSIDE), refusal);
+    world.down();
+    assert_eq!(world.up(OUTSIDE), refusal);
     assert!(is_copy(&world.up_in(
         "/releases/1",
         "edited",
