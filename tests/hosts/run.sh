@@ -32,6 +32,9 @@ managers() { shoal node ls --quiet --filter role=manager | wc -l; }
 containers() { on_each "shoal ps -q --filter name=shop_ | sort | xargs -r shoal inspect --format '{{.Name}} {{.State.Pid}}'"; }
 daemons() { on_each pgrep -fx /usr/bin/shoald; }
 database_host() { shoal service ps --filter desired-state=running --format '{{.Node}}' shop_db; }
+runs_away_from() {
+    shoal service ps --filter desired-state=running --format '{{.Node}} {{.CurrentState}}' "$2" | grep -v "^$1 " | grep -q Running
+}
 purge() { on "$1" 'dpkg --purge shoal' >/dev/null; }
 
 # Usage: api ADDRESS CURL_ARGUMENT...
@@ -209,6 +212,7 @@ lose_holder() {
     local holder
     holder=$(holders "$floating" "${survivors[@]}")
     equal "$(wc -w <<<"$holder")" 1
+    eventually runs_away_from "$lost" shop_redis
     place_order "$floating"
     if $is_vm; then return; fi
 
