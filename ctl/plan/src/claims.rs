@@ -22,8 +22,10 @@ pub struct Claim {
     pub(crate) marks: Marks,
     /// As its files spell them, such as `./data`.
     pub(crate) paths: BTreeSet<PathBuf>,
-    /// Those of the paths that services can write to, each with its mounts as `SERVICE:TARGET`.
-    pub(crate) written: BTreeMap<PathBuf, BTreeSet<String>>,
+    /// Those of the paths that services can write to.
+    pub(crate) written: BTreeSet<PathBuf>,
+    /// The real path of each one that is a bind mount on a node.
+    pub(crate) bound: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl Claim {
@@ -37,6 +39,7 @@ impl Claim {
     pub(crate) fn give_up(&mut self, claimed: &Path) {
         self.paths.remove(claimed);
         self.written.remove(claimed);
+        self.bound.remove(claimed);
     }
 }
 

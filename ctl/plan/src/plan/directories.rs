@@ -17,8 +17,6 @@ use crate::marks::{Checkout, Marks};
 use crate::notes::WARNING;
 use crate::path_kinds::is_system_path;
 use crate::paths::{BindReason, Storage};
-use crate::spec::{binds, target_path};
-use crate::template_name::service_of;
 
 /// A copy that services have written to, and that this checkout's files name by another spelling.
 struct Respelled {
@@ -58,37 +56,28 @@ impl Plan<'_> {
         }
     }
 
-    /// Finds the empty copies that a service would mount in place of a path that it has written, as pairs of that path
-    /// and the new one. The Compose file may have moved, and then both mean the same data. There are none if Git or the
-    /// directory's identity shows that the file is where it was.
+    /// Finds the empty copies that seem to replace a written path, as pairs of that path and the new one. If a Compose
+    /// file has moved, `./data` becomes `../data` or `./docker/data`. Without Git, only the common name shows that.
     fn replaced_paths<'c>(&self, claims: Claims<'c>) -> Vec<(&'c PathBuf, PathBuf)> {
-        if claims.is_in_place() {
-            return Vec::new();
-        }
         let directory = Directory::of(self.input.stack);
         let is_empty_copy =
             |path: &&PathBuf| matches!(self.decisions.get(*path), Some(Storage::Copy(_))) && !self.has_data(path);
+        let is_dropped = |claimed: &&PathBuf| !self.decisions.contains_key(&normalize(&directory.path.join(claimed)));
         let mut found = Vec::new();
-        for path in self.used_paths().filter(is_empty_copy) {
-            let spelling = directory.relative(path);
-            let mounts = self.writable_mounts(path);
-            for (claimed, earlier_mounts) in claims.all.iter().flat_map(|claim| &claim.written) {
-                if *claimed != spelling && !earlier_mounts.is_disjoint(&mounts) {
-                    found.push((claimed, spelling.clone()));
-                }
+        for (index, claim) in claims.all.iter().enumerate() {
+            let is_located = if claims.own == Some(index) {
+                claims.is_in_place()
+            } else {
+                claims.checkout.locate(&claim.marks, &[]).is_some()
+            };
+            if is_located {
+                continue;
             }
-        }
-        found
-    }
-
-    /// Returns the writable mounts of a path, as `SERVICE:TARGET`.
-    fn writable_mounts(&self, path: &Path) -> BTreeSet<String> {
-        let mut found = BTreeSet::new();
-        for spec in self.input.stack.services.iter().map(|service| &service.spec) {
-            for bind in binds(spec).filter(|bind| !bind.read_only) {
-                if self.uses.path_of(bind).is_some_and(|mounted| mounted == path) {
-                    found.insert(format!("{}:{}", service_of(&spec.name), target_path(bind).display()));
-                }
+            // Unused paths count too, because the command would put this checkout on record.
+            for path in self.decisions.keys().filter(is_empty_copy) {
+                let dropped = claim.written.iter().filter(is_dropped);
+                let namesakes = dropped.filter(|claimed| claimed.file_name() == path.file_name());
+                found.extend(namesakes.map(|claimed| (claimed, directory.relative(path))));
             }
         }
         found
@@ -102,29 +91,27 @@ impl Plan<'_> {
                 claims.checkout.locate(&claim.marks, &[]),
             ));
         }
-        let here = claims.checkout.path;
-        if claims
-            .own()
-            .is_some_and(|own| own.overlapping(here, path).next().is_some())
-        {
-            return Ok(());
-        }
+        // A bind on a node is found by the end of its path, which another directory's spelling may share by chance.
+        let guess = match self.decisions.get(path) {
+            Some(Storage::Bind { source, .. }) => Some(normalize(Path::new(source))).filter(|real| real != path),
+            Some(Storage::Copy(_) | Storage::Immutable { .. }) | None => None,
+        };
+        let confirms = |claim: &Claim, base: &Path| {
+            let has_bound = |real: &PathBuf| claim.bound.values().any(|bound| overlap(bound, real));
+            claim.overlapping(base, path).next().is_some() && guess.as_ref().is_none_or(has_bound)
+        };
         let is_same_path = |claim: &Claim| {
             let there = claims.checkout.locate(&claim.marks, &[path]);
-            there.is_some_and(|there| claim.overlapping(&there, path).next().is_some())
+            there.is_some_and(|there| confirms(claim, &there))
         };
-        if claims.all.iter().any(is_same_path) {
+        if claims.own().is_some_and(|own| confirms(own, claims.checkout.path)) || claims.all.iter().any(is_same_path) {
             return Ok(());
         }
-        // A bind on a node is found by the end of its path, which another directory's spelling may share by chance.
-        let is_guessed = matches!(
-            self.decisions.get(path),
-            Some(Storage::Bind { source, .. }) if normalize(Path::new(source)) != path
-        );
+        let is_guessed = guess.is_some();
         let is_foreign = if claims.all.is_empty() {
             // A stack from `stack deploy` or from before format version 17 has no claims, so only its services tell.
             // `shoal up` may add or drop some.
-            let is_doubtful = self.input.intent.meaning == Meaning::Compose || !self.has_deployed_service();
+            let is_doubtful = self.input.intent.meaning == Meaning::Compose || !self.is_of_deployed_service(path);
             self.has_other_services() && (claims.checkout.is_nested() || is_guessed && is_doubtful)
         } else {
             is_guessed || claims.own.is_none() && claims.checkout.is_nested() && self.has_other_services()
@@ -135,12 +122,10 @@ impl Plan<'_> {
         Ok(())
     }
 
-    fn has_deployed_service(&self) -> bool {
-        let Input { stack, swarm, .. } = self.input;
-        stack
-            .services
-            .iter()
-            .any(|service| swarm.deployed(&service.spec.name).is_some())
+    /// Returns whether the files give the path to a service that the swarm has.
+    fn is_of_deployed_service(&self, path: &Path) -> bool {
+        let mut users = self.uses.at_or_below(path).filter_map(|used| used.spec);
+        users.any(|spec| self.input.swarm.deployed(&spec.name).is_some())
     }
 
     /// Returns whether the files and the swarm disagree on which services the stack has.
@@ -222,7 +207,7 @@ impl Plan<'_> {
             if located.is_none() && claims.own == Some(index) && claims.is_in_place() {
                 continue;
             }
-            for claimed in claim.written.keys() {
+            for claimed in &claim.written {
                 let there = located.clone().unwrap_or_else(|| assumed_subdirectory(here, claimed));
                 let real = normalize(&there.join(claimed));
                 let own_meaning = normalize(&here.join(claimed));
@@ -333,9 +318,11 @@ impl Plan<'_> {
                 taken.iter().for_each(|claimed| other.give_up(claimed));
             }
             own.paths.insert(directory.relative(path));
+            if let Storage::Bind { source, .. } = storage {
+                own.bound.insert(directory.relative(path), normalize(Path::new(source)));
+            }
             if self.uses.is_written(path) {
-                let known = own.written.entry(directory.relative(path)).or_default();
-                known.extend(self.writable_mounts(path));
+                own.written.insert(directory.relative(path));
             }
         }
         claims.checkout.leave_marks(&mut own.marks, &stack.file);

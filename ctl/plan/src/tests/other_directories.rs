@@ -277,7 +277,7 @@ fn a_stack_without_claims_is_kept_from_the_tests_below_it() {
 
 #[test]
 fn stored_claims_keep_their_form() {
-    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"services":"56ef","git":{"repository":"shop","owner":"team","path":"deploy"},"nesting":"deploy"},"paths":["./data"],"written":{"./data":["shop_db:/d"]}}]"#;
+    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"services":"56ef","git":{"repository":"shop","owner":"team","path":"deploy"},"nesting":"deploy"},"paths":["./data"],"written":["./data"],"bound":{"./data":"/srv/shop/data"}}]"#;
     let claims: Vec<Claim> = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&claims).unwrap(), stored);
 }
@@ -328,10 +328,24 @@ fn a_file_that_has_moved_in_an_export_does_not_start_its_service_empty() {
     let refusal = "../data would take the place of ./data, but would lack what the services have written there";
     assert_eq!(world.up_in("/exports/2/deploy", "moved", OUTSIDE), refusal);
     world.down();
-    assert_eq!(world.up(OUTSIDE), refusal);
+    assert_eq!(world.up("renamed: {volumes: [../data:/other]}"), refusal);
+    world.intent.selected = Some(["shop_web".to_owned()].into());
+    assert_eq!(world.up(&format!("{OUTSIDE}\nweb: {{init: true}}")), refusal);
+    world.intent.selected = None;
     assert!(is_copy(&world.up_in(
         "/releases/1",
         "edited",
         "db: {volumes: [./new:/d]}"
     )));
+}
+
+#[test]
+fn a_claim_from_before_a_bind_does_not_confirm_it() {
+    let tests = "tests: {volumes: [./data:/d]}";
+    let mut world = released("/ci/job/tests", tests, &["/p/shop", "/ci/job"]);
+    world.swarm.client_node = Some("a".to_owned());
+    world.put("/p/shop/postgres/data", Found::Directory);
+    world.up_in("/p/shop", "production", "db: {volumes: [./postgres/data:/d]}");
+    world.swarm.client_node = None;
+    assert_eq!(world.up_in("/ci/job/tests", "production", tests), NAMESAKE);
 }
