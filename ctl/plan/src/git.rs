@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::directory::normalize;
 use crate::disk::{Disk, Found};
 
+/// What Azure DevOps and Bitbucket put into only the HTTPS or only the SSH address of a repository.
+const ROUTING_PARTS: [&str; 3] = ["_git", "v3", "scm"];
+
 /// A place that is the same in every clone and worktree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -22,8 +25,8 @@ pub(crate) struct GitPosition {
 
 impl GitPosition {
     pub(crate) fn is_in_repository_of(&self, other: &Self) -> bool {
-        // A server may put a prefix before the owner in its HTTPS or its SSH addresses.
-        let is_same_owner = self.owner.ends_with(&other.owner) || other.owner.ends_with(&self.owner);
+        let has_no_owner = |position: &Self| position.owner.as_os_str().is_empty();
+        let is_same_owner = self.owner == other.owner || has_no_owner(self) || has_no_owner(other);
         self.repository == other.repository && is_same_owner
     }
 }
@@ -90,8 +93,9 @@ fn owner_and_name(location: &str) -> (PathBuf, &str) {
     let owner = path_on_server
         .and_then(|(_, path)| path.strip_suffix(name))
         .unwrap_or_default();
-    // Azure DevOps has `_git` only in its HTTPS addresses.
-    let parts = owner.split('/').filter(|part| !part.is_empty() && *part != "_git");
+    let parts = owner
+        .split('/')
+        .filter(|part| !part.is_empty() && !ROUTING_PARTS.contains(part));
     (parts.map(str::to_lowercase).collect(), name)
 }
 
@@ -119,6 +123,7 @@ mod tests {
             ("git@h:v3/org/shop/deploy", "https://org@h/org/shop/_git/deploy", true),
             ("git@h:team/shop.git", "/home/alice/shop/.git", true),
             ("git@h:team/shop.git", "git@h:team/blog.git", false),
+            ("git@h:infra/deploy.git", "git@h:blog/infra/deploy.git", false),
             ("git@h:shop/infra/deploy.git", "git@h:blog/infra/deploy.git", false),
             (
                 "https://h/org/shop/_git/deploy",
