@@ -288,7 +288,7 @@ fn released_on_node() -> World {
     world.clone_of("team/shop", "/p/shop");
     world.clone_of("team/shop", "/ci/job");
     world.put("/p/shop/postgres/data", Found::Directory);
-    world.up_in("/p/shop", "production", "db: {volumes: [./postgres/data:/d]}");
+    world.up_in("/p/shop", "the shop", "db: {volumes: [./postgres/data:/d]}");
     world.swarm.client_node = None;
     world
 }
@@ -345,7 +345,7 @@ fn a_claim_from_before_a_bind_does_not_confirm_it() {
     let mut world = released("/ci/job/tests", tests, &["/p/shop", "/ci/job"]);
     world.swarm.client_node = Some("a".to_owned());
     world.put("/p/shop/postgres/data", Found::Directory);
-    world.up_in("/p/shop", "production", "db: {volumes: [./postgres/data:/d]}");
+    world.up_in("/p/shop", "the shop", "db: {volumes: [./postgres/data:/d]}");
     world.swarm.client_node = None;
     assert_eq!(world.up_in("/ci/job/tests", "production", tests), NAMESAKE);
 }
