@@ -113,10 +113,21 @@ fn restarts_of_daemons_and_changes_of_the_leader_move_nothing() {
             lan.run_for(1);
         }
         lan.fail(host, Fault::Kill);
-        lan.run_for(20);
+        lan.run_for(7);
         lan.repair(host);
         assert_eq!(lan.settle(), [holder]);
     }
+}
+
+#[test]
+fn an_address_moves_before_it_expires_on_a_holder_without_a_daemon() {
+    let (mut lan, holder) = held(0);
+    lan.swarm.world.announce(holder, Departure::Restart);
+    lan.run_for(1);
+    lan.fail(holder, Fault::Kill);
+    lan.run_for(12);
+    let record = lan.swarm.tables().unwrap().floating_addresses().next().unwrap();
+    assert_ne!(record.holder, lan.swarm.world.hosts[holder.0].node);
 }
 
 #[test]

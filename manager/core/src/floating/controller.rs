@@ -16,7 +16,7 @@ use shoal_syntax::label::PUBLIC_ADDRESS;
 use super::reach::{can_probe, hold_terms, is_on_link, routing_warning};
 use super::runs::Runs;
 use super::{advertised_address, command, published_hosts, records, settings};
-use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER};
+use crate::limits::{DISCONNECTED_HOLDER_PATIENCE, FAILED_HOLDER_PAUSE, HANDOVER};
 use crate::names::{display_name, node_name};
 use crate::plan::Step;
 use crate::predicates::is_in_maintenance;
@@ -52,6 +52,8 @@ pub(crate) struct Controller {
     conflicts: BTreeMap<NodeId, BTreeMap<IpAddr, String>>,
     /// When each node last reported an error, for `FAILED_HOLDER_PAUSE`.
     failed_at: BTreeMap<NodeId, Timestamp>,
+    /// When this leader first saw each of these holders of an expiring address without its daemon.
+    disconnected_at: BTreeMap<NodeId, Timestamp>,
     /// The runs of the administrator's command.
     pub(crate) command: Runs<FloatingCommand>,
     /// The runs that update the address records in DNS.
@@ -69,6 +71,7 @@ impl Controller {
             errors: BTreeMap::new(),
             conflicts: BTreeMap::new(),
             failed_at: BTreeMap::new(),
+            disconnected_at: BTreeMap::new(),
             command: Runs::new(now),
             records: Runs::new(now),
         }
@@ -144,7 +147,9 @@ impl Controller {
         if settings.addresses.is_empty() {
             return steps;
         }
-        let serving = self.serving(tables, contact);
+        let mut serving = self.serving(tables, contact);
+        let expiring = self.expiring_holders(tables, now);
+        serving.retain(|node| !expiring.contains(&node.id));
         let mut holders: BTreeMap<IpAddr, NodeId> = tables
             .floating_addresses()
             .filter(|record| is_valid(record))
@@ -201,6 +206,25 @@ impl Controller {
             }
         }
         steps
+    }
+
+    /// Returns the holders whose daemons have been away for so long that their kernels are about to drop an address.
+    fn expiring_holders(&mut self, tables: &Tables, now: Timestamp) -> BTreeSet<NodeId> {
+        let is_disconnected = |id: &NodeId| {
+            tables
+                .node(*id)
+                .is_some_and(|node| node.status.state == NodeState::Disconnected)
+        };
+        self.disconnected_at.retain(|id, _| is_disconnected(id));
+        let expiring = tables.floating_addresses().filter(|record| record.terms.expires);
+        let mut overdue = BTreeSet::new();
+        for holder in expiring.map(|record| record.holder).filter(is_disconnected) {
+            self.is_waiting = true;
+            if now.since(*self.disconnected_at.entry(holder).or_insert(now)) >= DISCONNECTED_HOLDER_PATIENCE {
+                overdue.insert(holder);
+            }
+        }
+        overdue
     }
 
     /// Returns the nodes that serve routes now, and can therefore hold an address.
