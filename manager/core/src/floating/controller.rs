@@ -180,7 +180,8 @@ impl Controller {
                 let is_untaken = self.is_untaken(tables.floating_address(id).map(AsRef::as_ref));
                 let terms = hold_terms(tables, address, next, &candidates, is_untaken);
                 holders.insert(address, next);
-                let previous = holder.filter(|node| is_running(tables, contact, *node));
+                // A node that has found another owner has no connections, and must not take the address to hand it over.
+                let previous = holder.filter(|node| !is_untaken && is_running(tables, contact, *node));
                 let meta = Meta {
                     created_at: now,
                     ..Meta::default()
