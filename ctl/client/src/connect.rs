@@ -20,7 +20,10 @@ use crate::nodes::list_nodes;
 pub enum Target {
     /// Any manager will do.
     Swarm,
-    /// The context's own host, if it answers. The command changes that host's part in the swarm, as `swarm unlock` does.
+    /// The context's own host, or another manager if that host does not answer. The command brings a manager back to
+    /// work, as `swarm unlock` does.
+    HostIfUp,
+    /// Only the context's own host. The command changes which swarm that host is in.
     Host,
 }
 
@@ -70,12 +73,16 @@ impl Client {
                 learn_managers(client, swarm, &context).await;
                 return Ok(client.clone());
             }
-            if target == Target::Host && relation == Some(Relation::Idle) {
+            if target != Target::Swarm && relation == Some(Relation::Idle) {
                 return Ok(client.clone());
             }
         }
         // A command for one host must not go to another because the first has changed its role.
-        let may_fall_back = target == Target::Swarm || relation.is_none();
+        let may_fall_back = match target {
+            Target::Swarm => true,
+            Target::HostIfUp => relation.is_none(),
+            Target::Host => false,
+        };
         for host in others.into_iter().filter(|_| may_fall_back) {
             let fallback = Endpoint {
                 host: host.clone(),

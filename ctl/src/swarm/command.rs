@@ -76,9 +76,8 @@ pub(crate) struct UnlockKeyArgs {
 impl SwarmCommand {
     pub(crate) fn target(&self) -> Target {
         match self {
-            Self::Init(_) | Self::Join(_) | Self::Leave(_) | Self::Recover(_) | Self::Restore(_) | Self::Unlock => {
-                Target::Host
-            }
+            Self::Init(_) | Self::Join(_) | Self::Leave(_) | Self::Restore(_) => Target::Host,
+            Self::Recover(_) | Self::Unlock => Target::HostIfUp,
             Self::Addresses(_)
             | Self::Backup(_)
             | Self::Ca(_)

@@ -157,6 +157,13 @@ fn a_context_sends_nothing_to_a_host_that_now_manages_another_swarm() {
 
     set_managers(&[address(&reused), address(&remaining)]);
     assert_eq!(sandbox.reached_by("shoal -c prod"), "production");
+    fs::rename(reused.socket(), reused.socket().with_extension("off")).unwrap();
+    assert_eq!(sandbox.reached_by("shoal -c prod"), "production");
+    remaining.take();
+    sandbox.assert_fails("shoal -c prod swarm leave --force", "failed to connect");
+    assert!(remaining.take().is_empty());
+    fs::rename(reused.socket().with_extension("off"), reused.socket()).unwrap();
+
     set_managers(&[address(&reused)]);
     sandbox.assert_fails("shoal -c prod volume rm data", "now manages another swarm");
     let requests = reused.take();
