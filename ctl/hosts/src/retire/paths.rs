@@ -1,7 +1,8 @@
 //! Finds the paths of a host in which services have left data.
 //!
-//! No move copies such a path, and it may belong to a service that is global, scaled to zero, or removed. So the paths
-//! that any service can write to are collected, and the host is asked which of them it has.
+//! No move copies such a path, and it may belong to a service that is global or scaled to zero. So the paths of every
+//! service's current and previous definition are collected, and the host is asked which of them it has. Of a removed
+//! service, the managers remember the paths only if it had a home.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -46,12 +47,11 @@ fn written_paths(node: &Node, services: &[Service], homes: &[Home]) -> WrittenPa
         paths.extend(home.paths.iter().map(|path| (path.clone(), home.service.clone())));
     }
     for service in services {
-        let mounts = service
-            .spec
-            .task_template
-            .container_spec
-            .iter()
-            .flat_map(|container| &container.mounts);
+        let specs = [Some(&service.spec), service.previous_spec.as_deref()]
+            .into_iter()
+            .flatten();
+        let containers = specs.flat_map(|spec| &spec.task_template.container_spec);
+        let mounts = containers.flat_map(|container| &container.mounts);
         let written = mounts.filter(|mount| writes_to_host(mount));
         paths.extend(written.map(|mount| (mount.source.clone(), service.spec.name.clone())));
     }
@@ -102,14 +102,18 @@ mod tests {
             let container = json!({"Mounts": [{"Type": "bind", "Source": source}]});
             json!({"Spec": {"Name": name, "TaskTemplate": {"ContainerSpec": container}}})
         };
-        let services: Vec<Service> =
-            from_value(json!([service("global", "/srv/cache"), service("agent", "/var/log/")])).unwrap();
+        let mut agent = service("agent", "/var/log/");
+        agent["PreviousSpec"] = service("agent", "/srv/old")["Spec"].take();
+        let services: Vec<Service> = from_value(json!([service("global", "/srv/cache"), agent])).unwrap();
         let home = |node: &str, path: &str| json!({"Service": "removed", "NodeID": node, "Paths": [path]});
         let homes: Vec<Home> = from_value(json!([home("a", "/srv/shop/data"), home("b", "/srv/other")])).unwrap();
         let node: Node = from_value(json!({"ID": "a"})).unwrap();
         let paths = written_paths(&node, &services, &homes);
-        assert_eq!(paths.keys().collect::<Vec<_>>(), ["/srv/cache", "/srv/shop/data"]);
-        let refused = problems("a", &paths, &["/srv/cache/".to_owned()]);
+        assert_eq!(
+            paths.keys().collect::<Vec<_>>(),
+            ["/srv/cache", "/srv/old", "/srv/shop/data"]
+        );
+        let refused = problems("a", &paths, &["/srv/cache/".to_owned(), "/srv/old".to_owned()]);
         assert_eq!(
             refused.iter().map(Error::to_string).collect::<Vec<_>>(),
             ["a has files in /srv/shop/data, to which service removed writes"]
