@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::directory::normalize;
 use crate::disk::{Disk, Found};
 
-/// What Azure DevOps and Bitbucket put into only the HTTPS or only the SSH address of a repository.
-const ROUTING_PARTS: [&str; 3] = ["_git", "v3", "scm"];
-
 /// A place that is the same in every clone and worktree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -93,10 +90,14 @@ fn owner_and_name(location: &str) -> (PathBuf, &str) {
     let owner = path_on_server
         .and_then(|(_, path)| path.strip_suffix(name))
         .unwrap_or_default();
-    let parts = owner
-        .split('/')
-        .filter(|part| !part.is_empty() && !ROUTING_PARTS.contains(part));
-    (parts.map(str::to_lowercase).collect(), name)
+    let parts: Vec<&str> = owner.split('/').filter(|part| !part.is_empty()).collect();
+    // Azure DevOps and Bitbucket have a fixed part in only one of a repository's two addresses.
+    let parts = match parts[..] {
+        ["v3", organization, project] | [organization, project, "_git"] => vec![organization, project],
+        ["scm", project] if location.contains("://") => vec![project],
+        _ => parts,
+    };
+    (parts.into_iter().map(str::to_lowercase).collect(), name)
 }
 
 #[cfg(test)]
@@ -123,6 +124,7 @@ mod tests {
             ("git@h:v3/org/shop/deploy", "https://org@h/org/shop/_git/deploy", true),
             ("git@h:team/shop.git", "/home/alice/shop/.git", true),
             ("git@h:team/shop.git", "git@h:team/blog.git", false),
+            ("git@h:shop/v3/deploy.git", "git@h:shop/deploy.git", false),
             ("git@h:infra/deploy.git", "git@h:blog/infra/deploy.git", false),
             ("git@h:shop/infra/deploy.git", "git@h:blog/infra/deploy.git", false),
             (
