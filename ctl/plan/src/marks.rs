@@ -101,7 +101,7 @@ impl<'a> Checkout<'a> {
             return Likeness::SameFile;
         }
         let has_similar_file = marks.files.is_empty() || self.has_file_name(marks);
-        let is_abandoned = marks.identities.is_empty();
+        let is_abandoned = *marks == Marks::default();
         let differs_in_git = is_at_other_position || is_in_other_repository;
         if !has_similar_file || self.nesting() != marks.nesting || differs_in_git || is_abandoned {
             Likeness::Other
@@ -112,7 +112,7 @@ impl<'a> Checkout<'a> {
         }
     }
 
-    /// Adds this checkout's marks. `file` is its first Compose file.
+    /// Marks this checkout's place and file. `file` is its first Compose file.
     pub(crate) fn leave_marks(self, marks: &mut Marks, file: &Path) {
         let position = git::position(self.disk, self.path);
         // Once Git has moved the directory, its earlier place may get another Compose file in any checkout.
@@ -120,9 +120,6 @@ impl<'a> Checkout<'a> {
             && own.path != marked.path
         {
             marks.identities.clear();
-        }
-        if let Some(identity) = self.identity() {
-            push_latest(&mut marks.identities, identity);
         }
         if let Ok(name) = normalize(file).strip_prefix(self.path)
             && let Some(mark) = self.file_mark(name)
@@ -134,6 +131,12 @@ impl<'a> Checkout<'a> {
             marks.git = position;
         }
         marks.nesting = self.nesting().to_owned();
+    }
+
+    pub(crate) fn leave_identity(self, marks: &mut Marks) {
+        if let Some(identity) = self.identity() {
+            push_latest(&mut marks.identities, identity);
+        }
     }
 
     /// Marks the services of a release. A one-off task's files may have only a few of them.

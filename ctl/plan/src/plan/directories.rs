@@ -62,7 +62,6 @@ impl Plan<'_> {
         let directory = Directory::of(self.input.stack);
         let is_empty_copy =
             |path: &&PathBuf| matches!(self.decisions.get(*path), Some(Storage::Copy(_))) && !self.has_data(path);
-        let is_dropped = |claimed: &&PathBuf| !self.decisions.contains_key(&normalize(&directory.path.join(claimed)));
         let mut found = Vec::new();
         for (index, claim) in claims.all.iter().enumerate() {
             let is_located = if claims.own == Some(index) {
@@ -73,14 +72,25 @@ impl Plan<'_> {
             if is_located {
                 continue;
             }
-            // Unused paths count too, because the command would put this checkout on record.
-            for path in self.decisions.keys().filter(is_empty_copy) {
-                let dropped = claim.written.iter().filter(is_dropped);
-                let namesakes = dropped.filter(|claimed| claimed.file_name() == path.file_name());
-                found.extend(namesakes.map(|claimed| (claimed, directory.relative(path))));
+            for path in self.used_paths().filter(is_empty_copy) {
+                let spelling = directory.relative(path);
+                // `.` and `..` have no name, and may become any path.
+                let may_be_same = |claimed: &&PathBuf| match (claimed.file_name(), spelling.file_name()) {
+                    (Some(earlier), Some(new)) => earlier == new,
+                    (None, _) | (_, None) => true,
+                };
+                let replaced = self.dropped_paths(claim).filter(may_be_same);
+                found.extend(replaced.map(|claimed| (claimed, spelling.clone())));
             }
         }
         found
+    }
+
+    /// Returns the claim's written paths that the files do not spell as it does.
+    fn dropped_paths<'c>(&self, claim: &'c Claim) -> impl Iterator<Item = &'c PathBuf> {
+        let here = Directory::of(self.input.stack).path;
+        let is_dropped = move |claimed: &&PathBuf| !self.decisions.contains_key(&normalize(&here.join(claimed)));
+        claim.written.iter().filter(is_dropped)
     }
 
     fn check_is_own(&self, claims: Claims<'_>, path: &Path) -> Result<(), Refusal> {
@@ -326,6 +336,13 @@ impl Plan<'_> {
             }
         }
         claims.checkout.leave_marks(&mut own.marks, &stack.file);
+        // With its identity on record, a directory is no longer checked for replaced paths. So it must have shown them all.
+        let has_all_paths = claims
+            .own()
+            .is_none_or(|claim| self.dropped_paths(claim).next().is_none());
+        if has_all_paths || claims.is_in_place() || intent.uses_checkout {
+            claims.checkout.leave_identity(&mut own.marks);
+        }
         if intent.one_off.is_none() {
             claims.checkout.leave_services(&mut own.marks);
         }

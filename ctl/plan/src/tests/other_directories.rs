@@ -330,8 +330,9 @@ fn a_file_that_has_moved_in_an_export_does_not_start_its_service_empty() {
     world.down();
     assert_eq!(world.up("renamed: {volumes: [../data:/other]}"), refusal);
     world.intent.selected = Some(["shop_web".to_owned()].into());
-    assert_eq!(world.up(&format!("{OUTSIDE}\nweb: {{init: true}}")), refusal);
+    assert_ne!(world.up(&format!("{OUTSIDE}\nweb: {{init: true}}")), refusal);
     world.intent.selected = None;
+    assert_eq!(world.up(OUTSIDE), refusal);
     assert!(is_copy(&world.up_in(
         "/releases/1",
         "edited",
@@ -348,4 +349,22 @@ fn a_claim_from_before_a_bind_does_not_confirm_it() {
     world.up_in("/p/shop", "the shop", "db: {volumes: [./postgres/data:/d]}");
     world.swarm.client_node = None;
     assert_eq!(world.up_in("/ci/job/tests", "production", tests), NAMESAKE);
+}
+
+#[test]
+fn a_moved_file_that_mounts_its_whole_directory_is_noticed_too() {
+    let mut world = released("/releases/1", "app: {volumes: ['.:/app']}", &[]);
+    let outcome = world.up_in("/exports/2/deploy", "moved", "app: {volumes: ['..:/app']}");
+    assert!(outcome.contains("would lack what"), "{outcome}");
+}
+
+#[test]
+fn commands_for_other_paths_do_not_end_the_refusal_of_a_moved_file() {
+    let mut world = released("/releases/1", DB, &[]);
+    assert!(is_copy(&world.up_in(
+        "/exports/2/deploy",
+        "moved",
+        "db: {volumes: [./scratch:/d]}"
+    )));
+    assert!(world.up(OUTSIDE).contains("would take the place of ./data"));
 }
