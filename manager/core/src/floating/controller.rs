@@ -16,10 +16,11 @@ use shoal_syntax::label::PUBLIC_ADDRESS;
 use super::reach::{can_probe, hold_terms, is_on_link, routing_warning};
 use super::runs::Runs;
 use super::{advertised_address, command, published_hosts, records, settings};
-use crate::limits::{DISCONNECTED_HOLDER_PATIENCE, FAILED_HOLDER_PAUSE, HANDOVER};
+use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER, SILENT_HOLDER_PATIENCE};
 use crate::names::{display_name, node_name};
 use crate::plan::Step;
 use crate::predicates::is_in_maintenance;
+use crate::reconcile::liveness::heartbeat_timeout;
 use crate::store::{Change, Tables, floating_id};
 use crate::versions::can_store;
 use crate::{AddressRecords, FloatingCommand, routes};
@@ -218,10 +219,12 @@ impl Controller {
         };
         self.disconnected_at.retain(|id, _| is_disconnected(id));
         let expiring = tables.floating_addresses().filter(|record| record.terms.expires);
+        // A node counts as disconnected only after its heartbeats have timed out.
+        let patience = SILENT_HOLDER_PATIENCE.saturating_sub(heartbeat_timeout(tables.cluster().map(AsRef::as_ref)));
         let mut overdue = BTreeSet::new();
         for holder in expiring.map(|record| record.holder).filter(is_disconnected) {
             self.is_waiting = true;
-            if now.since(*self.disconnected_at.entry(holder).or_insert(now)) >= DISCONNECTED_HOLDER_PATIENCE {
+            if now.since(*self.disconnected_at.entry(holder).or_insert(now)) >= patience {
                 overdue.insert(holder);
             }
         }

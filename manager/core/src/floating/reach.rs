@@ -6,6 +6,8 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Cidr, HoldTerms, Node, NodeId};
 
 use super::settings;
+use crate::limits::EXPIRING_ADDRESS_REMAINS;
+use crate::reconcile::liveness::heartbeat_timeout;
 use crate::store::Tables;
 use crate::versions::can_store;
 
@@ -28,9 +30,10 @@ pub(super) fn hold_terms(
     let is_manager = tables.node(holder).is_some_and(|node| node.manager.is_some());
     let keeps_leader = !is_manager || tables.managers().count() >= FAULT_TOLERANT_MANAGERS;
     let has_successor = candidates.iter().any(|node| node.id != holder);
+    let is_noticed_in_time = heartbeat_timeout(tables.cluster().map(AsRef::as_ref)) <= EXPIRING_ADDRESS_REMAINS;
     HoldTerms {
         probes_first: is_untaken && can_probe(tables, address),
-        expires: keeps_leader && has_successor,
+        expires: keeps_leader && has_successor && is_noticed_in_time,
     }
 }
 

@@ -11,9 +11,11 @@ pub(crate) const FLOATING_ADDRESSES_MAX: usize = 16;
 /// script.
 pub(crate) const FLOATING_COMMAND_BYTES: usize = 4096;
 
-/// How long a holder's daemon may be away before an address that expires moves. The holder's kernel keeps that address for
-/// at least 15 seconds.
-pub(crate) const DISCONNECTED_HOLDER_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a holder's daemon may be silent before an address that expires moves.
+pub(crate) const SILENT_HOLDER_PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long the holder's kernel keeps such an address at least: its lifetime, less the time between two renewals.
+pub(crate) const EXPIRING_ADDRESS_REMAINS: Duration = Duration::from_secs(15);
 
 /// How long the previous holder finishes its connections, once the new ones go to its successor.
 pub(crate) const HANDOVER: Duration = Duration::from_secs(5);
