@@ -36,6 +36,11 @@ impl Claim {
             .filter(move |claimed| overlap(&normalize(&base.join(claimed)), path))
     }
 
+    /// Returns the written paths whose data is in a copy, and not in a node's directory.
+    pub(crate) fn written_copies(&self) -> impl Iterator<Item = &PathBuf> {
+        self.written.iter().filter(|path| !self.bound.contains_key(*path))
+    }
+
     pub(crate) fn give_up(&mut self, claimed: &Path) {
         self.paths.remove(claimed);
         self.written.remove(claimed);

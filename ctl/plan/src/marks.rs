@@ -112,7 +112,7 @@ impl<'a> Checkout<'a> {
         }
     }
 
-    /// Marks this checkout's place and file. `file` is its first Compose file.
+    /// Adds this checkout's marks. `file` is its first Compose file.
     pub(crate) fn leave_marks(self, marks: &mut Marks, file: &Path) {
         let position = git::position(self.disk, self.path);
         // Once Git has moved the directory, its earlier place may get another Compose file in any checkout.
@@ -130,18 +130,11 @@ impl<'a> Checkout<'a> {
         if position.is_some() {
             marks.git = position;
         }
-        marks.nesting = self.nesting().to_owned();
-    }
-
-    pub(crate) fn leave_identity(self, marks: &mut Marks) {
         if let Some(identity) = self.identity() {
             push_latest(&mut marks.identities, identity);
         }
-    }
-
-    /// Marks the services of a release. A one-off task's files may have only a few of them.
-    pub(crate) fn leave_services(self, marks: &mut Marks) {
         marks.services = self.services().unwrap_or_default();
+        marks.nesting = self.nesting().to_owned();
     }
 
     /// Returns where the marked directory is or was, as seen from this checkout. It is looked for at its position in

@@ -50,18 +50,21 @@ impl Plan<'_> {
         if let Some(found) = respelled.first() {
             return Err(refuse_respelled(input, found));
         }
-        match self.replaced_paths(claims).first() {
+        match self.replaced_paths(claims, self.used_paths()).first() {
             Some((claimed, path)) => Err(refuse_replaced(claimed, path)),
             None => Ok(()),
         }
     }
 
-    /// Finds the empty copies that seem to replace a written path, as pairs of that path and the new one. If a Compose
+    /// Finds those of the `paths` that seem to replace a written one, as pairs of that path and the new one. If a Compose
     /// file has moved, `./data` becomes `../data` or `./docker/data`. Without Git, only the common name shows that.
-    fn replaced_paths<'c>(&self, claims: Claims<'c>) -> Vec<(&'c PathBuf, PathBuf)> {
+    fn replaced_paths<'c, 'p>(
+        &self,
+        claims: Claims<'c>,
+        paths: impl Iterator<Item = &'p PathBuf>,
+    ) -> Vec<(&'c PathBuf, PathBuf)> {
         let directory = Directory::of(self.input.stack);
-        let is_empty_copy =
-            |path: &&PathBuf| matches!(self.decisions.get(*path), Some(Storage::Copy(_))) && !self.has_data(path);
+        let empty_paths: Vec<&PathBuf> = paths.filter(|path| self.starts_empty(path)).collect();
         let mut found = Vec::new();
         for (index, claim) in claims.all.iter().enumerate() {
             let is_located = if claims.own == Some(index) {
@@ -72,7 +75,7 @@ impl Plan<'_> {
             if is_located {
                 continue;
             }
-            for path in self.used_paths().filter(is_empty_copy) {
+            for path in &empty_paths {
                 let spelling = directory.relative(path);
                 // `.` and `..` have no name, and may become any path.
                 let may_be_same = |claimed: &&PathBuf| match (claimed.file_name(), spelling.file_name()) {
@@ -86,11 +89,20 @@ impl Plan<'_> {
         found
     }
 
-    /// Returns the claim's written paths that the files do not spell as it does.
+    /// Returns whether the path would have nothing that services have written.
+    fn starts_empty(&self, path: &Path) -> bool {
+        match self.decisions.get(path) {
+            Some(Storage::Copy(_)) => !self.has_data(path),
+            Some(Storage::Bind { .. }) => !self.has_data(path) && self.input.disk.find(path).is_lacking(),
+            Some(Storage::Immutable { .. }) | None => false,
+        }
+    }
+
+    /// Returns the claim's written copies that the files do not spell as it does.
     fn dropped_paths<'c>(&self, claim: &'c Claim) -> impl Iterator<Item = &'c PathBuf> {
         let here = Directory::of(self.input.stack).path;
         let is_dropped = move |claimed: &&PathBuf| !self.decisions.contains_key(&normalize(&here.join(claimed)));
-        claim.written.iter().filter(is_dropped)
+        claim.written_copies().filter(is_dropped)
     }
 
     fn check_is_own(&self, claims: Claims<'_>, path: &Path) -> Result<(), Refusal> {
@@ -195,8 +207,9 @@ impl Plan<'_> {
     /// Finds the written copies that the files reach by another spelling, and would therefore miss.
     fn respelled(&self, claims: Claims<'_>) -> Vec<Respelled> {
         let here = claims.checkout.path;
-        // A bind on a node shows the real path. A host path is that of a node, where the copy is not.
-        let is_sent = |path: &&PathBuf| !matches!(self.decisions.get(*path), Some(Storage::Bind { .. }));
+        // A bind that already has the stack's data misses nothing. A host path is that of a node, where the copy is not.
+        let may_miss_copy =
+            |path: &&PathBuf| !(matches!(self.decisions.get(*path), Some(Storage::Bind { .. })) && self.has_data(path));
         let host_paths = self.uses.host_paths.iter().filter(|path| !is_system_path(path));
         let mut found = Vec::new();
         for (index, claim) in claims.all.iter().enumerate() {
@@ -206,7 +219,10 @@ impl Plan<'_> {
             } else {
                 self.used_paths().collect()
             };
-            let paths = project_paths.into_iter().filter(is_sent).chain(host_paths.clone());
+            let paths = project_paths
+                .into_iter()
+                .filter(may_miss_copy)
+                .chain(host_paths.clone());
             let paths: Vec<&Path> = paths.map(PathBuf::as_path).collect();
             // Only Git can show that this checkout's own directory was elsewhere.
             let located = if claims.own == Some(index) {
@@ -217,7 +233,7 @@ impl Plan<'_> {
             if located.is_none() && claims.own == Some(index) && claims.is_in_place() {
                 continue;
             }
-            for claimed in &claim.written {
+            for claimed in claim.written_copies() {
                 let there = located.clone().unwrap_or_else(|| assumed_subdirectory(here, claimed));
                 let real = normalize(&there.join(claimed));
                 let own_meaning = normalize(&here.join(claimed));
@@ -271,7 +287,7 @@ impl Plan<'_> {
         for found in self.respelled(claims) {
             abandoned.insert((found.claimed, directory.relative(&found.path)));
         }
-        for (claimed, path) in self.replaced_paths(claims) {
+        for (claimed, path) in self.replaced_paths(claims, self.used_paths()) {
             abandoned.insert((claimed.clone(), path));
         }
         let warn = |(claimed, path): (PathBuf, PathBuf)| {
@@ -335,16 +351,11 @@ impl Plan<'_> {
                 own.written.insert(directory.relative(path));
             }
         }
-        claims.checkout.leave_marks(&mut own.marks, &stack.file);
-        // With its identity on record, a directory is no longer checked for replaced paths. So it must have shown them all.
-        let has_all_paths = claims
-            .own()
-            .is_none_or(|claim| self.dropped_paths(claim).next().is_none());
-        if has_all_paths || claims.is_in_place() || intent.uses_checkout {
-            claims.checkout.leave_identity(&mut own.marks);
-        }
-        if intent.one_off.is_none() {
-            claims.checkout.leave_services(&mut own.marks);
+        // New marks end the search for the directory's earlier place, so only a release that has checked it leaves them.
+        let is_unused = |path: &&PathBuf| self.used_paths().all(|used| used != *path);
+        let unchecked = self.replaced_paths(claims, self.decisions.keys().filter(is_unused));
+        if claims.own.is_none() || intent.one_off.is_none() && unchecked.is_empty() {
+            claims.checkout.leave_marks(&mut own.marks, &stack.file);
         }
         match claims.own {
             Some(index) => all[index] = own,

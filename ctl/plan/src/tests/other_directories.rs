@@ -360,11 +360,24 @@ fn a_moved_file_that_mounts_its_whole_directory_is_noticed_too() {
 
 #[test]
 fn commands_for_other_paths_do_not_end_the_refusal_of_a_moved_file() {
-    let mut world = released("/releases/1", DB, &[]);
-    assert!(is_copy(&world.up_in(
-        "/exports/2/deploy",
-        "moved",
-        "db: {volumes: [./scratch:/d]}"
-    )));
-    assert!(world.up(OUTSIDE).contains("would take the place of ./data"));
+    let services = format!("{OUTSIDE}\nweb: {{init: true}}");
+    let mut world = released("/releases/1", &format!("{DB}\nweb: {{init: true}}"), &["/ci/job"]);
+    world.intent.selected = Some(["shop_web".to_owned()].into());
+    world.up_in("/ci/job/deploy", "moved", &services);
+    world.adopt(&services);
+    world.intent.selected = None;
+    world.intent.one_off = Some("shop_db".to_owned());
+    assert!(is_copy(&world.up("db: {volumes: [./scratch:/d]}\nweb: {init: true}")));
+    world.intent.one_off = None;
+    assert!(world.up(&services).contains("would take the place of ./data"));
+}
+
+#[test]
+fn a_moved_file_does_not_leave_its_copy_for_an_empty_directory_of_a_node() {
+    for clones in [&["/p/shop", "/srv/shop"][..], &[]] {
+        let mut world = released("/p/shop", DB, clones);
+        world.swarm.client_node = Some("a".to_owned());
+        let outcome = world.up_in("/srv/shop/deploy", "moved", OUTSIDE);
+        assert!(outcome.contains("would lack what"), "{outcome}");
+    }
 }
