@@ -82,7 +82,10 @@ impl Plan<'_> {
                     (Some(earlier), Some(new)) => earlier == new,
                     (None, _) | (_, None) => true,
                 };
-                let replaced = self.dropped_paths(claim).filter(may_be_same);
+                // Between two directories of nodes, `checkouts.rs` decides.
+                let is_copy = matches!(self.decisions.get(*path), Some(Storage::Copy(_)));
+                let involves_copy = |claimed: &&PathBuf| is_copy || !claim.bound.contains_key(*claimed);
+                let replaced = self.dropped_paths(claim).filter(may_be_same).filter(involves_copy);
                 found.extend(replaced.map(|claimed| (claimed, spelling.clone())));
             }
         }
@@ -98,11 +101,11 @@ impl Plan<'_> {
         }
     }
 
-    /// Returns the claim's written copies that the files do not spell as it does.
+    /// Returns the claim's written paths that the files do not spell as it does.
     fn dropped_paths<'c>(&self, claim: &'c Claim) -> impl Iterator<Item = &'c PathBuf> {
         let here = Directory::of(self.input.stack).path;
         let is_dropped = move |claimed: &&PathBuf| !self.decisions.contains_key(&normalize(&here.join(claimed)));
-        claim.written_copies().filter(is_dropped)
+        claim.written.iter().filter(is_dropped)
     }
 
     fn check_is_own(&self, claims: Claims<'_>, path: &Path) -> Result<(), Refusal> {

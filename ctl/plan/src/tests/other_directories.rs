@@ -381,3 +381,12 @@ fn a_moved_file_does_not_leave_its_copy_for_an_empty_directory_of_a_node() {
         assert!(outcome.contains("would lack what"), "{outcome}");
     }
 }
+
+#[test]
+fn a_moved_export_does_not_leave_a_nodes_directory_for_an_empty_copy() {
+    let mut world = World::on_node();
+    world.up_in("/p/shop", "production", DB);
+    world.swarm.client_node = None;
+    let outcome = world.up_in("/exports/2", "moved", "db: {volumes: [./app/data:/d]}");
+    assert!(outcome.contains("would take the place of ./data"), "{outcome}");
+}
