@@ -8,9 +8,11 @@ use shoal_api::types::{
 use shoal_compose::Stack;
 use shoal_syntax::label::ONE_OFF_OF;
 
-use crate::claims::Claim;
+use crate::claims::{Claim, Claims};
+use crate::directory::Directory;
 use crate::disk::Disk;
 use crate::intent::Intent;
+use crate::marks::Checkout;
 use crate::sent_record::SentRecord;
 
 /// The first format version with homes, image mounts and shared namespaces.
@@ -175,4 +177,14 @@ pub struct CopyOnNode {
     /// The state of the file that holds the record. The node applies a change of the copy only if that file is still in
     /// this state, so that two clients cannot interleave their changes.
     pub record_file: Option<FileState>,
+}
+
+/// Returns the stack's claims, as seen from the project's `directory`.
+pub(crate) fn claims_of<'a>(input: Input<'a>, directory: &'a Directory) -> Claims<'a> {
+    let checkout = Checkout {
+        path: &directory.path,
+        disk: input.disk,
+        stack: Some(input.stack),
+    };
+    Claims::new(&input.swarm.claims, checkout, input.intent.meaning)
 }

@@ -2,10 +2,13 @@
 //!
 //! This module makes the plan and refuses what would lose or hide data. [`adapt`] writes the plan into the release's
 //! services, [`describe`] words it for the user, and [`directories`] compares it with the stack's other directories.
+//! [`respelling`] notices a Compose file that has moved, and [`new_claims`] records the directory.
 
 mod adapt;
 mod describe;
 mod directories;
+mod new_claims;
+mod respelling;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

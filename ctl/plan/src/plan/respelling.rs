@@ -1,0 +1,232 @@
+//! Finds the data that the files would miss, because the Compose file has moved and now spells its paths differently.
+
+use super::Plan;
+use crate::claims::{Claim, Claims};
+use crate::copies::CopyVolume;
+use crate::directory::{Directory, normalize, overlap};
+use crate::disk::Found;
+use crate::facts::{Input, claims_of};
+use crate::notes::WARNING;
+use crate::path_kinds::is_system_path;
+use crate::paths::Storage;
+use shoal_values::refusal::Refusal;
+use std::collections::BTreeSet;
+use std::path::{Component, Path, PathBuf};
+
+/// A copy that services have written to, and that this checkout's files name by another spelling.
+pub(super) struct Respelled {
+    /// The index of the claim.
+    pub(super) claim: usize,
+    /// The path as the claim spells it.
+    pub(super) claimed: PathBuf,
+    /// Where the claim's directory is, as seen from this checkout, if that is known.
+    directory: Option<PathBuf>,
+    /// The local path.
+    path: PathBuf,
+}
+
+impl Plan<'_> {
+    /// Finds the written copies that the files reach by another spelling, and would therefore miss.
+    pub(super) fn respelled(&self, claims: Claims<'_>) -> Vec<Respelled> {
+        let here = claims.checkout.path;
+        // A bind that already has the stack's data misses nothing. A host path is that of a node, where the copy is not.
+        let may_miss_copy =
+            |path: &&PathBuf| !(matches!(self.decisions.get(*path), Some(Storage::Bind { .. })) && self.has_data(path));
+        let host_paths = self.uses.host_paths.iter().filter(|path| !is_system_path(path));
+        let mut found = Vec::new();
+        for (index, claim) in claims.all.iter().enumerate() {
+            // A directory that has moved is checked as a whole, because its claim is about to follow it.
+            let project_paths: Vec<&PathBuf> = if claims.own == Some(index) {
+                self.decisions.keys().collect()
+            } else {
+                self.used_paths().collect()
+            };
+            let paths = project_paths
+                .into_iter()
+                .filter(may_miss_copy)
+                .chain(host_paths.clone());
+            let paths: Vec<&Path> = paths.map(PathBuf::as_path).collect();
+            // Only Git can show that this checkout's own directory was elsewhere.
+            let located = if claims.own == Some(index) {
+                claims.checkout.at_git_position(&claim.marks)
+            } else {
+                claims.checkout.locate(&claim.marks, &paths)
+            };
+            if located.is_none() && claims.own == Some(index) && claims.is_in_place() {
+                continue;
+            }
+            for claimed in claim.written_copies() {
+                let there = located.clone().unwrap_or_else(|| assumed_subdirectory(here, claimed));
+                let real = normalize(&there.join(claimed));
+                let own_meaning = normalize(&here.join(claimed));
+                // A moved directory takes along the paths that its files spell as before.
+                let has_followed = claims.own == Some(index) && self.decisions.contains_key(&own_meaning);
+                let is_mounted = paths.iter().any(|path| overlap(path, &real));
+                if real != own_meaning && !has_followed && is_mounted && has_copy(self.input, &there, &real) {
+                    found.push(Respelled {
+                        claim: index,
+                        claimed: claimed.clone(),
+                        directory: located.clone(),
+                        path: real,
+                    });
+                }
+            }
+        }
+        found
+    }
+
+    /// Finds those of the `paths` that seem to replace a written one, as pairs of that path and the new one. If a Compose
+    /// file has moved, `./data` becomes `../data` or `./docker/data`. Without Git, only the common name shows that.
+    pub(super) fn replaced_paths<'c, 'p>(
+        &self,
+        claims: Claims<'c>,
+        paths: impl Iterator<Item = &'p PathBuf>,
+    ) -> Vec<(&'c PathBuf, PathBuf)> {
+        let directory = Directory::of(self.input.stack);
+        let empty_paths: Vec<&PathBuf> = paths.filter(|path| self.starts_empty(path)).collect();
+        let mut found = Vec::new();
+        for (index, claim) in claims.all.iter().enumerate() {
+            let is_located = if claims.own == Some(index) {
+                claims.is_in_place()
+            } else {
+                claims.checkout.locate(&claim.marks, &[]).is_some()
+            };
+            if is_located {
+                continue;
+            }
+            for path in &empty_paths {
+                let spelling = directory.relative(path);
+                // `.` and `..` have no name, and may become any path.
+                let may_be_same = |claimed: &&PathBuf| match (claimed.file_name(), spelling.file_name()) {
+                    (Some(earlier), Some(new)) => earlier == new,
+                    (None, _) | (_, None) => true,
+                };
+                // Between two directories of nodes, `checkouts.rs` decides.
+                let is_copy = matches!(self.decisions.get(*path), Some(Storage::Copy(_)));
+                let involves_copy = |claimed: &&PathBuf| is_copy || !claim.bound.contains_key(*claimed);
+                let replaced = self.dropped_paths(claim).filter(may_be_same).filter(involves_copy);
+                found.extend(replaced.map(|claimed| (claimed, spelling.clone())));
+            }
+        }
+        found
+    }
+
+    /// Returns whether the path would have nothing that services have written.
+    fn starts_empty(&self, path: &Path) -> bool {
+        match self.decisions.get(path) {
+            Some(Storage::Copy(_)) => !self.has_data(path),
+            Some(Storage::Bind { .. }) => !self.has_data(path) && self.input.disk.find(path).is_lacking(),
+            Some(Storage::Immutable { .. }) | None => false,
+        }
+    }
+
+    /// Returns the claim's written paths that the files do not spell as it does.
+    fn dropped_paths<'c>(&self, claim: &'c Claim) -> impl Iterator<Item = &'c PathBuf> {
+        let here = Directory::of(self.input.stack).path;
+        let is_dropped = move |claimed: &&PathBuf| !self.decisions.contains_key(&normalize(&here.join(claimed)));
+        claim.written.iter().filter(is_dropped)
+    }
+
+    /// Refuses to leave a deployed service on a copy that the command's other services give up.
+    pub(super) fn check_all_follow(&self, respelled: &Respelled) -> Result<(), Refusal> {
+        let Input {
+            swarm, intent, stack, ..
+        } = self.input;
+        let unreleased = self
+            .uses
+            .all
+            .iter()
+            .filter(|used| !used.is_released && overlap(&used.path, &respelled.path));
+        let mut left_behind = unreleased
+            .filter_map(|used| used.spec)
+            .filter(|spec| swarm.deployed(&spec.name).is_some());
+        match left_behind.next() {
+            Some(spec) if intent.one_off.is_none() => Err(Refusal::new(
+                format!(
+                    "service {} would stay on the old copy of {}",
+                    spec.name,
+                    Directory::of(stack).relative(&respelled.path).display()
+                ),
+                "release it too, by its name or with its --profile, or remove it first",
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Warns of each copy that `--use-checkout` leaves behind.
+    pub(super) fn warn_of_abandoned_copies(&self) -> Vec<String> {
+        let directory = Directory::of(self.input.stack);
+        let claims = claims_of(self.input, &directory);
+        let mut abandoned = BTreeSet::new();
+        for found in self.respelled(claims) {
+            abandoned.insert((found.claimed, directory.relative(&found.path)));
+        }
+        for (claimed, path) in self.replaced_paths(claims, self.used_paths()) {
+            abandoned.insert((claimed.clone(), path));
+        }
+        let warn = |(claimed, path): (PathBuf, PathBuf)| {
+            format!(
+                "{WARNING}{} starts with the files here; what services have written stays in the swarm's copy of {}",
+                path.display(),
+                claimed.display()
+            )
+        };
+        abandoned.into_iter().map(warn).collect()
+    }
+}
+
+/// Returns a directory below `here` from which the `claimed` path leads back into `here`. Without Git, nothing else shows
+/// that another directory's `../data` is this one's `./data`.
+fn assumed_subdirectory(here: &Path, claimed: &Path) -> PathBuf {
+    let steps_up = claimed.components().take_while(|step| *step == Component::ParentDir);
+    steps_up.fold(here.to_owned(), |path, _| path.join("unknown"))
+}
+
+/// Returns whether the swarm has a volume in which the project directory `base` would keep the path.
+fn has_copy(input: Input<'_>, base: &Path, path: &Path) -> bool {
+    let directory = Directory {
+        stack: input.stack.name.clone(),
+        path: base.to_owned(),
+    };
+    let mut volumes = path
+        .ancestors()
+        .flat_map(|root| CopyVolume::named_after(&directory, root));
+    volumes.any(|volume| volume.exists_in(input.swarm))
+}
+
+pub(super) fn refuse_replaced(claimed: &Path, path: &Path) -> Refusal {
+    let (claimed, path) = (claimed.display(), path.display());
+    Refusal::new(
+        format!("{path} would take the place of {claimed}, but would lack what the services have written there"),
+        format!(
+            "for separate data, use another --project-name; to keep the data, `down` and `fetch` it with the files that \
+             mount {claimed}, put it in {path}, and add --use-checkout"
+        ),
+    )
+}
+
+pub(super) fn refuse_respelled(input: Input<'_>, respelled: &Respelled) -> Refusal {
+    let way_back = match &respelled.directory {
+        None => format!(
+            "use the directory whose Compose file mounts {}",
+            respelled.claimed.display()
+        ),
+        Some(other) if input.disk.find(other) == Found::Nothing => {
+            format!("use a commit that has {}, and run the command there", other.display())
+        }
+        Some(other) => format!(
+            "add --project-directory {}, and write the paths relative to it",
+            other.display()
+        ),
+    };
+    Refusal::new(
+        format!(
+            "stack {} was released from another directory, so {} would lack what its services have written",
+            input.stack.name,
+            Directory::of(input.stack).relative(&respelled.path).display()
+        ),
+        format!(
+            "{way_back}; or `down` and `fetch` the data that way, and then add --use-checkout to start from the files here"
+        ),
+    )
+}
