@@ -37,6 +37,8 @@ pub(crate) struct Marks {
     git: Option<GitPosition>,
     /// The path to the directory from the outermost one nearby that has a Compose file.
     nesting: PathBuf,
+    /// The directory's own name in the last release.
+    name: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +105,8 @@ impl<'a> Checkout<'a> {
         let has_similar_file = marks.files.is_empty() || self.has_file_name(marks);
         let is_abandoned = *marks == Marks::default();
         let differs_in_git = is_at_other_position || is_in_other_repository;
-        if !has_similar_file || self.nesting() != marks.nesting || differs_in_git || is_abandoned {
+        let is_elsewhere = self.nesting() != marks.nesting || differs_in_git || self.is_beside(marks);
+        if !has_similar_file || is_elsewhere || is_abandoned {
             Likeness::Other
         } else if self.services().is_some_and(|services| services == marks.services) {
             Likeness::SameServices
@@ -135,6 +138,7 @@ impl<'a> Checkout<'a> {
         }
         marks.services = self.services().unwrap_or_default();
         marks.nesting = self.nesting().to_owned();
+        marks.name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     }
 
     /// Returns where the marked directory is or was, as seen from this checkout. It is looked for at its position in
@@ -153,6 +157,18 @@ impl<'a> Checkout<'a> {
     /// Returns whether a directory just above this one has a Compose file too.
     pub(crate) fn is_nested(self) -> bool {
         self.outermost_project() != self.path
+    }
+
+    /// Returns whether the marked directory is next to this one, as `deploy` is to `tests`. The directories of two
+    /// releases are neighbours too, but their names are numbers or random texts, and not words.
+    fn is_beside(self, marks: &Marks) -> bool {
+        let is_word = !marks.name.is_empty()
+            && marks
+                .name
+                .chars()
+                .all(|letter| letter.is_lowercase() || "-_".contains(letter));
+        let neighbour = self.path.with_file_name(&marks.name);
+        is_word && neighbour != self.path && self.at(&neighbour).has_file_name(marks)
     }
 
     /// Finds another directory that has the marked identity or file.

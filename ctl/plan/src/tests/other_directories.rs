@@ -277,7 +277,7 @@ fn a_stack_without_claims_is_kept_from_the_tests_below_it() {
 
 #[test]
 fn stored_claims_keep_their_form() {
-    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"services":"56ef","git":{"repository":"shop","owner":"team","path":"deploy"},"nesting":"deploy"},"paths":["./data"],"written":["./data"],"bound":{"./data":"/srv/shop/data"}}]"#;
+    let stored = r#"[{"marks":{"identities":["12ab"],"files":[{"name":"compose.yaml","digest":"34cd"}],"services":"56ef","git":{"repository":"shop","owner":"team","path":"deploy"},"nesting":"deploy","name":"deploy"},"paths":["./data"],"written":["./data"],"bound":{"./data":"/srv/shop/data"}}]"#;
     let claims: Vec<Claim> = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&claims).unwrap(), stored);
 }
@@ -389,4 +389,16 @@ fn a_moved_export_does_not_leave_a_nodes_directory_for_an_empty_copy() {
     world.swarm.client_node = None;
     let outcome = world.up_in("/exports/2", "moved", "db: {volumes: [./app/data:/d]}");
     assert!(outcome.contains("would take the place of ./data"), "{outcome}");
+}
+
+#[test]
+fn a_neighbour_with_the_same_services_is_another_directory() {
+    for meaning in [Meaning::Compose, Meaning::Swarm] {
+        let mut world = released("/export/deploy", DB, &["/ci/job"]);
+        world.intent.meaning = meaning;
+        world.write("/ci/job/deploy/compose.yaml", "production");
+        assert_eq!(world.up_in("/ci/job/tests", "tests", DB), NAMESAKE);
+        assert_eq!(world.up_in("/export/staging", "another port", DB), NAMESAKE);
+        assert!(is_copy(&world.up_in("/another/export/deploy", "another image", DB)));
+    }
 }
