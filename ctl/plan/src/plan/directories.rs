@@ -11,6 +11,7 @@ use crate::claims::{Claim, Claims};
 use crate::directory::{Directory, normalize, overlap};
 use crate::disk::Found;
 use crate::facts::{Input, claims_of};
+use crate::git;
 use crate::intent::{Meaning, Names};
 use crate::paths::{BindReason, Storage};
 
@@ -67,8 +68,10 @@ impl Plan<'_> {
         let is_guessed = guess.is_some();
         let is_foreign = if claims.all.is_empty() {
             // A stack from `stack deploy` or from before format version 17 has no claims, so only its services tell.
-            // `shoal up` may add or drop some.
-            let is_doubtful = self.input.intent.meaning == Meaning::Compose || !self.is_of_deployed_service(path);
+            // `shoal up` may add or drop some, so it needs a second sign.
+            let is_doubtful = self.input.intent.meaning == Meaning::Compose
+                || !self.is_of_deployed_service(path)
+                || guess.is_some_and(|real| !self.fits_git_position(path, &real));
             self.has_other_services() && (claims.checkout.is_nested() || is_guessed && is_doubtful)
         } else {
             is_guessed || claims.own.is_none() && claims.checkout.is_nested() && self.has_other_services()
@@ -77,6 +80,13 @@ impl Plan<'_> {
             return Err(refuse_namesake(self.input, path, None));
         }
         Ok(())
+    }
+
+    /// Returns whether a node's `real` path ends with the local path's place in its Git working tree, if it has one.
+    fn fits_git_position(&self, path: &Path, real: &Path) -> bool {
+        let root = git::working_tree(self.input.disk, path);
+        let position = root.and_then(|root| path.strip_prefix(root).ok());
+        position.is_none_or(|position| real.ends_with(position))
     }
 
     /// Returns whether the files give the path to a service that the swarm has.

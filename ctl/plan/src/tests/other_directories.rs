@@ -402,3 +402,16 @@ fn a_neighbour_with_the_same_services_is_another_directory() {
         assert!(is_copy(&world.up_in("/another/export/deploy", "another image", DB)));
     }
 }
+
+#[test]
+fn shoal_up_adds_a_service_to_a_stack_without_claims_only_from_the_same_place_in_git() {
+    for (directory, expected) in [("/ci/job/tests", NAMESAKE), ("/ci/job", "/p/shop/data")] {
+        let mut world = World::on_node();
+        world.clone_of("team/shop", "/ci/job");
+        world.up(DB);
+        world.swarm.claims.clear();
+        world.swarm.client_node = None;
+        world.intent.meaning = Meaning::Swarm;
+        assert_eq!(world.up_in(directory, "edited", WITH_TESTS).trim(), expected);
+    }
+}
