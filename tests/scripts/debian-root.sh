@@ -23,7 +23,7 @@ fi
 if [ ! -d "$root" ]; then
     if ! command -v mmdebstrap >/dev/null; then
         apt-get update -qq >&2
-        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends mmdebstrap >/dev/null
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends mmdebstrap debian-archive-keyring >/dev/null
     fi
     mkdir -p "$(dirname "$root")"
     rm -rf --one-file-system "$root.new"
