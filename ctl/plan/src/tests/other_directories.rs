@@ -405,7 +405,7 @@ fn a_neighbour_with_the_same_services_is_another_directory() {
 
 #[test]
 fn shoal_up_adds_a_service_to_a_stack_without_claims_only_from_the_same_place_in_git() {
-    for (directory, expected) in [("/ci/job/tests", NAMESAKE), ("/ci/job", "/p/shop/data")] {
+    for (directory, expected) in [("/ci/job/tests", NAMESAKE), ("/ci/job", "/p/shop/data;")] {
         let mut world = World::on_node();
         world.clone_of("team/shop", "/ci/job");
         world.up(DB);
