@@ -138,7 +138,7 @@ impl<'a> Checkout<'a> {
         }
         marks.services = self.services().unwrap_or_default();
         marks.nesting = self.nesting().to_owned();
-        marks.name = self.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        marks.name = self.name();
     }
 
     /// Returns where the marked directory is or was, as seen from this checkout. It is looked for at its position in
@@ -160,15 +160,19 @@ impl<'a> Checkout<'a> {
     }
 
     /// Returns whether the marked directory is next to this one, as `deploy` is to `tests`. The directories of two
-    /// releases are neighbours too, but their names are numbers or random texts, and not words.
+    /// releases are neighbours too, but both of their names are numbers or random texts, and not words.
     fn is_beside(self, marks: &Marks) -> bool {
-        let is_word = !marks.name.is_empty()
-            && marks
-                .name
-                .chars()
-                .all(|letter| letter.is_lowercase() || "-_".contains(letter));
+        let is_word = |name: &str| {
+            name.chars()
+                .all(|letter| letter.is_alphabetic() || "-_".contains(letter))
+        };
+        let may_be_releases = !is_word(&marks.name) && !is_word(&self.name());
         let neighbour = self.path.with_file_name(&marks.name);
-        is_word && neighbour != self.path && self.at(&neighbour).has_file_name(marks)
+        !may_be_releases && !marks.name.is_empty() && neighbour != self.path && self.at(&neighbour).has_file_name(marks)
+    }
+
+    fn name(self) -> String {
+        self.path.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
     /// Finds another directory that has the marked identity or file.

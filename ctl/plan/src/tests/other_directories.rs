@@ -399,7 +399,8 @@ fn a_neighbour_with_the_same_services_is_another_directory() {
         world.write("/ci/job/deploy/compose.yaml", "production");
         assert_eq!(world.up_in("/ci/job/tests", "tests", DB), NAMESAKE);
         assert_eq!(world.up_in("/export/staging", "another port", DB), NAMESAKE);
-        assert!(is_copy(&world.up_in("/another/export/deploy", "another image", DB)));
+        assert!(is_copy(&world.up_in("/another/export/k8s", "another image", DB)));
+        assert_eq!(world.up_in("/another/export/tests", "tests", DB), NAMESAKE);
     }
 }
 
