@@ -67,12 +67,7 @@ impl Plan<'_> {
         }
         let is_guessed = guess.is_some();
         let is_foreign = if claims.all.is_empty() {
-            // A stack from `stack deploy` or from before format version 17 has no claims, so only its services tell.
-            // `shoal up` may add or drop some, so it needs a second sign.
-            let is_doubtful = self.input.intent.meaning == Meaning::Compose
-                || !self.is_of_deployed_service(path)
-                || guess.is_some_and(|real| !self.fits_git_position(path, &real));
-            self.has_other_services() && (claims.checkout.is_nested() || is_guessed && is_doubtful)
+            self.seems_foreign_without_claims(claims, path, guess.as_deref())
         } else {
             is_guessed || claims.own.is_none() && claims.checkout.is_nested() && self.has_other_services()
         };
@@ -80,6 +75,21 @@ impl Plan<'_> {
             return Err(refuse_namesake(self.input, path, None));
         }
         Ok(())
+    }
+
+    /// Judges a stack from `stack deploy` or from before format version 17, which has no claims. `guess` is the node's
+    /// path that the local one would get. `shoal up` has always accepted such a guess, so it needs more signs.
+    fn seems_foreign_without_claims(&self, claims: Claims<'_>, path: &Path, guess: Option<&Path>) -> bool {
+        let has_other_services = self.has_other_services();
+        if has_other_services && claims.checkout.is_nested() {
+            return true;
+        }
+        let Some(real) = guess else { return false };
+        let is_elsewhere_in_git = !self.fits_git_position(path, real);
+        match self.input.intent.meaning {
+            Meaning::Compose => has_other_services || is_elsewhere_in_git,
+            Meaning::Swarm => has_other_services && (is_elsewhere_in_git || !self.is_of_deployed_service(path)),
+        }
     }
 
     /// Returns whether a node's `real` path ends with the local path's place in its Git working tree, if it has one.

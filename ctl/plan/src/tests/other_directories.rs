@@ -412,6 +412,7 @@ fn shoal_up_adds_a_service_to_a_stack_without_claims_only_from_the_same_place_in
         world.up(DB);
         world.swarm.claims.clear();
         world.swarm.client_node = None;
+        assert_eq!(world.up_in("/ci/job/tests", "the same services", DB), NAMESAKE);
         world.intent.meaning = Meaning::Swarm;
         assert_eq!(world.up_in(directory, "edited", WITH_TESTS).trim(), expected);
     }
