@@ -19,7 +19,7 @@ pub struct Destination {
 
 impl Destination {
     /// Returns the destinations at which a node's host may accept the `caller`, the likeliest first. The node's label
-    /// `shoal.ssh` has the login and perhaps the private alias of whoever added it, so its address is tried too.
+    /// `shoal.ssh` may have another person's login or SSH alias, so the node's address is tried too.
     #[must_use]
     pub fn candidates(node: &Node, caller: Option<&SshHost>) -> Vec<Self> {
         let labelled: Option<Self> = node.spec.labels.get(SSH).and_then(|label| label.parse().ok());

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::Client;
 use crate::limits::{FLOATING_PROBE_POLL, FLOATING_PROBE_TIME};
 
-/// The words in an address's fault that show a conflict. The managers' text is all that tells it from a passing fault.
+/// The words that mark a fault as an address conflict. The API has no field that distinguishes it from a temporary fault.
 const IN_USE: &str = " finds it in use by ";
 
 pub async fn fetch_floating(client: &Client) -> Result<FloatingStatus, Error> {

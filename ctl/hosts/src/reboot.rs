@@ -267,8 +267,8 @@ async fn await_evacuation(turn: &Turn<'_>) -> Result<(), Error> {
     turn.rollout.wait(&format!("{} can go down", host.name()), poll).await
 }
 
-/// Runs the user's command without a time limit, and shows its output as it comes. It goes on if the connection is
-/// lost.
+/// Runs the user's command without a time limit, and shows its output as it comes. The command continues if the
+/// connection is lost.
 async fn run_command(connection: &Connection, command: &str) -> Result<(), Error> {
     let failed = connection.failure("run the command");
     let script = script::render(RUN_COMMAND, &[("COMMAND", command)]);

@@ -351,7 +351,7 @@ impl Turn<'_> {
     }
 }
 
-/// Unlocks a daemon if it is locked. Returns what still keeps it from taking part in its swarm.
+/// Unlocks a daemon if it is locked. Returns why it is not yet active in its swarm, if it is not.
 async fn rejoin(daemon: &Client, unlock_key: &str) -> Result<Option<String>, Error> {
     let SystemInfo { swarm, .. } = daemon.get("/info", "reach the daemon").fetch().await?;
     if swarm.local_node_state == LocalNodeState::Locked {

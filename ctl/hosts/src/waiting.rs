@@ -1,4 +1,4 @@
-//! Waits for a host or the swarm to reach a state, and tells the user what is in the way.
+//! Waits for a host or the swarm to reach a state, and tells the user why it is waiting.
 
 use std::time::{Duration, Instant};
 

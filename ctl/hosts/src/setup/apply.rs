@@ -73,7 +73,7 @@ impl Setup<'_> {
     async fn open_firewalls_of_other_nodes(&self, locator: &Locator) {
         let Some(manager) = &self.manager else { return };
         let sources: Vec<IpAddr> = self.plan.host_addresses().collect();
-        // Whoever has set those nodes up has decided on their visitors.
+        // Ports 80 and 443 of the existing nodes stay as they are.
         let network = NetworkSettings {
             admits_visitors: false,
             ..self.plan.network.clone()
