@@ -235,11 +235,8 @@ impl Layer<'_> {
             ))
         };
         let target_name = target.pop().ok_or_else(missing_target)?;
-        let directory = match self
-            .root
-            .resolve_symlinks(&target)
-            .and_then(|target| self.root.open(&target))
-        {
+        let resolved = self.root.resolve_symlinks(&target);
+        let directory = match resolved.and_then(|path| self.root.open(&path)) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => return Err(missing_target()),
             outcome => outcome?,
         };
@@ -252,7 +249,8 @@ impl Layer<'_> {
 
     /// Opens a directory, creating it and its parents if they are missing. Also returns its path without symlinks.
     fn open_parent(&mut self, parts: PathComponents) -> Result<(PathComponents, DirFd), EntryError> {
-        if let Some(cached) = self.parent.take().filter(|(known, _)| *known == parts) {
+        // The caller puts the directory back into the cache when it has finished with it.
+        if let Some(cached) = self.parent.take().filter(|(cached_path, _)| *cached_path == parts) {
             return Ok(cached);
         }
         // These errors mean that a parent is missing or that the path has a symlink. Both are handled below.

@@ -5,7 +5,8 @@
 //! that fails undoes its own changes.
 //!
 //! A *legacy link* is Docker's `--link` on the default bridge. An interface's *position* is its number within its
-//! container, as in `eth1`.
+//! container, as in `eth1`. A *scope* is either the local one, for standalone containers, or the swarm's, for tasks.
+//! Its *data path* maintains its firewall rules and eBPF maps.
 
 use std::collections::BTreeSet;
 

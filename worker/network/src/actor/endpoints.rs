@@ -1,4 +1,5 @@
-//! The endpoints of both scopes. An endpoint is a container's network namespace, with its interfaces and host ports.
+//! Keeps track of the endpoints of standalone containers (the local scope) and of tasks (the swarm scope). An endpoint
+//! is a container's network namespace, with its interfaces and host ports.
 //!
 //! [`Endpoints`] owns their records, the sockets that hold their host ports, and the numbers in their interfaces'
 //! names. `containers` creates and removes endpoints, because that involves the other parts of the actor too.
@@ -197,12 +198,12 @@ impl Endpoints {
         if in_use.any(|file| file.metadata().is_ok_and(|metadata| metadata.ino() == inode)) {
             return Err(io::Error::other("they have moved to a namespace that is in use"));
         }
-        // The new interfaces get the same names as those of the previous run, which must therefore be gone first.
+        // The new interfaces get the same names as the container's old ones, which must therefore be gone first.
         executor.wait_for_retired().map_err(io::Error::other)?;
         mount_namespace(&namespace, path)
     }
 
-    /// Adds the endpoints that an earlier run stored for a scope.
+    /// Adds the endpoints that an earlier run of the daemon stored for a scope.
     pub(super) fn adopt(&mut self, scope: NetworkScope, tag: Tag, stored: BTreeMap<String, EndpointRecord>) {
         for (container, record) in stored {
             for interface in &record.layout.interfaces {

@@ -1,4 +1,5 @@
-//! The host-local networks of both scopes: user-defined bridge, macvlan and ipvlan networks.
+//! Keeps track of the networks that exist only on this host: user-defined bridge, macvlan and ipvlan networks. Each
+//! belongs to the local scope (standalone containers) or the swarm scope (tasks).
 //!
 //! [`LocalNetworks`] owns their records, checks new ones against them, and allocates their containers' addresses. A
 //! local network in the swarm scope is this host's *instance* of a swarm-scoped network, and exists only while a task
@@ -343,7 +344,7 @@ fn check_bridge_name(name: &str, present: &BTreeSet<String>) -> Result<(), Netwo
     Ok(())
 }
 
-/// Returns the role of an interface with these addresses, of which an IPv4 address comes first.
+/// Returns the role of an interface with the `assigned` addresses. If there is an IPv4 address, it must come first.
 fn role_on(spec: &LocalNetwork, assigned: &[Cidr]) -> InterfaceRole {
     let subnets = assigned.iter().filter_map(|cidr| subnet_containing(spec, cidr.address));
     let gateways: Vec<IpAddr> = subnets.map(|part| part.gateway).collect();

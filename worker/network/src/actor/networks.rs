@@ -3,7 +3,8 @@
 //! Each job changes the records, saves them, and then updates the links and the firewall to match.
 //!
 //! `self.tunnel` is the WireGuard tunnel that all encrypted networks share. The `tunnel` field of a network's record
-//! names that network's VXLAN interface.
+//! names that network's VXLAN interface. `swarm_path()` returns the swarm's data path, which maintains its firewall
+//! rules and eBPF maps.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,6 +25,8 @@ use crate::{
 
 /// Overlay networks.
 impl Actor {
+    /// Creates an overlay network, or its missing links. If its settings have changed, recreates it, which fails while
+    /// containers are attached.
     pub(super) fn ensure_network(&mut self, spec: NetworkPlanInput) -> Result<(), NetworkError> {
         check_overlay(&spec)?;
         self.scopes.require_open(NetworkScope::Swarm)?;
@@ -152,7 +155,8 @@ impl Actor {
         let old_colocated = self.overlays.replace_colocated(id, sorted.colocated);
         let mut path = self.swarm_path()?;
         if network.is_ingress() {
-            path.set_other_hosts(peers.iter().filter_map(|peer| peer.own).collect())?;
+            let node_addresses = peers.iter().filter_map(|peer| peer.own).collect();
+            path.set_other_hosts(node_addresses)?;
             path.update_mesh()?;
         }
         // Of the previous addresses, this flushes only those that are no longer in use.

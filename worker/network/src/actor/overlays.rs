@@ -314,7 +314,7 @@ impl Overlays {
     }
 }
 
-/// The peers of a network, sorted by how they are reached.
+/// The peers of a network, divided into those on other hosts and those on this one.
 #[derive(Debug, Default)]
 pub(super) struct SortedPeers {
     pub(super) remote: PeerTable,
@@ -323,7 +323,7 @@ pub(super) struct SortedPeers {
 }
 
 impl SortedPeers {
-    /// Sorts the addresses of `peers`. `local` has the addresses that this daemon uses on the network.
+    /// Divides the addresses of `peers`. `local` has the addresses that this daemon uses on the network.
     pub(super) fn new(
         network: &OverlayRecord,
         peers: &[Peer],

@@ -174,6 +174,7 @@ impl DataPath<'_> {
                 let Some(interface) = record.layout.port_interface() else {
                     continue;
                 };
+                // `None` stands for all of the host's addresses, in both families.
                 let host_ip = port.host_ip.filter(|host_ip| !host_ip.is_unspecified());
                 for address in interface.addresses().map(|cidr| cidr.address) {
                     if host_ip.is_none_or(|host_ip| host_ip.is_ipv4() == address.is_ipv4()) {
@@ -186,7 +187,8 @@ impl DataPath<'_> {
         dnat
     }
 
-    /// Returns the DNAT targets of services' ports for both IP families.
+    /// Returns the DNAT targets of services' ports for both IP families. A service's ports of a protocol form a group,
+    /// whose key has its lowest port. A port that a server on the host has bound on all addresses is left out.
     fn service_targets(&self) -> BTreeMap<FamilyPort, PortGroup> {
         let mut families = vec![IpFamily::V4];
         if self.ingress_networks().any(|network| network.spec.has_ipv6()) {

@@ -53,7 +53,8 @@ pub(in crate::actor) struct MeshForwarding {
     deny_rules: DenyRules,
     firewall: HostFirewall,
     fast_path: FastPath,
-    /// `None` if unknown, because a previous run wrote the map or an update failed part-way.
+    /// The host of each remote container's MAC address. `None` if unknown, because a previous run wrote the map or an
+    /// update failed part-way.
     hosts: Option<Hosts>,
     /// The other hosts' addresses on the ingress network, once known.
     other_hosts: Option<BTreeSet<IpAddr>>,
@@ -194,6 +195,7 @@ impl DataPath<'_> {
         self.choose_mesh_backend_for(self.mesh.firewall)
     }
 
+    /// Chooses between eBPF and nftables. `firewall.ipsec` is ignored: it is read from the kernel here.
     fn choose_mesh_backend_for(&mut self, firewall: HostFirewall) -> Result<(), NetworkError> {
         let firewall = HostFirewall {
             ipsec: has_ipsec_policies().map_err(kernel("count IPsec policies"))?,
@@ -364,12 +366,12 @@ impl DataPath<'_> {
     /// Returns the indexes of the interfaces that have an address and do not belong to this scope.
     fn find_external_links(&mut self) -> Result<BTreeMap<String, u32>, NetworkError> {
         let mut external = BTreeMap::new();
-        for link in self
+        let links = self
             .executor
             .routes
             .addressed_links()
-            .map_err(kernel("list addresses"))?
-        {
+            .map_err(kernel("list addresses"))?;
+        for link in links {
             if !self.tag.owns_link(&link.name) && !self.mesh.bridges.contains_key(&link.name) {
                 external.insert(link.name, link.index);
             }

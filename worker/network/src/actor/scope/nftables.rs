@@ -129,10 +129,8 @@ impl DataPath<'_> {
         let desired = port_groups(services, self.swarm.node_id)?;
         let previous = std::mem::replace(&mut self.rules.services, desired);
         let previous_not_listening = std::mem::replace(&mut self.rules.not_listening, not_listening(services));
-        let ports_changed = !previous
-            .iter()
-            .map(ports_of)
-            .eq(self.rules.services.iter().map(ports_of));
+        let previous_ports = previous.iter().map(ports_of);
+        let ports_changed = !previous_ports.eq(self.published_ports());
         if ports_changed {
             self.check_new_ports();
         }
@@ -416,9 +414,12 @@ impl DataPath<'_> {
     fn write_table(&mut self, desired: HostRules) -> Result<(), NetworkError> {
         let table = self.tag.table();
         if self.rules.in_sync {
-            let steps = self.rules.applied.difference(&desired, &table);
-            let mut steps = steps.iter().filter(|step| !step.changes.is_empty());
-            match steps.try_for_each(|step| self.commit_own(step)) {
+            let transactions = self.rules.applied.difference(&desired, &table);
+            let committed = transactions
+                .iter()
+                .filter(|transaction| !transaction.changes.is_empty())
+                .try_for_each(|transaction| self.commit_own(transaction));
+            match committed {
                 Ok(()) => {
                     self.rules.applied = desired;
                     return Ok(());
@@ -430,15 +431,17 @@ impl DataPath<'_> {
         }
         self.rules.in_sync = false;
         let transaction = desired.rebuild(&table);
-        self.executor
-            .commit(&transaction)
-            .map_err(|failure| NetworkError::Kernel {
-                step: match failure.position.and_then(|position| transaction.changes.get(position)) {
-                    Some(change) => format!("change nftables table {table}: {change:?}"),
-                    None => format!("change nftables table {table}"),
-                },
+        if let Err(failure) = self.executor.commit(&transaction) {
+            let failed_change = failure.position.and_then(|position| transaction.changes.get(position));
+            let step = match failed_change {
+                Some(change) => format!("change nftables table {table}: {change:?}"),
+                None => format!("change nftables table {table}"),
+            };
+            return Err(NetworkError::Kernel {
+                step,
                 source: failure.error,
-            })?;
+            });
+        }
         self.rules.applied = desired;
         self.rules.in_sync = true;
         Ok(())
@@ -473,10 +476,10 @@ fn warn_about_forward_drops(found: &[FoundChain]) {
 /// Warns about deny rules that cannot be mirrored. Published ports stay open to the clients that these rules deny.
 fn warn_about_unsupported_rules(found: &[FoundTable]) {
     for (chain, rules) in found.iter().flat_map(|table| &table.chains) {
-        for ports in rules
-            .iter()
-            .filter_map(|rule| rule.conditions.unsupported_denied_ports(&rule.verdict))
-        {
+        for rule in rules {
+            let Some(ports) = rule.conditions.unsupported_denied_ports(&rule.verdict) else {
+                continue;
+            };
             tracing::warn!(
                 chain,
                 ?ports,

@@ -239,18 +239,16 @@ impl DataPath<'_> {
     /// already in use are returned, in order to find their conflicts.
     fn ports_to_bind(&self) -> BTreeSet<PortKey> {
         let mut keys = BTreeSet::new();
-        let mut in_use = BTreeMap::new();
+        let mut in_use_by_protocol = BTreeMap::new();
         for (protocol, ports) in self.published_ports() {
             if ports.len() <= RESERVED_PORTS_MAX {
                 keys.extend(ports.keys().map(|port| (protocol, *port)));
             } else {
-                let in_use = in_use.entry(protocol).or_insert_with(|| ports_in_use(protocol));
-                keys.extend(
-                    in_use
-                        .iter()
-                        .filter(|port| ports.contains_key(port))
-                        .map(|port| (protocol, *port)),
-                );
+                let in_use = in_use_by_protocol
+                    .entry(protocol)
+                    .or_insert_with(|| ports_in_use(protocol));
+                let conflicting = in_use.iter().filter(|port| ports.contains_key(port));
+                keys.extend(conflicting.map(|port| (protocol, *port)));
             }
         }
         keys

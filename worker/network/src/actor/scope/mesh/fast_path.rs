@@ -2,6 +2,9 @@
 //!
 //! A *station* is a MAC address on a bridge. The maps lead from each station to its port, or to the host that has it.
 //! A *tunnel* here is a network's VXLAN interface, which is one of its bridge's ports.
+//!
+//! The station map also holds the *list of hosts*: the other hosts' MAC addresses on the ingress network, which are the
+//! only ones that tasks may send to there. These entries have the `IS_HOST` bit set in their bridge index.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};

@@ -95,15 +95,12 @@ impl EbpfTranslator {
             if let Some(netns) = desired.namespaces.get(&container) {
                 // Keep one NAT rule; without any, the kernel stops tracking connections in this namespace.
                 let empty = vip_table(netns.resolver, &Vips::new());
-                executor
-                    .commit_inside(&container, &netns.namespace, &empty)
-                    .map_err(|failure| {
-                        let step = format!("clear the virtual IP table of {container}");
-                        NetworkError::Kernel {
-                            step,
-                            source: failure.error,
-                        }
-                    })?;
+                if let Err(failure) = executor.commit_inside(&container, &netns.namespace, &empty) {
+                    return Err(NetworkError::Kernel {
+                        step: format!("clear the virtual IP table of {container}"),
+                        source: failure.error,
+                    });
+                }
                 executor.close_inside(&container);
             }
             self.stale_tables.remove(&container);
@@ -178,8 +175,10 @@ impl VipTranslator for EbpfTranslator {
             source: io::Error::other(error),
         })?;
         if netns.inherited {
-            let has_table = executor.has_vip_table(container, &netns.namespace);
-            if has_table.map_err(|source| NetworkError::Kernel { step: step(), source })? {
+            let has_table = executor
+                .has_vip_table(container, &netns.namespace)
+                .map_err(|source| NetworkError::Kernel { step: step(), source })?;
+            if has_table {
                 self.stale_tables.insert(container.to_owned());
             } else {
                 executor.close_inside(container);
