@@ -118,16 +118,16 @@ impl HostRules {
         }
     }
 
-    /// Returns three transactions that turn this table into `newer`; some may be empty. See
-    /// [`vip_changes`](super::vip_changes) for why there are three.
+    /// Returns three transactions that turn this table into `newer`; some may be empty. The first creates chains and
+    /// rules, the second points the maps at them, and the third deletes unused chains. See
+    /// [`vip_changes`](super::vip_changes) for why they are separate.
     pub(crate) fn difference(&self, newer: &HostRules, table: &str) -> [Transaction; 3] {
         let [mut changes, elements, removed] = self.port_changes(newer);
         let has_same_isolation = self.isolated == newer.isolated && self.exceptions == newer.exceptions;
         if self.ranges != newer.ranges || self.locals != newer.locals || !has_same_isolation {
-            changes.extend(
-                ["guard", "entering", "leaving", ANTI_SPOOF_CHAIN]
-                    .map(|name| Change::ChainEmptied { name: name.to_owned() }),
-            );
+            for name in ["guard", "entering", "leaving", ANTI_SPOOF_CHAIN] {
+                changes.push(Change::ChainEmptied { name: name.to_owned() });
+            }
             changes.extend(newer.range_rules());
             changes.extend(local_rules(&newer.locals));
         }
@@ -202,6 +202,7 @@ impl HostRules {
     pub(crate) fn chains(&self) -> BTreeMap<String, u32> {
         let mut chains = BTreeMap::new();
         let mut add_uses = |name: &str, count| *chains.entry(name.to_owned()).or_insert(0) += count;
+        // The table's name does not affect its changes.
         for change in self.rebuild("").changes {
             match change {
                 Change::Chain { name, .. } => add_uses(&name, 0),
@@ -252,20 +253,19 @@ impl HostRules {
     /// Returns the rules that accept encrypted networks' packets only from the tunnel, and nothing else from it.
     fn tunnel_rules(&self) -> Vec<Change> {
         let Some(guard) = &self.tunnel else { return Vec::new() };
-        let encrypted = || vec![Match::Transport(PortProtocol::Udp), Match::DestinationPort(guard.port)];
-        let by_tunnel = Match::InLink(guard.device.clone());
+        let encrypted = |link: Match| {
+            vec![
+                link,
+                Match::Transport(PortProtocol::Udp),
+                Match::DestinationPort(guard.port),
+            ]
+        };
+        let from_tunnel = Match::InLink(guard.device.clone());
+        let from_elsewhere = Match::InLinkNot(guard.device.clone());
         vec![
-            rule(
-                "tunnel",
-                [vec![Match::InLinkNot(guard.device.clone())], encrypted()].concat(),
-                Action::Drop,
-            ),
-            rule(
-                "tunnel",
-                [vec![by_tunnel.clone()], encrypted()].concat(),
-                Action::Accept,
-            ),
-            rule("tunnel", vec![by_tunnel], Action::Drop),
+            rule("tunnel", encrypted(from_elsewhere), Action::Drop),
+            rule("tunnel", encrypted(from_tunnel.clone()), Action::Accept),
+            rule("tunnel", vec![from_tunnel], Action::Drop),
         ]
     }
 
@@ -285,12 +285,18 @@ impl HostRules {
     /// Returns the rules that exempt VXLAN packets from conntrack and check them for spoofing.
     fn overlay_rules(&self) -> Vec<Change> {
         let udp_to = |port| vec![Match::Transport(PortProtocol::Udp), Match::DestinationPort(port)];
-        let Some(port) = self.overlay_port else {
+        let Some(vxlan_port) = self.overlay_port else {
             return Vec::new();
         };
-        let spoof_check = |port| rule(OVERLAY_IN, udp_to(port), Action::Jump(ANTI_SPOOF_CHAIN.to_owned()));
-        let untracked = OVERLAY_CHAINS.map(|chain| rule(chain, udp_to(port), Action::Untracked));
-        [TunnelDevice::unencrypted_ports(port).map(spoof_check), untracked].concat()
+        let mut changes = Vec::new();
+        for port in TunnelDevice::unencrypted_ports(vxlan_port) {
+            let check_spoofing = Action::Jump(ANTI_SPOOF_CHAIN.to_owned());
+            changes.push(rule(OVERLAY_IN, udp_to(port), check_spoofing));
+        }
+        for chain in OVERLAY_CHAINS {
+            changes.push(rule(chain, udp_to(vxlan_port), Action::Untracked));
+        }
+        changes
     }
 
     /// Drops containers' packets to a VXLAN port on any host, because they could inject any frame into any network.
@@ -452,8 +458,11 @@ fn skeleton() -> Vec<Change> {
 
 /// Returns the part of the skeleton for one IP family.
 fn family_skeleton(family: IpFamily) -> [Change; 13] {
-    let [services, refused, ports, address_ports, published] =
-        [SERVICES, REFUSED_PORTS, HOST_PORTS, HOST_ADDRESS_PORTS, PUBLISHED].map(|names| for_family(family, names));
+    let services = for_family(family, SERVICES);
+    let refused = for_family(family, REFUSED_PORTS);
+    let ports = for_family(family, HOST_PORTS);
+    let address_ports = for_family(family, HOST_ADDRESS_PORTS);
+    let published = for_family(family, PUBLISHED);
     let to_this_host = || vec![family.packet_match(), Match::DestinationLocal];
     let is_refused = |first: &[Match]| [first, &[family.packet_match(), Match::PortIn(refused)]].concat();
     [
@@ -535,14 +544,10 @@ fn port_key((_, (protocol, port)): FamilyPort) -> Key {
 }
 
 fn host_port_set(address: Option<IpAddr>, (family, _): FamilyPort) -> &'static str {
-    for_family(
-        family,
-        if address.is_some() {
-            HOST_ADDRESS_PORTS
-        } else {
-            HOST_PORTS
-        },
-    )
+    match address {
+        Some(_) => for_family(family, HOST_ADDRESS_PORTS),
+        None => for_family(family, HOST_PORTS),
+    }
 }
 
 fn host_port_element(address: Option<IpAddr>, family_port: FamilyPort, target: Target) -> Element {

@@ -139,21 +139,19 @@ fn sort_by_prefix_length(subnets: &mut Vec<Cidr>) {
 /// Returns each base chain's ordered decisions for a port. Within a chain the first match wins, but a packet that one
 /// chain accepts may still be denied by another. Chains that deny nothing are omitted.
 fn chain_decisions(table: &FoundTable, port_key: FamilyPort) -> Vec<Vec<Decision>> {
-    let of_chain = |base: &String| {
-        let mut found = Vec::new();
-        walk_chain(table, base, &Conditions::default(), port_key, DEPTH_MAX, &mut found);
-        found
-    };
-    table
-        .input
-        .iter()
-        .map(of_chain)
-        .filter(|found| found.iter().any(|decision| decision.denied))
-        .collect()
+    let mut by_chain = Vec::new();
+    for base in &table.input {
+        let mut decisions = Vec::new();
+        walk_chain(table, base, &Conditions::default(), port_key, DEPTH_MAX, &mut decisions);
+        if decisions.iter().any(|decision| decision.denied) {
+            by_chain.push(decisions);
+        }
+    }
+    by_chain
 }
 
 /// Walks a chain and appends its decisions to `found`. Returns true if every packet to the port has been decided.
-/// `so_far` has the conditions of the jumps that led to the chain.
+/// `so_far` has the conditions of the jumps that led to the chain. `depth` is how many more chains may be nested.
 fn walk_chain(
     table: &FoundTable,
     chain: &str,
@@ -175,23 +173,16 @@ fn walk_chain(
         let has_port = conditions.ports.is_some();
         let unconditional =
             conditions.path == PathMatch::default() && !conditions.interface_set && !conditions.unsupported;
-        let decision = |denied| Decision {
-            path: conditions.path.clone(),
-            denied,
-        };
         match &rule.verdict {
             FoundVerdict::None => {}
             // Rules that cannot be mirrored, or that name no port, decide nothing.
             FoundVerdict::Accept | FoundVerdict::Deny if conditions.unsupported || !has_port => {}
             FoundVerdict::Accept if conditions.interface_set => {}
-            FoundVerdict::Accept => {
-                found.push(decision(false));
-                if unconditional {
-                    return true;
-                }
-            }
-            FoundVerdict::Deny => {
-                found.push(decision(true));
+            FoundVerdict::Accept | FoundVerdict::Deny => {
+                found.push(Decision {
+                    path: conditions.path.clone(),
+                    denied: rule.verdict == FoundVerdict::Deny,
+                });
                 if unconditional {
                     return true;
                 }
@@ -302,10 +293,9 @@ impl PathMatch {
     /// Returns whether the sources in `subnet` match. Smaller subnets within it are not considered, because they get
     /// verdicts of their own.
     fn matches_source(&self, subnet: &Cidr) -> bool {
-        self.sources
-            .as_ref()
-            .is_none_or(|sources| sources.iter().any(|wider| is_within(subnet, wider)))
-            && !self.not_sources.iter().any(|other| is_within(subnet, other))
+        let covers_subnet = |sources: &[Cidr]| sources.iter().any(|wider| is_within(subnet, wider));
+        let is_included = self.sources.as_deref().is_none_or(covers_subnet);
+        is_included && !covers_subnet(&self.not_sources)
     }
 }
 

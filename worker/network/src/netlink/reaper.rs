@@ -1,5 +1,8 @@
 //! A background thread that deletes retired interfaces and flushes connections to removed addresses.
 //!
+//! To *retire* an interface is to move it into the interface group that this thread deletes. A *sweep* is one pass over
+//! the pending flushes and reconnections.
+//!
 //! Deleting an interface makes the kernel wait tens of milliseconds for an RCU grace period, but only once for a whole
 //! group. Finding connections requires reading all of them, which can be hundreds of thousands on a busy host. One
 //! sweep therefore covers all addresses removed within a second (longer if sweeps are slow), and enters only the
@@ -8,9 +11,6 @@
 //!
 //! Invariant: a retired interface is deleted even if the daemon exits first, because the group is deleted at the next
 //! start.
-//!
-//! To *retire* an interface is to move it into the interface group that this thread deletes. A *sweep* is one pass over
-//! the pending flushes and reconnections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -182,28 +182,29 @@ impl ReaperThread {
     /// Does the pending work, if there is any, and then sets `next_sweep_at` to the end of the pause that follows.
     fn sweep(&mut self, next_sweep_at: &mut Instant) {
         let pending = std::mem::take(&mut *lock(&self.pending));
-        if !pending.is_empty() {
-            let cpu_time_before = thread_cpu_time();
-            if !pending.udp_ports.is_empty() {
-                let flushed = self.routes.addresses().and_then(|host_addresses| {
-                    flush_untranslated(&mut self.connections, &host_addresses, &pending.udp_ports)
-                });
-                match flushed {
-                    Ok(count) => tracing::debug!(count, "flushed UDP flows to newly published ports"),
-                    Err(error) => tracing::warn!(%error, "failed to flush UDP flows to newly published ports"),
-                }
-            }
-            if !pending.addresses.is_empty() {
-                self.flush_connections(&pending);
-            }
-            // Only eBPF fixes the backend when a socket connects, so without its map no socket is left waiting.
-            if !pending.newly_backed.is_empty() && lock(&self.maps).vips.is_some() {
-                reconnect_all_waiting(&pending);
-            }
-            let cost = thread_cpu_time().saturating_sub(cpu_time_before);
-            let pause = CONNTRACK_FLUSH_INTERVAL_MIN.max(cost * CONNTRACK_FLUSH_IDLE_RATIO);
-            *next_sweep_at = Instant::now() + pause;
+        if pending.is_empty() {
+            return;
         }
+        let cpu_time_before = thread_cpu_time();
+        if !pending.udp_ports.is_empty() {
+            let flushed = self.routes.addresses().and_then(|host_addresses| {
+                flush_untranslated(&mut self.connections, &host_addresses, &pending.udp_ports)
+            });
+            match flushed {
+                Ok(count) => tracing::debug!(count, "flushed UDP flows to newly published ports"),
+                Err(error) => tracing::warn!(%error, "failed to flush UDP flows to newly published ports"),
+            }
+        }
+        if !pending.addresses.is_empty() {
+            self.flush_connections(&pending);
+        }
+        // Only eBPF fixes the backend when a socket connects, so without its map no socket is left waiting.
+        if !pending.newly_backed.is_empty() && lock(&self.maps).vips.is_some() {
+            reconnect_all_waiting(&pending);
+        }
+        let cost = thread_cpu_time().saturating_sub(cpu_time_before);
+        let pause = CONNTRACK_FLUSH_INTERVAL_MIN.max(cost * CONNTRACK_FLUSH_IDLE_RATIO);
+        *next_sweep_at = Instant::now() + pause;
     }
 
     fn flush_connections(&mut self, pending: &PendingWork) {

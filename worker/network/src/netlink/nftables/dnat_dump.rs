@@ -123,7 +123,9 @@ pub(crate) fn host_ports(
         let DataAttribute::Value(bytes) = &key else { return None };
         // The last eight bytes are the protocol and the port. Any bytes before them are the address.
         let (address, _) = bytes.split_last_chunk::<8>()?;
-        Some((address_in(address), port_of(&key)?, target_of(&data?)?))
+        let port = port_of(&key)?;
+        let target = data.as_ref().and_then(target_of)?;
+        Some((address_in(address), port, target))
     };
     Ok(elements(channel, table, map)?.into_iter().filter_map(read).collect())
 }
@@ -134,30 +136,27 @@ pub(crate) fn element_counters(
     table: &str,
     set: &str,
 ) -> io::Result<BTreeMap<PortKey, Counter>> {
+    let found = dump_elements(channel, elements_request(table, set), port_counter_in)?;
+    Ok(found.into_iter().collect())
+}
+
+/// Parses a set element whose key is a port, and whose expression is a counter.
+fn port_counter_in(element: &[u8]) -> Option<(PortKey, Counter)> {
     const EXPRESSION_DATA: u16 = 2;
     const BYTES: u16 = 1;
     const PACKETS: u16 = 2;
-    let attributes = vec![
-        SetElementList::Table(table.to_owned()),
-        SetElementList::Set(set.to_owned()),
-    ];
-    let request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
-    let found = dump_elements(channel, request, |element| {
-        let counter = values(values(element, ELEMENT_EXPRESSION).next()?, EXPRESSION_DATA).next()?;
-        let number = |kind| {
-            values(counter, kind)
-                .find_map(<[u8]>::first_chunk)
-                .map(|bytes| u64::from_be_bytes(*bytes))
-        };
-        Some((
-            port_of(&data_in(element, ELEMENT_KEY)?)?,
-            Counter {
-                packets: number(PACKETS)?,
-                bytes: number(BYTES)?,
-            },
-        ))
-    })?;
-    Ok(found.into_iter().collect())
+    let expression = values(element, ELEMENT_EXPRESSION).next()?;
+    let counter = values(expression, EXPRESSION_DATA).next()?;
+    let key = data_in(element, ELEMENT_KEY)?;
+    let port = port_of(&key)?;
+    let packets = u64_in(counter, PACKETS)?;
+    let bytes = u64_in(counter, BYTES)?;
+    Some((port, Counter { packets, bytes }))
+}
+
+fn u64_in(attributes: &[u8], kind: u16) -> Option<u64> {
+    let bytes: &[u8; 8] = values(attributes, kind).find_map(<[u8]>::first_chunk)?;
+    Some(u64::from_be_bytes(*bytes))
 }
 
 /// Returns the sorted backends of each port in the `forwarded` map, and an empty list for each port in `refused`.
@@ -183,18 +182,21 @@ fn read_backends(
         let map = references.get(referenced).unwrap_or(referenced);
         let addresses = match maps.entry(map) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(slot) => {
-                let found = elements(channel, table, map)?
-                    .into_iter()
-                    .filter_map(|(_, data)| address_of(&data?));
-                let addresses = slot.insert(found.collect());
-                addresses.sort();
-                addresses
-            }
+            Entry::Vacant(unread) => unread.insert(sorted_addresses(channel, table, map)?),
         };
         backends.insert(key, addresses.clone());
     }
     Ok(backends)
+}
+
+/// Reads the addresses that are the values of a map.
+fn sorted_addresses(channel: &mut Channel, table: &str, map: &str) -> io::Result<Vec<IpAddr>> {
+    let mut addresses = Vec::new();
+    for (_, data) in elements(channel, table, map)? {
+        addresses.extend(data.as_ref().and_then(address_of));
+    }
+    addresses.sort();
+    Ok(addresses)
 }
 
 /// Returns, for each chain, the first map or chain that its rule refers to.
@@ -210,6 +212,7 @@ fn references_of_chains(channel: &mut Channel, table: &str) -> io::Result<HashMa
     Ok(rules.filter_map(reference_of_rule).collect())
 }
 
+/// Returns the name of the rule's chain, and that of the first map or chain that the rule refers to.
 fn reference_of_rule(rule: &RuleMessage) -> Option<(String, String)> {
     let mut chain = None;
     let mut map = None;
@@ -246,11 +249,7 @@ pub(super) fn keys_of_set(
     (family, table): (u8, &str),
     set: &str,
 ) -> io::Result<Vec<(Vec<u8>, bool)>> {
-    let attributes = vec![
-        SetElementList::Table(table.to_owned()),
-        SetElementList::Set(set.to_owned()),
-    ];
-    let mut request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
+    let mut request = elements_request(table, set);
     request.header.family = family.into();
     dump_elements(channel, request, |element| {
         let DataAttribute::Value(key) = data_in(element, ELEMENT_KEY)? else {
@@ -265,12 +264,7 @@ pub(super) fn keys_of_set(
 
 /// Returns the keys and data of a set, or nothing if the set does not exist.
 fn elements(channel: &mut Channel, table: &str, set: &str) -> io::Result<Vec<(DataAttribute, Option<DataAttribute>)>> {
-    let attributes = vec![
-        SetElementList::Table(table.to_owned()),
-        SetElementList::Set(set.to_owned()),
-    ];
-    let request = request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }));
-    dump_elements(channel, request, |element| {
+    dump_elements(channel, elements_request(table, set), |element| {
         Some((data_in(element, ELEMENT_KEY)?, data_in(element, ELEMENT_DATA)))
     })
 }
@@ -324,7 +318,7 @@ pub(super) fn address_in(bytes: &[u8]) -> Option<IpAddr> {
     short.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// Parses the protocol and port at the end of a key.
+/// Parses the protocol and port at the end of a key. Each is padded to four bytes.
 fn port_of(data: &DataAttribute) -> Option<PortKey> {
     let DataAttribute::Value(bytes) = data else { return None };
     let [number, _, _, _, high, low, _, _] = *bytes.last_chunk()?;
@@ -356,6 +350,14 @@ fn chain_of(data: &DataAttribute) -> Option<&str> {
         VerdictAttribute::Chain(chain) => Some(chain.as_str()),
         _ => None,
     })
+}
+
+fn elements_request(table: &str, set: &str) -> NetfilterMessage {
+    let attributes = vec![
+        SetElementList::Table(table.to_owned()),
+        SetElementList::Set(set.to_owned()),
+    ];
+    request_message(NfTablesMessage::GetSetElement(SetElementMessage { attributes }))
 }
 
 fn request_message(message: NfTablesMessage) -> NetfilterMessage {

@@ -2,11 +2,11 @@
 
 use std::io;
 
-use netlink_packet_netfilter::NetfilterMessageInner;
 use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, GenAttribute, GenMessage, Hook, HookNumber, NfTablesMessage, TableAttribute,
     TableMessage,
 };
+use netlink_packet_netfilter::{NetfilterMessage, NetfilterMessageInner};
 
 use super::super::channel::Channel;
 use super::input_rules::rules_of;
@@ -16,18 +16,8 @@ use crate::firewall::Family;
 
 /// Lists all chains in the namespace.
 pub(crate) fn chains(channel: &mut Channel) -> io::Result<Vec<FoundChain>> {
-    let found = channel.dump(request_message(NfTablesMessage::GetChain(ChainMessage {
-        attributes: Vec::new(),
-    })))?;
-    let mut found: Vec<FoundChain> = found
-        .iter()
-        .filter_map(|message| match &message.inner {
-            NetfilterMessageInner::NfTables(NfTablesMessage::NewChain(chain)) => {
-                Some(with_family(message.header.family.into(), parse_chain(chain)))
-            }
-            _ => None,
-        })
-        .collect();
+    let request = request_message(NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() }));
+    let mut found: Vec<FoundChain> = channel.dump(request)?.iter().filter_map(chain_in).collect();
     // A forward chain may drop by its last rule instead of its policy, as firewalld's does. So read the rules of other
     // programs' forward chains too.
     let foreign = found.iter_mut().filter(|chain| !chain.table.starts_with("shoal-"));
@@ -75,28 +65,30 @@ pub(crate) fn find_chain(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         found => found?,
     };
-    Ok(found.iter().find_map(|message| match &message.inner {
-        NetfilterMessageInner::NfTables(NfTablesMessage::NewChain(chain)) => {
-            Some(with_family(message.header.family.into(), parse_chain(chain)))
-        }
-        _ => None,
-    }))
+    Ok(found.iter().find_map(chain_in))
+}
+
+fn chain_in(message: &NetfilterMessage) -> Option<FoundChain> {
+    let NetfilterMessageInner::NfTables(NfTablesMessage::NewChain(chain)) = &message.inner else {
+        return None;
+    };
+    Some(with_family(message.header.family.into(), parse_chain(chain)))
 }
 
 /// Returns the ruleset generation, which changes with every change to any table in the namespace.
 pub(crate) fn generation(channel: &mut Channel) -> io::Result<Option<u32>> {
-    let found = channel.get(request_message(NfTablesMessage::GetGen(GenMessage {
-        attributes: Vec::new(),
-    })))?;
-    Ok(found.iter().find_map(|message| match &message.inner {
-        NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(message)) => {
-            message.attributes.iter().find_map(|attribute| match attribute {
-                GenAttribute::Id(id) => Some(*id),
-                _ => None,
-            })
-        }
+    let request = request_message(NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() }));
+    Ok(channel.get(request)?.iter().find_map(generation_in))
+}
+
+fn generation_in(message: &NetfilterMessage) -> Option<u32> {
+    let NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(reply)) = &message.inner else {
+        return None;
+    };
+    reply.attributes.iter().find_map(|attribute| match attribute {
+        GenAttribute::Id(id) => Some(*id),
         _ => None,
-    }))
+    })
 }
 
 /// Sets the chain's family and clears the flags that do not apply to it. Other families use the same hook numbers for

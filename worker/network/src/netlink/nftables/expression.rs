@@ -94,7 +94,7 @@ impl Program {
             Match::LinksAmong(set) => {
                 self.load_meta(META_IIF, FIRST);
                 self.load_meta(META_OIF, FIRST + 1);
-                self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
+                self.require_in_set(set);
             }
             Match::InGroup(group) => self.meta_is(META_IIFGROUP, &group.to_ne_bytes()),
             Match::OutGroup(group) => self.meta_is(META_OIFGROUP, &group.to_ne_bytes()),
@@ -123,19 +123,19 @@ impl Program {
             Match::Transport(protocol) => self.meta_is(META_L4PROTO, &[protocol_number(*protocol)]),
             Match::PortIn(set) => {
                 self.load_port_key(FIRST);
-                self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
+                self.require_in_set(set);
             }
             Match::OriginalPortIn(set) => self.original_port_in(set),
             Match::DestinationAmong(family, set) => {
                 self.load_address(*family, Side::Destination);
-                self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
+                self.require_in_set(set);
             }
             Match::DestinationPort(port) => self.payload_is(PAYLOAD_TRANSPORT, DESTINATION_PORT_AT, *port),
             Match::DestinationPorts(first, last) => self.match_ports(DESTINATION_PORT_AT, *first, *last),
             Match::SourcePorts(first, last) => self.match_ports(SOURCE_PORT_AT, *first, *last),
             Match::SourceAmong(family, set) => {
                 self.load_address(*family, Side::Source);
-                self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
+                self.require_in_set(set);
             }
             Match::SourcePortNot(port) => {
                 self.load_payload(PAYLOAD_TRANSPORT, SOURCE_PORT_AT, 2, FIRST);
@@ -176,50 +176,22 @@ impl Program {
             }
             Action::GotoChainOf(map) => {
                 self.load_port_key(FIRST);
-                self.add(
-                    "lookup",
-                    vec![
-                        text(lookup::SET, map),
-                        number(lookup::SREG, FIRST),
-                        number(lookup::DREG, REGISTER_VERDICT),
-                    ],
-                );
+                self.load_from_map(map, FIRST, REGISTER_VERDICT);
             }
             Action::TranslateTo(family, map) => {
                 self.load_port_key(FIRST);
-                self.add(
-                    "lookup",
-                    vec![
-                        text(lookup::SET, map),
-                        number(lookup::SREG, FIRST),
-                        number(lookup::DREG, FIRST),
-                    ],
-                );
-                self.translate(*family, true);
+                self.load_from_map(map, FIRST, FIRST);
+                self.dnat(*family, DnatTo::AddressAndPort);
             }
             Action::TranslateAddressTo(family, map) => {
                 let next_register = self.load_address(*family, Side::Destination);
                 self.load_port_key(next_register);
-                self.add(
-                    "lookup",
-                    vec![
-                        text(lookup::SET, map),
-                        number(lookup::SREG, FIRST),
-                        number(lookup::DREG, FIRST),
-                    ],
-                );
-                self.translate(*family, true);
+                self.load_from_map(map, FIRST, FIRST);
+                self.dnat(*family, DnatTo::AddressAndPort);
             }
             Action::GotoChainOfAddress(family, map) => {
                 self.load_address(*family, Side::Destination);
-                self.add(
-                    "lookup",
-                    vec![
-                        text(lookup::SET, map),
-                        number(lookup::SREG, FIRST),
-                        number(lookup::DREG, REGISTER_VERDICT),
-                    ],
-                );
+                self.load_from_map(map, FIRST, REGISTER_VERDICT);
             }
             Action::Balance(addresses, ports) => {
                 self.load_backend(addresses.len(), map_id);
@@ -235,10 +207,11 @@ impl Program {
                         nest(immediate::DATA, &[bytes(data::VALUE, &port.to_be_bytes())]),
                     ],
                 );
-                self.translate(IpFamily::V4, true);
+                self.dnat(IpFamily::V4, DnatTo::AddressAndPort);
             }
             Action::WritePort(port) => self.write_port(*port),
             Action::ZoneFromSourceMac => {
+                // A zone has room for the last two bytes of the address.
                 self.load_payload(PAYLOAD_LINK, SOURCE_MAC_AT + 4, 2, FIRST);
                 self.add(
                     "ct",
@@ -250,6 +223,7 @@ impl Program {
                 );
             }
             Action::CtMarkFromSourceMac => {
+                // A mark has room for the last four bytes of the address.
                 self.load_payload(PAYLOAD_LINK, SOURCE_MAC_AT + 2, 4, FIRST);
                 self.add("ct", vec![number(ct::KEY, CONNECTION_MARK), number(ct::SREG, FIRST)]);
             }
@@ -340,7 +314,7 @@ impl Program {
                 bytes(ct::DIRECTION, &[DIRECTION_ORIGINAL]),
             ],
         );
-        self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
+        self.require_in_set(set);
     }
 
     /// Adds the input interface, paired with itself, to a set.
@@ -374,15 +348,8 @@ impl Program {
     fn translate_with_port_of(&mut self, family: IpFamily, ports: &str) {
         let register = after_address(family);
         self.load_port_key(register);
-        self.add(
-            "lookup",
-            vec![
-                text(lookup::SET, ports),
-                number(lookup::SREG, register),
-                number(lookup::DREG, register),
-            ],
-        );
-        self.translate(family, true);
+        self.load_from_map(ports, register, register);
+        self.dnat(family, DnatTo::AddressAndPort);
     }
 
     /// DNATs to a random one of a virtual IP's `count` backends. The keys of `map` are the virtual IP and a backend's
@@ -398,15 +365,8 @@ impl Program {
                 number(numgen::OFFSET, 0),
             ],
         );
-        self.add(
-            "lookup",
-            vec![
-                text(lookup::SET, map),
-                number(lookup::SREG, FIRST),
-                number(lookup::DREG, FIRST),
-            ],
-        );
-        self.translate(family, false);
+        self.load_from_map(map, FIRST, FIRST);
+        self.dnat(family, DnatTo::Address);
     }
 
     fn forward_to_loopback(&mut self) {
@@ -429,40 +389,30 @@ impl Program {
 
     /// Writes the registers, starting at the first, into the packet. No checksum is updated.
     fn write_payload(&mut self, base: u32, offset: u32, length: u32) {
-        let location = [
+        let attributes = vec![
+            number(payload::SREG, FIRST),
             number(payload::BASE, base),
             number(payload::OFFSET, offset),
             number(payload::LEN, length),
-        ];
-        let no_checksum = [
             number(payload::CSUM_TYPE, 0),
             number(payload::CSUM_OFFSET, 0),
             number(payload::CSUM_FLAGS, 0),
         ];
-        self.add(
-            "payload",
-            [&[number(payload::SREG, FIRST)][..], &location, &no_checksum].concat(),
-        );
+        self.add("payload", attributes);
     }
 
     fn write_port(&mut self, port: u16) {
         /// `NFT_PAYLOAD_L4CSUM_PSEUDOHDR`: the only checksum mode that preserves a zero UDP checksum.
         const UPDATE_CHECKSUM: u32 = 1;
         self.load_value(&port.to_be_bytes());
-        let location = [
+        let attributes = vec![
+            number(payload::SREG, FIRST),
             number(payload::BASE, PAYLOAD_TRANSPORT),
             number(payload::OFFSET, DESTINATION_PORT_AT),
             number(payload::LEN, 2),
+            number(payload::CSUM_FLAGS, UPDATE_CHECKSUM),
         ];
-        self.add(
-            "payload",
-            [
-                &[number(payload::SREG, FIRST)][..],
-                &location,
-                &[number(payload::CSUM_FLAGS, UPDATE_CHECKSUM)],
-            ]
-            .concat(),
-        );
+        self.add("payload", attributes);
     }
 
     /// Generates the next number below `count` and loads its value from the anonymous map.
@@ -489,8 +439,8 @@ impl Program {
         );
     }
 
-    /// DNATs to the address in the first registers and, if `with_port` is set, to the port in the following register.
-    fn translate(&mut self, family: IpFamily, with_port: bool) {
+    /// DNATs to the destination that has been loaded into the registers.
+    fn dnat(&mut self, family: IpFamily, destination: DnatTo) {
         const DESTINATION: u32 = 1;
         let protocol = if family == IpFamily::V4 {
             NFPROTO_IPV4
@@ -502,7 +452,7 @@ impl Program {
             number(nat::FAMILY, u32::from(protocol)),
             number(nat::REG_ADDR_MIN, FIRST),
         ];
-        if with_port {
+        if destination == DnatTo::AddressAndPort {
             attributes.push(number(nat::REG_PROTO_MIN, after_address(family)));
         }
         self.add("nat", attributes);
@@ -598,24 +548,31 @@ impl Program {
         );
     }
 
+    /// Looks up the key that starts at `key_register`, and loads its value. Ends the rule if the map lacks the key.
+    fn load_from_map(&mut self, map: &str, key_register: u32, value_register: u32) {
+        let attributes = vec![
+            text(lookup::SET, map),
+            number(lookup::SREG, key_register),
+            number(lookup::DREG, value_register),
+        ];
+        self.add("lookup", attributes);
+    }
+
+    /// ANDs the value in the first registers with `mask`.
     fn mask(&mut self, mask: &[u8]) {
-        let operands = [
+        let attributes = vec![
+            number(bitwise::SREG, FIRST),
+            number(bitwise::DREG, FIRST),
+            number(bitwise::LEN, mask.len() as u32),
             nest(bitwise::MASK, &[bytes(data::VALUE, mask)]),
             nest(bitwise::XOR, &[bytes(data::VALUE, &vec![0; mask.len()])]),
         ];
-        let length = mask.len() as u32;
-        self.add(
-            "bitwise",
-            [
-                &[
-                    number(bitwise::SREG, FIRST),
-                    number(bitwise::DREG, FIRST),
-                    number(bitwise::LEN, length),
-                ][..],
-                &operands,
-            ]
-            .concat(),
-        );
+        self.add("bitwise", attributes);
+    }
+
+    /// Ends the rule unless the set contains the key in the first registers.
+    fn require_in_set(&mut self, set: &str) {
+        self.add("lookup", vec![text(lookup::SET, set), number(lookup::SREG, FIRST)]);
     }
 
     fn require_equal(&mut self, value: &[u8]) {
@@ -651,6 +608,15 @@ pub(super) fn verdict(code: i32, chain: Option<&str>) -> DefaultNla {
     let mut members = vec![number(verdict::CODE, code.cast_unsigned())];
     members.extend(chain.map(|chain| text(verdict::CHAIN, chain)));
     nest(data::VERDICT, &members)
+}
+
+/// What the registers hold for a DNAT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DnatTo {
+    /// An address in the first registers. The packet keeps its port.
+    Address,
+    /// The same, and a port in the following register.
+    AddressAndPort,
 }
 
 /// Which of a packet's addresses to load.

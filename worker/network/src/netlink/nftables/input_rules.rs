@@ -183,6 +183,7 @@ impl RuleParser {
             conditions.unsupported = true;
             return;
         };
+        let must_be_equal = *operator == Operator::Equal;
         match (self.loaded, operator) {
             (Loaded::Protocol, Operator::Equal) => {
                 set_protocol(&mut conditions.protocols, bytes.first().copied().and_then(transport))
@@ -209,7 +210,7 @@ impl RuleParser {
             },
             (Loaded::Source(bits), Operator::Equal | Operator::NotEqual) => {
                 match subnet(bytes, bits, conditions.family) {
-                    Some(source) if *operator == Operator::Equal => conditions.path.sources = Some(vec![source]),
+                    Some(source) if must_be_equal => conditions.path.sources = Some(vec![source]),
                     Some(source) => conditions.path.not_sources.push(source),
                     None => conditions.unsupported = true,
                 }
@@ -221,11 +222,11 @@ impl RuleParser {
             (Loaded::State(mask), Operator::Equal | Operator::NotEqual) => {
                 let is_equal =
                     <[u8; 4]>::try_from(bytes).is_ok_and(|value| STATE_NEW & mask == u32::from_ne_bytes(value));
-                conditions.never |= is_equal != (*operator == Operator::Equal);
+                conditions.never |= is_equal != must_be_equal;
             }
             (Loaded::Flags(mask), Operator::Equal | Operator::NotEqual) => {
                 let is_equal = bytes.first() == Some(&(TCP_SYN & mask));
-                conditions.never |= is_equal != (*operator == Operator::Equal);
+                conditions.never |= is_equal != must_be_equal;
             }
             _ => conditions.unsupported = true,
         }
@@ -423,8 +424,9 @@ fn masked(loaded: Loaded, bitwise: &[Bitwise]) -> Loaded {
 /// Returns the prefix length of a mask, or `None` if it is not a contiguous prefix.
 fn prefix_of(mask: &[u8]) -> Option<u8> {
     let ones: u32 = mask.iter().map(|byte| byte.count_ones()).sum();
-    let whole = mask.iter().take_while(|byte| **byte == u8::MAX).count() as u32;
-    let leading = 8 * whole + mask.get(whole as usize).map_or(0, |byte| byte.leading_ones());
+    let full_bytes = mask.iter().take_while(|byte| **byte == u8::MAX).count();
+    let further_bits = mask.get(full_bytes).map_or(0, |byte| byte.leading_ones());
+    let leading = 8 * full_bytes as u32 + further_bits;
     if leading == ones { u8::try_from(ones).ok() } else { None }
 }
 
@@ -484,11 +486,12 @@ fn port_in(bytes: &[u8]) -> Option<u16> {
     bytes.try_into().ok().map(u16::from_be_bytes)
 }
 
+/// Parses a subnet with a prefix of `bits`. `bytes` may be only the first bytes of its address.
 fn subnet(bytes: &[u8], bits: u8, family: Option<IpFamily>) -> Option<Cidr> {
     let mut octets = [0; 16];
     octets.get_mut(..bytes.len())?.copy_from_slice(bytes);
     let address = match family? {
-        IpFamily::V4 => IpAddr::V4(Ipv4Addr::from(<[u8; 4]>::try_from(octets.get(..4)?).ok()?)),
+        IpFamily::V4 => IpAddr::V4(Ipv4Addr::new(octets[0], octets[1], octets[2], octets[3])),
         IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(octets)),
     };
     Some(Cidr { address, prefix: bits }.network())
@@ -496,8 +499,8 @@ fn subnet(bytes: &[u8], bits: u8, family: Option<IpFamily>) -> Option<Cidr> {
 
 /// Returns the interface name if the comparison is exact (NUL-terminated) rather than a prefix match.
 fn exact_name(bytes: &[u8]) -> Option<String> {
-    let (name, _) = bytes.split_at(bytes.iter().position(|byte| *byte == 0)?);
-    String::from_utf8(name.to_vec()).ok()
+    let end = bytes.iter().position(|byte| *byte == 0)?;
+    String::from_utf8(bytes[..end].to_vec()).ok()
 }
 
 fn value(attributes: &[DefaultNla], kind: u16) -> Option<Vec<u8>> {
@@ -528,6 +531,9 @@ fn range(attributes: &[DefaultNla]) -> Option<RangeInclusive<u16>> {
         return None;
     }
     // Each bound is a nested attribute, whose port follows a header of four bytes.
-    let bound = |kind| port_in(value(attributes, kind)?.get(4..6)?);
+    let bound = |kind| {
+        let nested = value(attributes, kind)?;
+        nested.get(4..6).and_then(port_in)
+    };
     Some(bound(FROM)?..=bound(TO)?)
 }
