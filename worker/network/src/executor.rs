@@ -28,7 +28,7 @@ use super::netlink::{
 use super::plan::{NetworkPlan, Step, StepScope};
 use super::{LinkSharing, MacAddress, NetworkConfig, NetworkError, NetworkScope};
 
-/// The plan position given for a step that is queued on its own. Only a rejection reports it, and it is not used then.
+/// A placeholder for the position of a step that belongs to no plan. Nothing reads it.
 const LONE_STEP_POSITION: usize = 0;
 
 /// The netlink sockets and the helper threads that apply plans.
@@ -98,17 +98,16 @@ impl Executor {
     fn check_vxlan_ids(&mut self, plan: &NetworkPlan) -> Result<(), NetworkError> {
         for (_, step) in &plan.steps {
             if let Step::Vxlan { vni, port, .. } = step {
-                self.routes
-                    .links()
-                    .unwrap_or_default()
-                    .iter()
-                    .try_for_each(|link| link.check_vxlan_clash(*vni, *port))?;
+                for link in self.routes.links().unwrap_or_default() {
+                    link.check_vxlan_clash(*vni, *port)?;
+                }
             }
         }
         Ok(())
     }
 
-    /// Returns how the kernel can readdress a container's replies. Tests this in a throwaway namespace.
+    /// Returns which kernel hook can send a container's replies back to the host that forwarded the request. Tests this
+    /// in a throwaway namespace.
     pub(super) fn find_reply_hook(&mut self, use_egress_hook: bool) -> io::Result<ReplyHook> {
         test_reply_hooks(&mut self.spares.take()?, use_egress_hook)
     }
@@ -123,20 +122,13 @@ impl Executor {
         }
         let mut scratch = self.spares.take()?;
         scratch.within(|| TunQueue::open(name).map(drop))?;
-        let addressed = scratch.routes.queue(
-            &Step::Mac {
-                name: name.to_owned(),
-                mac,
-            },
-            LONE_STEP_POSITION,
-            None,
-        );
-        addressed
-            .and_then(|()| scratch.routes.flush())
-            .map_err(|failure| failure.error)?;
-        scratch
-            .routes
-            .move_link(name, &fs::File::open("/proc/thread-self/ns/net")?.into())?;
+        let set_mac = Step::Mac {
+            name: name.to_owned(),
+            mac,
+        };
+        perform_lone_step(&mut scratch, &set_mac)?;
+        let host_namespace = fs::File::open("/proc/thread-self/ns/net")?;
+        scratch.routes.move_link(name, &host_namespace.into())?;
         Ok(true)
     }
 
@@ -158,10 +150,10 @@ impl Executor {
             .routes
             .queue(&step, LONE_STEP_POSITION, Some(&scratch.handle))
             .and_then(|()| self.routes.flush());
-        result.map_err(|failure| {
+        if let Err(failure) = result {
             self.routes.reset();
-            failure.error
-        })?;
+            return Err(failure.error);
+        }
         // Delete it immediately, because an interface that uses the parent exclusively would block others.
         remove_link(&mut scratch, &link_name)
     }
@@ -192,9 +184,8 @@ impl Executor {
 
     /// Returns whether a container's namespace has a virtual IP table.
     pub(super) fn has_vip_table(&mut self, container: &str, namespace: &Path) -> io::Result<bool> {
-        Ok(chains(self.container_socket(container, namespace)?)?
-            .iter()
-            .any(|chain| chain.table == VIP_TABLE))
+        let socket = self.container_socket(container, namespace)?;
+        Ok(chains(socket)?.iter().any(|chain| chain.table == VIP_TABLE))
     }
 
     /// Returns the nftables ruleset generation of a container's namespace. It changes with every change to any table.
@@ -366,11 +357,11 @@ impl Executor {
             }
         }
         self.routes.flush()?;
-        if plan
+        let has_retired_ports = plan
             .steps
             .iter()
-            .any(|(_, step)| matches!(step, Step::PortRetired { .. }))
-        {
+            .any(|(_, step)| matches!(step, Step::PortRetired { .. }));
+        if has_retired_ports {
             self.reaper.wake()?;
         }
         if let Some(namespace) = container_namespace.as_mut() {
@@ -386,15 +377,14 @@ pub(super) fn test_reply_hooks(scratch: &mut Namespace, use_egress_hook: bool) -
         return Ok(ReplyHook::Nftables);
     }
     // The eBPF program only acts on a packet mark, which nftables rules set, so the rules must load too.
-    let ebpf_works = kernel_accepts_rules(scratch, ReplyHook::Ebpf)?
-        && attach_inside(scratch, "lo")
-            .inspect_err(|error| tracing::debug!(%error, "tc programs are unavailable"))
-            .is_ok();
-    Ok(if ebpf_works {
-        ReplyHook::Ebpf
-    } else {
-        ReplyHook::Missing
-    })
+    if !kernel_accepts_rules(scratch, ReplyHook::Ebpf)? {
+        return Ok(ReplyHook::Missing);
+    }
+    if let Err(error) = attach_inside(scratch, "lo") {
+        tracing::debug!(%error, "tc programs are unavailable");
+        return Ok(ReplyHook::Missing);
+    }
+    Ok(ReplyHook::Ebpf)
 }
 
 /// Commits in `scratch` the nftables rules that a container needs with `hook`. Returns false if the kernel does not
@@ -429,10 +419,12 @@ fn remove_subinterfaces(namespace: &mut Namespace, plan: &NetworkPlan) {
 }
 
 fn remove_link(namespace: &mut Namespace, name: &str) -> io::Result<()> {
-    let removed = namespace
-        .routes
-        .queue(&Step::LinkRemoved { name: name.to_owned() }, LONE_STEP_POSITION, None);
-    removed
+    perform_lone_step(namespace, &Step::LinkRemoved { name: name.to_owned() })
+}
+
+fn perform_lone_step(namespace: &mut Namespace, step: &Step) -> io::Result<()> {
+    let queued = namespace.routes.queue(step, LONE_STEP_POSITION, None);
+    queued
         .and_then(|()| namespace.routes.flush())
         .map_err(|failure| failure.error)
 }

@@ -135,10 +135,11 @@ fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
         .iter()
         .find(|chain| chain.drops_forwarded && !chain.table.starts_with("shoal"))?;
     let mut affected = Vec::new();
-    if !setting_is_absent_or_equals("bridge/bridge-nf-call-iptables", "0") {
+    let filters_bridged_packets = !setting_is_absent_or_equals("bridge/bridge-nf-call-iptables", "0");
+    if filters_bridged_packets {
         affected.push("between containers on one network, because br_netfilter is loaded");
     }
-    if is_kernel_older_than([6, 7]) {
+    if is_kernel_older_than(6, 7) {
         affected.push(
             "from containers to other hosts, if this kernel has no backport of the eBPF route lookup of Linux 6.7",
         );
@@ -160,11 +161,10 @@ fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
     })
 }
 
-/// Compares the running kernel with a major and minor version.
-fn is_kernel_older_than(version: [u32; 2]) -> bool {
+fn is_kernel_older_than(major: u32, minor: u32) -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let numbers = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok());
-    numbers.lt(version)
+    numbers.lt([major, minor])
 }
 
 fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
@@ -273,7 +273,8 @@ fn read_firewall() -> io::Result<(Vec<FoundChain>, Vec<FoundTable>)> {
 
 /// Checks whether the host firewall admits a port. The result is only advice, because the other nodes' addresses are
 /// unknown and not every rule is understood.
-fn check_port(chains: &[FoundChain], tables: &[FoundTable], key @ (protocol, port): PortKey) -> HostCheck {
+fn check_port(chains: &[FoundChain], tables: &[FoundTable], key: PortKey) -> HostCheck {
+    let (protocol, port) = key;
     let problem = port_problem(chains, tables, key, |rule| accepts_port(rule, key));
     let subject = CheckSubject::Port(protocol, port);
     let port = format!("{port}/{}", protocol_name(protocol));

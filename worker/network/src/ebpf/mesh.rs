@@ -5,7 +5,9 @@
 //! the map contents, `pins` handles pinning, and `actor` chooses the interfaces.
 //!
 //! The programs have their C names: `arrive` handles clients' packets on external interfaces, `leave` handles
-//! containers' packets on bridges, and `relay` handles frames on the ports of overlay bridges.
+//! containers' packets on bridges, and `relay` handles frames on the ports of overlay bridges. The maps are pinned
+//! under their C names too: `judgements` holds the deny rules, `faces` the bridges, and `steps` the tail calls. A
+//! *slot* holds one backend of a port, and a *station* is a MAC address on a bridge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -141,14 +143,13 @@ impl MeshPrograms {
         for change in changes {
             tracing::trace!(%change, "updating the published-port maps");
             let done = match change {
-                SetChange::Slot { key, task } => self.slots.insert(
-                    key,
-                    Slot {
+                SetChange::Slot { key, task } => {
+                    let slot = Slot {
                         key: *key,
                         task: (*task).into(),
-                    },
-                    0,
-                ),
+                    };
+                    self.slots.insert(key, slot, 0)
+                }
                 SetChange::SlotRemoved(key) => ignore_missing(self.slots.remove(key)),
                 SetChange::Set { key, entry } => self.published.insert(key.key(), entry.value(*key), 0),
                 SetChange::Removed { key } => ignore_missing(self.published.remove(&key.key())),
@@ -179,7 +180,8 @@ impl MeshPrograms {
         Ok(MeshTables::from_maps(entries, slots))
     }
 
-    /// Sets the bridges behind which tasks publish ports, by interface index.
+    /// Sets the bridges behind which tasks publish ports, by interface index. `closed_ports` are the VXLAN ports, to
+    /// which containers must not send.
     pub(crate) fn set_bridges(
         &mut self,
         desired: &BTreeMap<u32, BridgeInfo>,
@@ -276,10 +278,10 @@ impl MeshPrograms {
                 .collect();
             return replace(&mut self.hosts, &all).map_err(update_failed());
         };
-        for (station, host) in desired
-            .iter()
-            .filter(|(station, host)| applied.get(station) != Some(host))
-        {
+        for (station, host) in desired {
+            if applied.get(station) == Some(host) {
+                continue;
+            }
             self.hosts
                 .insert(station_key(*station), host.octets(), 0)
                 .map_err(update_failed())?;

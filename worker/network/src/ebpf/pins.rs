@@ -250,12 +250,12 @@ where
 /// Detaches and removes all builds of one kind of object, and leaves the others pinned.
 pub(super) fn remove_kind(exec_root: &Path, kind: &'static str) -> Result<(), EbpfError> {
     // With no current build, all builds count as previous ones.
-    Pins {
+    let pins = Pins {
         root: exec_root.join("bpf"),
         directory: PathBuf::new(),
         kind,
-    }
-    .remove_previous_builds()
+    };
+    pins.remove_previous_builds()
 }
 
 /// Detaches and removes all programs and maps that are pinned under an exec root.
@@ -313,9 +313,10 @@ fn builds(root: &Path) -> Result<Vec<PathBuf>, EbpfError> {
     Ok(found)
 }
 
+/// Returns the paths in a directory. A missing directory counts as empty.
 fn entries(directory: &Path) -> Result<Vec<PathBuf>, EbpfError> {
-    let listed = |listing: fs::ReadDir| listing.map(|entry| entry.map(|entry| entry.path())).collect();
-    match fs::read_dir(directory).and_then(listed) {
+    let collect_paths = |listing: fs::ReadDir| listing.map(|entry| entry.map(|entry| entry.path())).collect();
+    match fs::read_dir(directory).and_then(collect_paths) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         outcome => outcome.map_err(file("list pinned programs")),
     }

@@ -1,5 +1,8 @@
 //! Adds, restores, announces and removes floating addresses, and passes connections on during a handover.
 //!
+//! A *floating address* is an IP address that the swarm keeps on one node, its *holder*. The leader chooses the holder
+//! and sends it the *terms*: whether to probe the address first, and whether it expires unless it is renewed.
+//!
 //! A *refresh* brings the kernel in line with the wanted addresses and announces them. After a change, every tick
 //! refreshes for a while (a *burst*), and later only one tick in each period.
 //!
@@ -75,12 +78,19 @@ pub(super) struct Holder {
     ticks: u64,
     held: BTreeMap<IpAddr, HeldAddress>,
     checks: BTreeMap<IpAddr, ConflictCheck>,
-    /// Whether each address was last added with a lifetime, and when.
-    renewals: BTreeMap<IpAddr, (bool, Instant)>,
+    renewals: BTreeMap<IpAddr, Renewal>,
     /// The wanted addresses that this host has by other means.
     permanent: BTreeSet<IpAddr>,
     /// The next hops in the nftables tables. `None` if unknown, because an earlier daemon may have left tables.
     next_hops: Option<NextHops>,
+}
+
+/// The last time that an address was added to its interface.
+#[derive(Debug)]
+struct Renewal {
+    /// Whether it was added with a lifetime.
+    expires: bool,
+    at: Instant,
 }
 
 #[derive(Debug)]
@@ -138,7 +148,9 @@ impl Holder {
             if let Err(error) = check.tick() {
                 tracing::debug!(%address, %error, "failed to probe a floating address");
             }
-            if check.usage == Usage::Free && !self.held.contains_key(address) && self.ticks >= FLOATING_BURST_TICKS {
+            let can_be_taken = check.usage == Usage::Free && !self.held.contains_key(address);
+            if can_be_taken && self.ticks >= FLOATING_BURST_TICKS {
+                // The last burst is over, so start another.
                 self.ticks = 0;
             }
         }
@@ -225,7 +237,13 @@ impl Holder {
         if is_new || self.needs_renewal(address) {
             let expires = self.wanted.terms(address).expires;
             routes.add_floating(address, &link, self.tag, expires.then_some(FLOATING_LIFETIME_SECONDS))?;
-            self.renewals.insert(address, (expires, Instant::now()));
+            self.renewals.insert(
+                address,
+                Renewal {
+                    expires,
+                    at: Instant::now(),
+                },
+            );
         }
         if is_new {
             tracing::info!(%address, interface = link.name, "added a floating address");
@@ -254,7 +272,10 @@ impl Holder {
         }
         let expires = self.wanted.terms(address).expires;
         match self.renewals.get(&address) {
-            Some((had_lifetime, at)) => *had_lifetime != expires || (expires && at.elapsed() >= FLOATING_RENEWAL),
+            Some(renewal) => {
+                let terms_changed = renewal.expires != expires;
+                terms_changed || (expires && renewal.at.elapsed() >= FLOATING_RENEWAL)
+            }
             // An earlier daemon has added it.
             None => true,
         }
@@ -262,9 +283,13 @@ impl Holder {
 
     /// Returns what the probes have found, and starts them if necessary. Only an Ethernet interface can be probed.
     fn usage(&mut self, address: IpAddr, link: &FoundLink) -> Usage {
-        let Some(mac) = link.mac.filter(|_| self.wanted.is_exclusive(address)) else {
+        let Some(mac) = link.mac else {
             return Usage::Free;
         };
+        if !self.wanted.is_exclusive(address) {
+            return Usage::Free;
+        }
+        // Start over if the address was probed on another interface.
         self.checks
             .retain(|checked, check| *checked != address || check.link == link.index);
         let new_check = || ConflictCheck::new(address, link.index, mac);

@@ -126,9 +126,9 @@ impl Attachments {
 
     /// Withdraws a container's request for one network, or all its requests.
     pub(super) fn withdraw(&self, container: &str, network: Option<NetworkId>) {
-        let matches =
+        let is_withdrawn =
             |spec: &AttachmentSpec| spec.container == container && network.is_none_or(|id| id == spec.network);
-        self.update(|state| state.requests.retain(|_, request| !matches(request)));
+        self.update(|state| state.requests.retain(|_, request| !is_withdrawn(request)));
     }
 
     /// Changes the container's name, which is the first DNS name of each of its requests.
@@ -180,6 +180,7 @@ impl Attachments {
             .map_err(stopped)?;
         let network = request.network;
         let id = self.request(request);
+        // A request that is not in the assignments yet counts as pending.
         let decision = |set: &AssignmentSet| {
             set.attachments
                 .get(&id)

@@ -76,12 +76,14 @@ impl DriverOptions {
                         _ => return Err(invalid("use nat, or isolated for a network with --internal")),
                     }
                 }
-                "com.docker.network.host_ipv4" => parsed.source_addresses.push(IpAddr::V4(
-                    value.parse().map_err(|_| invalid("use an IPv4 address of the host"))?,
-                )),
-                "com.docker.network.host_ipv6" => parsed.source_addresses.push(IpAddr::V6(
-                    value.parse().map_err(|_| invalid("use an IPv6 address of the host"))?,
-                )),
+                "com.docker.network.host_ipv4" => {
+                    let address = value.parse().map_err(|_| invalid("use an IPv4 address of the host"))?;
+                    parsed.source_addresses.push(IpAddr::V4(address));
+                }
+                "com.docker.network.host_ipv6" => {
+                    let address = value.parse().map_err(|_| invalid("use an IPv6 address of the host"))?;
+                    parsed.source_addresses.push(IpAddr::V6(address));
+                }
                 "com.docker.network.container_iface_prefix" => {
                     let has_valid_characters = value
                         .bytes()
@@ -90,7 +92,10 @@ impl DriverOptions {
                         return Err(invalid("use at most 13 letters, digits, hyphens and underscores"));
                     }
                     // `eth` is the default prefix, and an empty value also selects the default.
-                    parsed.interface_prefix = (!matches!(value.as_str(), "" | "eth")).then(|| value.clone());
+                    parsed.interface_prefix = match value.as_str() {
+                        "" | "eth" => None,
+                        prefix => Some(prefix.to_owned()),
+                    };
                 }
                 // Docker sets this to true on its default bridge only, so false changes nothing.
                 "com.docker.network.bridge.default_bridge" if !flag()? => {}

@@ -82,11 +82,10 @@ impl HostNetworks {
         container: ContainerRef<'_>,
         configs: &[EndpointConfig],
     ) -> Result<(), HostNetworkError> {
-        for request in configs
-            .iter()
-            .filter_map(|config| config.attachment_request(container, None))
-        {
-            self.inner.attachments.allocate(request).await?;
+        for config in configs {
+            if let Some(request) = config.attachment_request(container, None) {
+                self.inner.attachments.allocate(request).await?;
+            }
         }
         Ok(())
     }
@@ -95,20 +94,19 @@ impl HostNetworks {
     /// waiting.
     pub fn reserve_addresses(&self, container: ContainerRef<'_>, configs: &[EndpointConfig]) {
         self.keep_fixed_addresses(container.id, configs);
-        for request in configs
-            .iter()
-            .filter_map(|config| config.attachment_request(container, None))
-        {
-            self.inner.attachments.request(request);
+        for config in configs {
+            if let Some(request) = config.attachment_request(container, None) {
+                self.inner.attachments.request(request);
+            }
         }
     }
 
     /// Records a container's static addresses, so that they are not allocated to others while it is stopped.
     fn keep_fixed_addresses(&self, container: &str, configs: &[EndpointConfig]) {
-        let fixed = configs
-            .iter()
-            .flat_map(|config| config.static_addresses().map(|address| (config.network, address)));
-        let fixed: Vec<_> = fixed.collect();
+        let mut fixed = Vec::new();
+        for config in configs {
+            fixed.extend(config.static_addresses().map(|address| (config.network, address)));
+        }
         if !fixed.is_empty() {
             self.state().fixed_addresses.insert(container.to_owned(), fixed);
         }
@@ -173,6 +171,7 @@ impl HostNetworks {
         let external = configs
             .iter()
             .filter_map(|config| Some((config, self.external_access(config.network)?)));
+        // Unlike `max_by_key`, this chooses the first of several networks with the same priority.
         let Some((_, access)) = external.min_by_key(|(config, _)| Reverse(config.gateway_priority)) else {
             return Vec::new();
         };
@@ -249,12 +248,8 @@ impl HostNetworks {
         // interface.
         self.remove_unused_gateway(container.id, &all).await?;
         let (attachment, overlay) = self.attachment(container, new).await?;
-        let connected = self
-            .local()
-            .await?
-            .networks
-            .connect_on(overlay, container.id, attachment)
-            .await?;
+        let networks = &self.local().await?.networks;
+        let connected = networks.connect_on(overlay, container.id, attachment).await?;
         let endpoint = self.add_missing_gateway(container.id, &all).await?.unwrap_or(connected);
         self.publish("connect", new.network, Some(container.id));
         self.register(container, &all, &endpoint).await?;
@@ -298,8 +293,9 @@ impl HostNetworks {
             return Ok(());
         }
         let ids = containers.iter().map(|(id, ..)| id.clone()).collect();
-        let kept: BTreeMap<String, Endpoint> = self.local().await?.networks.adopt(ids).await?.into_iter().collect();
-        let mut scopes = Vec::new();
+        let networks = &self.local().await?.networks;
+        let kept: BTreeMap<String, Endpoint> = networks.adopt(ids).await?.into_iter().collect();
+        let mut dns_scopes = Vec::new();
         for (id, name, configs) in containers {
             let Some(endpoint) = kept.get(id) else { continue };
             let container = ContainerRef { id, name };
@@ -309,10 +305,11 @@ impl HostNetworks {
                     self.inner.attachments.request(request);
                 }
             }
-            scopes.push((id, self.add_member(container, &self.enabled(configs), endpoint)));
+            let dns_scope = self.add_member(container, &self.enabled(configs), endpoint);
+            dns_scopes.push((id, dns_scope));
         }
         // Queries have waited in the sockets, so all names must be known before the first one is answered.
-        for (id, scope) in scopes {
+        for (id, scope) in dns_scopes {
             self.serve_dns(id, scope).await?;
         }
         Ok(())
@@ -495,12 +492,8 @@ impl HostNetworks {
         if !has_gateway || self.needs_gateway(configs) {
             return Ok(None);
         }
-        let endpoint = self
-            .local()
-            .await?
-            .networks
-            .disconnect(container, AttachmentNetwork::Bridge)
-            .await?;
+        let networks = &self.local().await?.networks;
+        let endpoint = networks.disconnect(container, AttachmentNetwork::Bridge).await?;
         self.state().gateway_users.remove(container);
         Ok(Some(endpoint))
     }
@@ -567,8 +560,11 @@ impl HostNetworks {
 
     /// The interfaces that `docker inspect` shows, which excludes the hidden one on the default bridge.
     fn interfaces(&self, endpoint: &Endpoint, configs: &[EndpointConfig]) -> Vec<ContainerInterface> {
-        let interface = |&(network, address): &(AttachmentNetwork, Cidr)| {
-            let config = configs.iter().find(|config| config.network == network)?;
+        let mut interfaces = Vec::new();
+        for &(network, address) in &endpoint.addresses {
+            let Some(config) = configs.iter().find(|config| config.network == network) else {
+                continue;
+            };
             let ipv6 = address_on(&endpoint.ipv6_addresses, network);
             let (gateway, ipv6_gateway) = match network {
                 AttachmentNetwork::Bridge => (self.bridge().map(|(.., gateway)| gateway.address), None),
@@ -581,7 +577,7 @@ impl HostNetworks {
             };
             let id = network.id().map_or_else(|| "bridge".to_owned(), |id| id.to_string());
             let name = self.name_of(network).unwrap_or_else(|| id.clone());
-            Some(ContainerInterface {
+            interfaces.push(ContainerInterface {
                 network: id,
                 name,
                 address,
@@ -590,9 +586,9 @@ impl HostNetworks {
                 ipv6_gateway,
                 aliases: config.aliases.clone(),
                 mac: config.mac,
-            })
-        };
-        endpoint.addresses.iter().filter_map(interface).collect()
+            });
+        }
+        interfaces
     }
 }
 

@@ -310,22 +310,26 @@ impl HostNetworks {
                 users: users.join(", "),
             });
         }
-        let name = &record.spec.name;
-        if !record.spec.config_only {
+        if record.spec.config_only {
+            self.check_config_unused(&record.spec.name)?;
+        } else {
             self.local().await?.networks.remove_local(record.id).await?;
-        } else if let Some(user) = self
-            .state()
-            .networks
-            .values()
-            .find(|other| other.spec.config_from.as_ref() == Some(name))
-        {
-            let user = &user.spec.name;
-            let reason = format!("configuration network {name:?} is in use by network {user}: remove that first");
-            return Err(HostNetworkError::Configuration(reason));
         }
         self.publish("destroy", AttachmentNetwork::Local(record.id), None);
         self.update_records(|networks| networks.remove(&record.id))?;
         Ok(record)
+    }
+
+    /// Fails if a network takes its settings from the config-only network `name`.
+    fn check_config_unused(&self, name: &str) -> Result<(), HostNetworkError> {
+        for record in self.state().networks.values() {
+            if record.spec.config_from.as_deref() == Some(name) {
+                let user = &record.spec.name;
+                let reason = format!("configuration network {name:?} is in use by network {user}: remove that first");
+                return Err(HostNetworkError::Configuration(reason));
+            }
+        }
+        Ok(())
     }
 
     /// The name of a network, or `None` if this host does not know it.
@@ -365,13 +369,10 @@ impl HostNetworks {
         let (id, driver) = match network {
             AttachmentNetwork::Bridge => ("bridge".to_owned(), "bridge"),
             AttachmentNetwork::Overlay(id) => (id.to_string(), "overlay"),
-            AttachmentNetwork::Local(id) => (
-                id.to_string(),
-                self.state()
-                    .networks
-                    .get(&id)
-                    .map_or("bridge", |record| record.spec.driver.name()),
-            ),
+            AttachmentNetwork::Local(id) => {
+                let driver = self.state().networks.get(&id).map(|record| record.spec.driver.name());
+                (id.to_string(), driver.unwrap_or("bridge"))
+            }
         };
         let mut attributes = BTreeMap::from([("type".to_owned(), driver.to_owned())]);
         if let Some(name) = self.name_of(network) {
@@ -396,23 +397,24 @@ impl HostNetworks {
         };
         let state = self.state();
         // As in Docker, the default bridge has no DNS names. Names on overlay networks come from the managers.
-        let names = state.networks.values().filter_map(|record| {
-            let member = state
-                .members
-                .get(&AttachmentNetwork::Local(record.id))?
-                .get(container)?;
+        let mut names = Vec::new();
+        for record in state.networks.values() {
+            let members = state.members.get(&AttachmentNetwork::Local(record.id));
+            let Some(member) = members.and_then(|members| members.get(container)) else {
+                continue;
+            };
             let addresses = std::iter::once(member.address)
                 .chain(member.ipv6)
                 .map(|cidr| cidr.address)
                 .collect();
-            Some(LocalNames {
+            names.push(LocalNames {
                 network: record.id,
                 network_name: record.spec.name.clone(),
                 names: member.names.clone(),
                 addresses,
-            })
-        });
-        running.resolver.set_local_names(container, names.collect());
+            });
+        }
+        running.resolver.set_local_names(container, names);
     }
 
     /// Starts the actor and the resolver on first use.

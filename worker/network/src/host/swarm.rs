@@ -1,4 +1,8 @@
-//! The agent's interface to the swarm scope: overlay networks, services, and the endpoints of tasks with their DNS.
+//! The agent's interface to the *swarm scope*, which is the part of a host's networking that belongs to the swarm:
+//! overlay networks, services, and the endpoints of tasks with their DNS.
+//!
+//! A swarm-scoped bridge, macvlan or ipvlan network is created separately on each host that needs it. That local
+//! network is the host's *instance* of it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,7 +19,6 @@ use super::driver_options::DriverOptions;
 use super::error::HostNetworkError;
 use super::spec::{LocalNetworkRecord, LocalNetworkSpec, random_ipv6_subnet};
 use super::{HostNetworks, IPV4, IPV6, now};
-use crate::port_traffic::PortCounters;
 use crate::resolver::{AskingTask, NamedNetwork, Resolver, Scope, Zones};
 use crate::{
     AttachmentNetwork, Backend, Endpoint, EndpointRequest, LocalNetwork, NetworkError, NetworkPlanInput, Networks,
@@ -76,23 +79,21 @@ impl HostNetworks {
         };
         let counted = running.actor.port_counters().await?;
         let state = self.state();
-        let traffic = counted.into_iter().filter_map(|((protocol, port), counters)| {
-            let service = state.service_ports.get(&(protocol, port))?.clone();
-            let PortCounters {
-                connections,
-                received_bytes,
-                sent_bytes,
-            } = counters;
-            Some(PortTraffic {
-                service,
+        let mut traffic = Vec::new();
+        for ((protocol, port), counters) in counted {
+            let Some(service) = state.service_ports.get(&(protocol, port)) else {
+                continue;
+            };
+            traffic.push(PortTraffic {
+                service: service.clone(),
                 protocol,
                 port,
-                connections,
-                received_bytes,
-                sent_bytes,
-            })
-        });
-        Ok(traffic.collect())
+                connections: counters.connections,
+                received_bytes: counters.received_bytes,
+                sent_bytes: counters.sent_bytes,
+            });
+        }
+        Ok(traffic)
     }
 
     /// Withdraws all attachments, so that standalone containers do not keep the node from leaving the swarm.
@@ -153,7 +154,7 @@ impl SwarmNetworks {
         let vips = services
             .discovery
             .iter()
-            .flat_map(|((id, _), service)| virtual_ips(*id, names.get(id), service))
+            .flat_map(|((network, _), service)| virtual_ips(*network, names.get(network), service))
             .collect();
         let ports = services.published.values().flat_map(|service| {
             service
@@ -240,11 +241,9 @@ impl SwarmNetworks {
             return Ok(Some(random_ipv6_subnet(bits)));
         }
         let mut taken = self.host.subnets();
-        taken.extend(
-            self.names()
-                .values()
-                .flat_map(|network| network.subnets.iter().copied()),
-        );
+        for overlay in self.names().values() {
+            taken.extend(overlay.subnets.iter().copied());
+        }
         self.networks.instance_subnet(id, ipv4, taken).await.map(Some)
     }
 
