@@ -86,12 +86,10 @@ impl SwarmContext {
     /// Returns the addresses to try after the context's own.
     pub(crate) fn fallbacks(&self) -> Vec<DaemonAddress> {
         let mut all = self.managers.clone();
-        for address in self
-            .learned
-            .addresses
-            .iter()
-            .filter_map(|text| DaemonAddress::parse(text).ok())
-        {
+        for text in &self.learned.addresses {
+            let Ok(address) = DaemonAddress::parse(text) else {
+                continue;
+            };
             if matches!(address, DaemonAddress::Ssh(_)) && !all.contains(&address) {
                 all.push(address);
             }
@@ -188,12 +186,14 @@ impl ConfigDir {
         // The list that a later command has saved takes precedence over the one that the context was created with.
         let managers_file = path.with_file_name("shoal-managers");
         let managers = match input::read_text(&managers_file, CLIENT_FILE_BYTES_MAX) {
-            Ok(learned) => learned.split(',').map(str::to_owned).collect(),
+            Ok(saved) => saved.split(',').map(str::to_owned).collect(),
             Err(_) => Vec::deserialize(&metadata.fields["ShoalManagers"]).unwrap_or_default(),
         };
-        let learned = read_json(&path.with_file_name(LEARNED_FILE))
-            .unwrap_or_default()
-            .unwrap_or_default();
+        // This file is only a cache, so it may be missing or damaged.
+        let learned = match read_json(&path.with_file_name(LEARNED_FILE)) {
+            Ok(Some(learned)) => learned,
+            Ok(None) | Err(_) => LearnedManagers::default(),
+        };
         let context: Context = serde_json::from_value(endpoint).map_err(|source| Error::ConfigFile { path, source })?;
         let tls_dir = self.context_directory("tls", name).join("docker");
         let swarm = metadata.fields["ShoalSwarm"].as_str().map(str::to_owned);

@@ -12,6 +12,7 @@ use crate::client::Client;
 use crate::config::{LearnedManagers, SwarmContext};
 use crate::destination::Destination;
 use crate::endpoint::Endpoint;
+use crate::host::DaemonAddress;
 use crate::limits::{CONNECT_TIMEOUT, LEARNED_MANAGERS_MAX};
 use crate::nodes::list_nodes;
 
@@ -83,21 +84,8 @@ impl Client {
             Target::HostIfUp => relation.is_none(),
             Target::Host => false,
         };
-        for host in others.into_iter().filter(|_| may_fall_back) {
-            let fallback = Endpoint {
-                host: host.clone(),
-                ..endpoint.clone()
-            };
-            if let Ok((client, swarm)) = identify_in_time(fallback).await
-                && Relation::of(&swarm, &context) == Relation::Manager
-            {
-                note(&format!(
-                    "WARNING: the manager at {} is unavailable; using {host}",
-                    endpoint.host
-                ));
-                learn_managers(&client, &swarm, &context).await;
-                return Ok(client);
-            }
+        if may_fall_back && let Some(client) = connect_to_fallback(&endpoint, &context, others).await {
+            return Ok(client);
         }
         let (client, swarm) = first?;
         let found = match Relation::of(&swarm, &context) {
@@ -119,13 +107,35 @@ impl Client {
     }
 }
 
+/// Connects to the first of the `hosts` that manages the context's swarm, and warns that it replaces `endpoint`.
+async fn connect_to_fallback(endpoint: &Endpoint, context: &SwarmContext, hosts: Vec<DaemonAddress>) -> Option<Client> {
+    for host in hosts {
+        let fallback = Endpoint {
+            host: host.clone(),
+            ..endpoint.clone()
+        };
+        if let Ok((client, swarm)) = identify_in_time(fallback).await
+            && Relation::of(&swarm, context) == Relation::Manager
+        {
+            note(&format!(
+                "WARNING: the manager at {} is unavailable; using {host}",
+                endpoint.host
+            ));
+            learn_managers(&client, &swarm, context).await;
+            return Some(client);
+        }
+    }
+    None
+}
+
+/// Connects to a daemon, and asks which swarm it is in.
 async fn identify(endpoint: Endpoint) -> Result<(Client, SwarmInfo), Error> {
     let client = Client::ping(endpoint).await?;
     let info: SystemInfo = client.get("/info", "identify the swarm").fetch().await?;
     Ok((client, info.swarm))
 }
 
-/// Gives a daemon up that does not answer. systemd accepts connections even for one that cannot start.
+/// Like [`identify`], with a timeout, because systemd accepts connections even for a daemon that cannot start.
 async fn identify_in_time(endpoint: Endpoint) -> Result<(Client, SwarmInfo), Error> {
     match timeout(CONNECT_TIMEOUT, identify(endpoint.clone())).await {
         Ok(outcome) => outcome,
@@ -149,11 +159,8 @@ async fn learn_managers(client: &Client, swarm: &SwarmInfo, context: &SwarmConte
     let Ok(all) = list_nodes(client).await else { return };
     let endpoint = client.endpoint();
     let mut addresses = Vec::new();
-    for manager in all
-        .iter()
-        .filter(|node| node.manager_status.is_some())
-        .take(LEARNED_MANAGERS_MAX)
-    {
+    let managers = all.iter().filter(|node| node.manager_status.is_some());
+    for manager in managers.take(LEARNED_MANAGERS_MAX) {
         let mut candidates = Destination::candidates(manager, endpoint.ssh_host());
         // Another person's login would only cost a prompt for their password.
         candidates.retain(|candidate| candidate.host.user == endpoint.ssh_host().and_then(|host| host.user.clone()));

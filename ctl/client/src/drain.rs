@@ -80,8 +80,8 @@ async fn poll_drain(client: &Client, id: &str) -> Result<DrainStatus, Error> {
     let is_on_node = |task: &Task| (TaskState::Assigned..=TaskState::Running).contains(&task.status.state);
     let remaining: Vec<Task> = tasks.into_iter().filter(is_on_node).collect();
     // Tasks of a removed service are about to stop, and that service can no longer be queried.
-    let wanted = remaining.iter().filter(|task| task.desired_state < TaskState::Remove);
-    let services: BTreeMap<String, bool> = wanted.map(|task| (task.service_id.clone(), true)).collect();
+    let not_removed = remaining.iter().filter(|task| task.desired_state < TaskState::Remove);
+    let services: BTreeMap<String, bool> = not_removed.map(|task| (task.service_id.clone(), true)).collect();
     let all = if services.is_empty() {
         Vec::new()
     } else {

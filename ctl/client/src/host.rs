@@ -107,10 +107,10 @@ fn percent_decode(text: &str) -> Option<String> {
 fn split_port(text: &str) -> Result<(&str, Option<u16>), HostError> {
     let (address, port) = match text.rsplit_once(':') {
         // A colon inside a bracketed IPv6 address is not a port separator.
-        Some((address, port)) if !port.ends_with(']') => (
-            address,
-            Some(port.parse().map_err(|_| HostError::Port(port.to_owned()))?),
-        ),
+        Some((address, digits)) if !digits.ends_with(']') => {
+            let port: u16 = digits.parse().map_err(|_| HostError::Port(digits.to_owned()))?;
+            (address, Some(port))
+        }
         _ => (text, None),
     };
     let address = address.trim_start_matches('[').trim_end_matches(']');

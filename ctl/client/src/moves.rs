@@ -52,17 +52,17 @@ pub async fn wait(client: &Client, moves: Vec<Move>, screen: Screen) -> Result<(
         for entry in &watched {
             follow.screen.show(&line(&entry.status, is_live))?;
         }
-        if watched
+        let are_all_settled = watched
             .iter()
-            .all(|entry| is_settled(&entry.status, entry.since.elapsed()))
-        {
+            .all(|entry| is_settled(&entry.status, entry.since.elapsed()));
+        if are_all_settled {
             let failures = watched.into_iter().filter_map(|entry| failure(entry.status));
             return Error::all(failures.collect());
         }
         follow.pause().await?;
-        let listed = follow.fetch(|| fetch_moves(client)).await?;
+        let current_moves = follow.fetch(|| fetch_moves(client)).await?;
         for entry in &mut watched {
-            entry.update(&listed)?;
+            entry.update(&current_moves)?;
         }
     }
 }
@@ -74,8 +74,8 @@ struct WatchedMove {
 }
 
 impl WatchedMove {
-    fn update(&mut self, listed: &[Move]) -> Result<(), Error> {
-        let Some(status) = listed.iter().find(|status| status.id == self.status.id) else {
+    fn update(&mut self, current_moves: &[Move]) -> Result<(), Error> {
+        let Some(status) = current_moves.iter().find(|status| status.id == self.status.id) else {
             // The managers list only the most recent of the finished moves.
             if has_outcome(&self.status) {
                 return Ok(());

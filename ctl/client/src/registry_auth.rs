@@ -147,8 +147,10 @@ impl CredentialSettings {
             ..entry.clone()
         };
         if !entry.auth.is_empty() {
-            let pair = STANDARD.decode(entry.auth.replace(['\r', '\n'], "")).ok();
-            let pair = pair.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+            let decoded = STANDARD.decode(entry.auth.replace(['\r', '\n'], "")).ok();
+            let pair = decoded
+                .and_then(|bytes| String::from_utf8(bytes).ok())
+                .unwrap_or_default();
             let invalid = "its auth value in config.json is not USER:PASSWORD in base64; run `shoal login` again";
             let (username, password) = pair.split_once(':').ok_or(invalid)?;
             credentials.username = username.to_owned();
@@ -193,7 +195,7 @@ pub(crate) fn run_helper(command: &mut Command, request: &str) -> io::Result<Opt
     Ok(Some(output))
 }
 
-/// Asks a helper for a registry's credentials.
+/// Runs a helper's `get` command, and parses its answer. The credentials are empty if the helper has none.
 fn from_helper(command: &mut Command, registry: &str) -> io::Result<AuthConfig> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "PascalCase", default)]
