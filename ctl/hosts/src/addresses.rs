@@ -33,10 +33,14 @@ const SAME_RANGE_BITS: u32 = 8;
 /// takes the highest free part of the first size that has one. If none is free, it tries [`OTHER_POOLS`].
 pub(crate) fn free_pool(routes: &[Ipv4Net]) -> Option<Ipv4Net> {
     let is_free = |pool: &Ipv4Net| routes.iter().all(|route| !subnets::collide(*route, *pool));
-    let last_free_part = |length: u8| DEFAULT_POOL.subnets(length).ok()?.filter(is_free).last();
-    (DEFAULT_POOL.prefix_len()..=POOL_PREFIX_MAX)
-        .find_map(last_free_part)
-        .or_else(|| OTHER_POOLS.into_iter().find(is_free))
+    for prefix_length in DEFAULT_POOL.prefix_len()..=POOL_PREFIX_MAX {
+        if let Ok(parts) = DEFAULT_POOL.subnets(prefix_length)
+            && let Some(highest_free) = parts.filter(is_free).last()
+        {
+            return Some(highest_free);
+        }
+    }
+    OTHER_POOLS.into_iter().find(is_free)
 }
 
 /// Returns whether traffic to the address may cross the internet.

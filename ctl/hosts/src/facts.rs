@@ -20,7 +20,7 @@ pub struct Facts {
     /// The addresses that other hosts might reach. The first is the one at which the SSH login arrived, if that is
     /// usable.
     pub(crate) addresses: Vec<IpAddr>,
-    /// All its lasting addresses with their interfaces, including those that are not chosen by default.
+    /// Each interface's name with an address of it, including container bridges. Temporary addresses are left out.
     pub(crate) interfaces: Vec<(String, IpAddr)>,
     pub routes: Vec<Ipv4Net>,
     /// Seconds by which the host's clock differs from this machine's.
@@ -78,8 +78,9 @@ impl Facts {
                 choice == interface || choice.parse() == Ok(address) || is_in_subnet
             })
         };
-        // An address behind NAT is on no interface.
-        self.addresses.retain(|address| is_chosen("", *address));
+        // An address behind NAT is on no interface, so the candidates are first matched by their addresses alone.
+        let no_interface = "";
+        self.addresses.retain(|address| is_chosen(no_interface, *address));
         for (interface, address) in &self.interfaces {
             if is_chosen(interface, *address) && !self.addresses.contains(address) {
                 self.addresses.push(*address);
@@ -133,7 +134,7 @@ fn clock_skew(host_time: u64, start: u64, end: u64) -> u64 {
     host_time.abs_diff(host_time.clamp(start, end))
 }
 
-/// Parses `ADDRESS[/LENGTH]` from `ip address`. Returns `None` if it will not last.
+/// Parses `ADDRESS[/LENGTH]` from `ip address`. Returns `None` for a temporary or deprecated address.
 fn lasting_address(address: &str, flags: &[&str]) -> Option<IpAddr> {
     let is_transient = flags.contains(&"temporary") || flags.contains(&"deprecated");
     if is_transient {

@@ -1,7 +1,12 @@
-//! Takes part in the managers' control of maintenance: begins or resumes the swarm's one run, keeps it alive, and asks
-//! for the grant of each node. The leader decides; see `maintenance.rs` in the manager's core.
+//! Asks the leader for permission before a reboot, an upgrade or a retirement takes a node down.
 //!
-//! Managers from before format version 17 know no runs. Every request here then does nothing.
+//! - A *run* is the managers' record of one such command. A swarm has at most one, so it acts as a lock. The client
+//!   renews it like a lease. If the client fails or dies, the run is *abandoned*, and the same command can resume it.
+//! - A *grant* is the leader's permission for a run to take one node down. The client releases it when the node is
+//!   back.
+//!
+//! The leader makes all decisions; see `maintenance.rs` in the manager's core. Managers from before format version 17
+//! have no runs. With those, this module sends no maintenance requests.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -27,10 +32,11 @@ const GRANTS_VERSION: u32 = 17;
 #[derive(Debug)]
 pub(crate) struct Maintenance {
     purpose: MaintenancePurpose,
-    /// A digest of what the command was asked to do. It may contain secrets, so the managers get only that.
+    /// A digest of the command's arguments. They may contain secrets, so the managers get only the digest.
     arguments: String,
+    /// A random value by which the managers recognize this client's requests.
     token: String,
-    /// The abandoned run that the swarm had when the command began.
+    /// The unfinished run that the swarm had when the command began.
     earlier: Option<MaintenanceRun>,
     /// The manager that gets the requests, once the run has begun. Dropping it ends the renewals.
     manager: Option<watch::Sender<Client>>,
@@ -49,7 +55,11 @@ impl Maintenance {
         arguments: &[&str],
     ) -> Result<Self, Error> {
         let has_grants = grants_maintenance(&list_nodes(client).await?);
-        let earlier = if has_grants { abandoned_run(client).await? } else { None };
+        let earlier = if has_grants {
+            unfinished_run(client).await?
+        } else {
+            None
+        };
         Ok(Self {
             purpose,
             arguments: shoal_syntax::hex::encode(Sha256::digest(json!(arguments).to_string())),
@@ -120,15 +130,16 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Returns the grant.
+    /// Releases the current grant, so that another node may go down.
     pub(crate) async fn release(&self) -> Result<(), Error> {
         let token = self.token.clone();
         self.send("end the node's maintenance", &MaintenanceRequest::Release { token })
             .await
     }
 
-    /// Ends the run with the command's `outcome`. After a failure, it stays on record so that it can be resumed.
-    /// `fallback` is tried too, because Ctrl-C also ends the SSH connections.
+    /// Ends the run with the command's `outcome`. A run that fails after its first grant stays on record, so that it
+    /// can be resumed. After a failure, `fallback` is tried if the manager does not answer, because Ctrl-C also ends
+    /// the SSH connections.
     pub(crate) async fn end(&self, outcome: Result<(), Error>, fallback: &Client) -> Result<(), Error> {
         let token = self.token.clone();
         let Err(error) = outcome else {
@@ -143,7 +154,9 @@ impl Maintenance {
         };
         if let Some(manager) = self.current_manager() {
             for client in [&manager, fallback] {
-                if let Ok(Ok(())) = timeout(RUN_FAREWELL, change_run(client, "stop the maintenance", &request)).await {
+                let answer = timeout(RUN_FAREWELL, change_run(client, "stop the maintenance", &request)).await;
+                let is_accepted = matches!(answer, Ok(Ok(())));
+                if is_accepted {
                     break;
                 }
             }
@@ -155,6 +168,7 @@ impl Maintenance {
         self.manager.as_ref().map(|manager| manager.borrow().clone())
     }
 
+    /// Sends a request, or does nothing if the run has not begun.
     async fn send(&self, action: &'static str, request: &MaintenanceRequest) -> Result<(), Error> {
         match self.current_manager() {
             Some(manager) => send(&manager, action, request).await,
@@ -163,33 +177,37 @@ impl Maintenance {
     }
 }
 
+/// Returns whether all managers are new enough for runs and grants.
 fn grants_maintenance(nodes: &[Node]) -> bool {
     let mut managers = nodes.iter().filter(|node| node.manager_status.is_some());
     managers.all(|node| node.description.engine.format_version >= GRANTS_VERSION)
 }
 
-/// Returns the swarm's run once it is abandoned. A client that was killed still counts as running for a few seconds, so
-/// this waits until it has either renewed its run or lost it.
-async fn abandoned_run(client: &Client) -> Result<Option<MaintenanceRun>, Error> {
+/// Returns the run that the swarm has on record, and fails if another client is still renewing it. The run of a killed
+/// client counts as running for a few more seconds, so this waits until the run is either renewed or abandoned.
+async fn unfinished_run(client: &Client) -> Result<Option<MaintenanceRun>, Error> {
     let Some(first) = fetch_run(client).await? else {
         return Ok(None);
     };
-    // A client that asks for no grants renews nothing. The leader decides whether it is in the way.
+    // A run without arguments is from a client that asks for no grants and never renews, so waiting would show nothing.
+    // It is returned even if it is running, and the leader decides whether it is in the way.
     if first.state != RunState::Running || first.arguments.is_empty() {
         return Ok(Some(first));
     }
     note(&format!("Checking whether {} is still running.", describe(&first)));
     loop {
         sleep(HOST_POLL_INTERVAL).await;
-        match fetch_run(client).await? {
-            Some(run) if run.state == RunState::Running && run.renewed_at == first.renewed_at => {}
-            Some(run) if run.state == RunState::Running => {
-                return Err(Error::Task {
-                    message: format!("{} is still running", describe(&run)),
-                    hint: "wait until it has finished; `shoal swarm maintenance` shows it".to_owned(),
-                });
-            }
-            ended => return Ok(ended),
+        let Some(run) = fetch_run(client).await? else {
+            return Ok(None);
+        };
+        if run.state != RunState::Running {
+            return Ok(Some(run));
+        }
+        if run.renewed_at != first.renewed_at {
+            return Err(Error::Task {
+                message: format!("{} is still running", describe(&run)),
+                hint: "wait until it has finished; `shoal swarm maintenance` shows it".to_owned(),
+            });
         }
     }
 }
@@ -205,7 +223,8 @@ async fn renew(manager: watch::Receiver<Client>, token: String) {
     let renewal = MaintenanceRenewal { token };
     loop {
         sleep(RUN_RENEWAL).await;
-        if manager.has_changed().is_err() {
+        let is_sender_dropped = manager.has_changed().is_err();
+        if is_sender_dropped {
             return;
         }
         let client = manager.borrow().clone();

@@ -106,6 +106,7 @@ impl Packages {
         })
     }
 
+    /// Packs the programs in this directory into a temporary release file.
     fn of_programs(programs: &Path) -> Result<Self, Error> {
         note(&format!(
             "Found no release files, so the hosts get the programs in {}.",

@@ -3,6 +3,8 @@
 //! Just before its reboot, a node gets its boot ID as the label `shoal.reboot-from`, and keeps it until the whole
 //! command has finished. The label tells the managers to move tasks back to the node. It also tells a command that
 //! resumes the same run which hosts are done; any other command ignores it.
+//!
+//! A *run* is the managers' record of the command, and a *grant* is the leader's permission to take one node down.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -59,6 +61,7 @@ impl Reboot {
         options: RolloutOptions,
     ) -> Result<Self, Error> {
         check_managers(&list_nodes(client).await?)?;
+        // The arguments identify the run. The names are sorted, so that the same nodes in another order resume it too.
         let mut arguments = vec![command.as_deref().unwrap_or_default()];
         arguments.extend(names.iter().map(String::as_str).collect::<BTreeSet<_>>());
         let maintenance = Maintenance::inspect(client, MaintenancePurpose::Reboot, &arguments).await?;
@@ -120,7 +123,8 @@ impl Reboot {
             remove_label(turn.rollout, turn.host(), MAINTENANCE).await
         };
         let steps = async {
-            self.rollout.begin(0).await?;
+            let first_host = 0;
+            self.rollout.begin(first_host).await?;
             self.rollout.run(act).await?;
             runner::apply(Operation::Hosts, finish(&self.rollout)).await
         };
@@ -210,7 +214,7 @@ async fn reboot_host(turn: &mut Turn<'_>, command: Option<&str>) -> Result<(), E
 /// Waits until the node is empty, runs the user's command, and shuts the host down.
 async fn take_down(turn: &mut Turn<'_>, command: Option<&str>, earlier_boot: &str) -> Result<(), Error> {
     await_evacuation(turn).await?;
-    // Even without a command, this waits for one that an abandoned run has left running.
+    // Without a command, run the shell's no-op: the script also waits for a command that an abandoned run left running.
     run_command(&turn.host().connection, command.unwrap_or(":")).await?;
     if command.is_some() {
         // The command may have restarted the daemon.

@@ -85,16 +85,17 @@ impl<'a> Retirement<'a> {
         let mut problems = Vec::new();
         problems.extend(losses::quorum_problem(&node, &nodes));
         problems.extend(losses::data_problems(&node, &records, volumes));
-        problems.extend(losses::bind_problems(&node, &list_tasks(client, &node).await?));
-        problems.extend(losses::placement_problems(
-            &node,
-            &forecast_drain(client, &node).await?,
-            &services,
-        ));
-        let login = log_in(ssh, client, &locator, &node).await.unwrap_or_else(|error| {
-            problems.push(error);
-            None
-        });
+        let tasks = list_tasks(client, &node).await?;
+        problems.extend(losses::bind_problems(&node, &tasks));
+        let forecast = forecast_drain(client, &node).await?;
+        problems.extend(losses::placement_problems(&node, &forecast, &services));
+        let login = match log_in(ssh, client, &locator, &node).await {
+            Ok(login) => login,
+            Err(error) => {
+                problems.push(error);
+                None
+            }
+        };
         let mut left_paths = WrittenPaths::new();
         if let Some(login) = &login {
             problems.extend(host_problems(&login.daemon, &node, &records).await?);
@@ -138,7 +139,7 @@ impl<'a> Retirement<'a> {
         lines
     }
 
-    /// Returns whether the host was searched for data, and has left the swarm.
+    /// Returns whether the host could be reached. Only then is it searched for data, and told to leave the swarm.
     #[must_use]
     pub fn has_checked_host(&self) -> bool {
         self.login.is_some()
@@ -173,6 +174,7 @@ impl<'a> Retirement<'a> {
         self.maintenance.end(outcome, self.client).await
     }
 
+    /// If the steps have to log in to another manager, they leave that login in `successor`.
     async fn take_steps(&mut self, successor: &mut Option<NodeLogin>) -> Result<(), Error> {
         self.maintenance.ask_for(&self.node).await?;
         // The drain and the moves continue after Ctrl-C, and their waits have their own message for that. So they run
@@ -295,11 +297,11 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
         Err(error) => error,
     };
     let name = &node.description.hostname;
-    let is_reachable = match locator.connect_by_name(ssh, client, node).await {
+    let is_only_daemon_down = match locator.connect_by_name(ssh, client, node).await {
         Ok(connection) => connection.ask_daemon().await.is_err() && connection.has_shoal().await,
         Err(_) => false,
     };
-    if is_reachable {
+    if is_only_daemon_down {
         let message = format!("{name} is up, but its daemon does not answer, so its data cannot be checked: {error}");
         let hint = format!("start shoald there; or power the host off, or give it up with `shoal node rm {name}`");
         return Err(Error::usage(message, hint));

@@ -1,8 +1,14 @@
 //! Restarts hosts one at a time, for `swarm upgrade` and `node reboot`.
 //!
-//! A [`Rollout`] has the logins on all hosts, and gives each a [`Turn`]: it checks that the swarm can spare the host,
-//! gets the leader's grant, has the command act, and waits until the services are healthy again. `spare` predicts for the
-//! plan what each restart costs. A second run finds out from the hosts and their labels what is left.
+//! A [`Rollout`] logs in to all hosts, and gives each a [`Turn`] with these steps:
+//!
+//! 1. Check that the swarm can do without the host. The module `spare` decides that.
+//! 2. Get a *grant*, which is the leader's permission to take the node down.
+//! 3. Upgrade or reboot the host, and release the grant.
+//! 4. Wait until the services are healthy again.
+//!
+//! The managers record the command as a *run*. If it is repeated after a failure, it finds out from the hosts and their
+//! labels what is left to do.
 
 use std::time::{Duration, Instant};
 
@@ -98,6 +104,7 @@ impl Rollout {
             named_nodes(client, names).await?
         };
         spare::sort(&mut selected);
+        // The node at which a resumed run has stopped comes first. The others keep their order.
         selected.sort_by_key(|node| !maintenance.has_stopped_at(node));
         let mut problems = unfinished_maintenance(&all, &selected);
         let mut present = Vec::new();
@@ -166,13 +173,9 @@ impl Rollout {
             ));
             if host.work.is_some() {
                 let verdict = self.assess(&self.client, &snapshot, &survival, host).await?;
-                lines.extend(
-                    verdict
-                        .notes
-                        .iter()
-                        .chain(&host.notes)
-                        .map(|text| format!("    {text}")),
-                );
+                for text in verdict.notes.iter().chain(&host.notes) {
+                    lines.push(format!("    {text}"));
+                }
                 self.problems.extend(verdict.problems);
             }
         }
@@ -222,13 +225,14 @@ impl Rollout {
         self.maintenance.end(outcome, &self.client).await
     }
 
-    /// Begins the run, unless it has begun. Its requests go to a manager that stays up during this host's turn.
+    /// Begins the run, unless it has begun. Its further requests go to the [manager for](Self::manager_for) the host at
+    /// `position`.
     pub(crate) async fn begin(&mut self, position: usize) -> Result<(), Error> {
         let manager = self.manager_for(&self.hosts[position]).clone();
         self.maintenance.work_with(&manager).await
     }
 
-    /// Gets the grant for a host. Returns the state of the swarm before it.
+    /// Checks that the swarm can spare a host, and gets its grant. Returns the state of the swarm before the grant.
     async fn claim(&mut self, position: usize) -> Result<Snapshot, Error> {
         self.begin(position).await?;
         let snapshot = self.check(&self.hosts[position]).await?;
@@ -257,8 +261,11 @@ impl Rollout {
         Error::all(verdict.problems)?;
         // Without grants, only the labels show that someone else has begun a reboot since the plan was made.
         if !self.maintenance.has_begun() {
-            let known = self.hosts.iter().filter(|other| spare::is_in_maintenance(&other.node));
-            let expected: Vec<Node> = known.chain([host]).map(|known| known.node.clone()).collect();
+            let already_in_maintenance = self.hosts.iter().filter(|other| spare::is_in_maintenance(&other.node));
+            let expected: Vec<Node> = already_in_maintenance
+                .chain([host])
+                .map(|other| other.node.clone())
+                .collect();
             Error::all(unfinished_maintenance(&snapshot.nodes, &expected))?;
         }
         Ok(snapshot)
@@ -316,7 +323,7 @@ impl Turn<'_> {
         self.rollout.claim(self.position).await.map(drop)
     }
 
-    /// Returns the host's grant.
+    /// Releases the host's grant, so that another node may go down.
     pub(crate) async fn release(&mut self) -> Result<(), Error> {
         if self.rollout.maintenance.has_begun() {
             // After a reboot of the only manager, the run needs the new login.

@@ -147,6 +147,8 @@ impl Ssh {
         })
     }
 
+    /// Makes a connection that runs commands as root, in the way that the host's greeting names. `control` is the path
+    /// of the master's socket.
     async fn become_root(
         &self,
         destination: &Destination,
@@ -183,7 +185,7 @@ impl Ssh {
         Ok(connection)
     }
 
-    /// Starts a control master. Also returns whether that has taken as long as a timeout does.
+    /// Starts a control master. The boolean is true if the attempt took so long that a failure counts as a timeout.
     async fn log_in(&self, destination: &Destination, control: &str, prompts: Prompts) -> (io::Result<Master>, bool) {
         let _prompting = match prompts {
             Prompts::Allowed => Some(self.passwords.lock().await),

@@ -119,6 +119,7 @@ impl Plan {
         match doctor_kind(check) {
             // The trial has tested the ports that this swarm really uses, and `check_system` reports those.
             Some(DoctorKind::FreePorts) => None,
+            // The command installs restic.
             None if check.name == "restic" && host.needs_restic => None,
             Some(DoctorKind::LogLimit) if self.limits_logs => None,
             // An encrypted swarm does without plain VXLAN.

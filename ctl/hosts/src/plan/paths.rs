@@ -1,4 +1,6 @@
-//! Finds the chosen addresses that some host does not reach, and says which firewall to open.
+//! Checks the network paths between the hosts, and says which firewall to open if one is blocked.
+//!
+//! Only a new host has a [`Trial`], which has the results of its `shoald doctor` and of its probes of the other hosts.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -110,24 +110,18 @@ pub(super) fn placement_problems(node: &Node, drain: &Forecast, services: &[Serv
         return Vec::new();
     }
     let mut problems = Vec::new();
+    let host = &node.description.hostname;
     for forecast in drain.services.iter().filter(|forecast| !forecast.waiting.is_empty()) {
         // A task with local data waits for its move, and the other checks cover that data.
         let is_stateless = services
             .iter()
             .any(|service| service.id == forecast.service_id && !has_local_data(service));
-        let is_whole_now = forecast.before >= forecast.wanted;
-        if is_stateless && is_whole_now {
+        let has_all_tasks_now = forecast.before >= forecast.wanted;
+        if is_stateless && has_all_tasks_now {
             let name = &forecast.name;
-            problems.push(Error::usage(
-                format!(
-                    "no other node can take the tasks of service {name} from {}",
-                    node.description.hostname
-                ),
-                format!(
-                    "`shoal plan --drain {}` shows why; change the service, or scale it down",
-                    node.description.hostname
-                ),
-            ));
+            let message = format!("no other node can take the tasks of service {name} from {host}");
+            let hint = format!("`shoal plan --drain {host}` shows why; change the service, or scale it down");
+            problems.push(Error::usage(message, hint));
         }
     }
     problems

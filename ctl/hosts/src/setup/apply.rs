@@ -194,7 +194,7 @@ impl Setup<'_> {
     }
 }
 
-/// Leaves the host with a daemon that runs, starts at boot, and serves the user.
+/// Installs the uploaded package if needed, starts and enables the daemon, and gives the user access to its socket.
 async fn install(host: &mut SurveyedHost) -> Result<(), Error> {
     let SurveyedHost { facts, connection, .. } = host;
     if let Some(prober) = host.prober.take() {
