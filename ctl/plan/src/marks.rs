@@ -5,7 +5,7 @@
 //! leaves *marks* in the swarm, and another one counts as its checkout only if it shows one of them:
 //!
 //! - It is the same directory on the same machine.
-//! - It has the same position in the same Git repository.
+//! - It has the same *position*, its path from the root of the working tree, in the same Git repository.
 //! - It has the same Compose file, byte for byte, and neither Git nor a directory around it says otherwise.
 //!
 //! Some pipelines unpack each release into a new directory, without Git. For them, a Compose file with the same name, the
@@ -23,7 +23,7 @@ use crate::git::{self, GitPosition};
 use crate::limits::{MARKS_MAX, OUTER_DIRECTORIES_MAX};
 use crate::template_name::may_be_template;
 
-/// What the checkouts of one project directory have shown. Its JSON form is stored data.
+/// The features by which one project directory is recognized. Its JSON form is stored data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Marks {
@@ -53,7 +53,7 @@ struct FileMark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Likeness {
     Other,
-    /// Nothing shows that it is another directory, and nothing that it is a checkout of the same.
+    /// There is no evidence either way.
     Similar,
     /// It is similar, and its files have the same services.
     SameServices,
@@ -72,30 +72,32 @@ pub(crate) struct Checkout<'a> {
 }
 
 impl<'a> Checkout<'a> {
+    /// Rates how well this directory matches the marks. The strongest evidence is tried first.
     pub(crate) fn likeness(self, marks: &Marks) -> Likeness {
         if self.has_identity(marks) {
             return Likeness::SameDirectory;
         }
         let mut is_at_other_position = false;
         let mut is_in_other_repository = false;
-        if let Some((own, marked)) = git::position(self.disk, self.path).zip(marks.git.as_ref()) {
-            is_at_other_position = own.path != marked.path;
-            is_in_other_repository = !own.is_in_repository_of(marked);
+        if let Some(position) = git::position(self.disk, self.path)
+            && let Some(marked) = &marks.git
+        {
+            is_at_other_position = position.path != marked.path;
+            is_in_other_repository = !position.is_in_repository_of(marked);
             if !is_at_other_position && !is_in_other_repository {
                 return Likeness::SameGitPosition;
             }
         }
         // If the marked directory is still at its position, this one is not the result of moving it.
         if is_at_other_position
-            && self
-                .at_git_position(marks)
-                .is_some_and(|path| self.at(&path).has_file_name(marks))
+            && let Some(marked_path) = self.at_git_position(marks)
+            && self.at(&marked_path).has_file_name(marks)
         {
             return Likeness::Other;
         }
-        if self
-            .find_nearby(marks, &[])
-            .is_some_and(|other| overlap(&other, self.path))
+        // If the marked directory is above or below this one, the two are nested projects.
+        if let Some(marked_path) = self.find_nearby(marks, &[])
+            && overlap(&marked_path, self.path)
         {
             return Likeness::Other;
         }
@@ -103,6 +105,7 @@ impl<'a> Checkout<'a> {
             return Likeness::SameFile;
         }
         let has_similar_file = marks.files.is_empty() || self.has_file_name(marks);
+        // Paths that their directory has given up get empty marks, which no checkout may match.
         let is_abandoned = *marks == Marks::default();
         let differs_in_git = is_at_other_position || is_in_other_repository;
         let is_elsewhere = self.nesting() != marks.nesting || differs_in_git || self.is_beside(marks);
@@ -119,8 +122,9 @@ impl<'a> Checkout<'a> {
     pub(crate) fn leave_marks(self, marks: &mut Marks, file: &Path) {
         let position = git::position(self.disk, self.path);
         // Once Git has moved the directory, its earlier place may get another Compose file in any checkout.
-        if let Some((own, marked)) = position.as_ref().zip(marks.git.as_ref())
-            && own.path != marked.path
+        if let Some(current) = &position
+            && let Some(marked) = &marks.git
+            && current.path != marked.path
         {
             marks.identities.clear();
         }
@@ -129,7 +133,7 @@ impl<'a> Checkout<'a> {
         {
             push_latest(&mut marks.files, mark);
         }
-        // An export has no position, and leaves that of the clones as it is.
+        // A checkout without Git keeps the position that a clone has recorded.
         if position.is_some() {
             marks.git = position;
         }
@@ -144,14 +148,15 @@ impl<'a> Checkout<'a> {
     /// Returns where the marked directory is or was, as seen from this checkout. It is looked for at its position in
     /// Git, around this directory, and above the `paths`.
     pub(crate) fn locate(self, marks: &Marks, paths: &[&Path]) -> Option<PathBuf> {
-        let at_position = self.at_git_position(marks);
-        let by_nesting = || {
-            let path = normalize(&self.outermost_project().join(&marks.nesting));
-            (marks.nesting != self.nesting()).then_some(path)
-        };
-        at_position
-            .or_else(|| self.find_nearby(marks, paths))
-            .or_else(by_nesting)
+        if let Some(path) = self.at_git_position(marks) {
+            return Some(path);
+        }
+        if let Some(path) = self.find_nearby(marks, paths) {
+            return Some(path);
+        }
+        let nested = normalize(&self.outermost_project().join(&marks.nesting));
+        let is_other_directory = marks.nesting != self.nesting();
+        is_other_directory.then_some(nested)
     }
 
     /// Returns whether a directory just above this one has a Compose file too.
@@ -168,7 +173,8 @@ impl<'a> Checkout<'a> {
         };
         let may_be_releases = !is_word(&marks.name) && !is_word(&self.name());
         let neighbour = self.path.with_file_name(&marks.name);
-        !may_be_releases && !marks.name.is_empty() && neighbour != self.path && self.at(&neighbour).has_file_name(marks)
+        let has_other_name = !marks.name.is_empty() && neighbour != self.path;
+        !may_be_releases && has_other_name && self.at(&neighbour).has_file_name(marks)
     }
 
     fn name(self) -> String {
@@ -198,6 +204,7 @@ impl<'a> Checkout<'a> {
         (is_same_repository || is_fork).then_some(path)
     }
 
+    /// Returns another directory on the same disk.
     fn at<'b>(self, path: &'b Path) -> Checkout<'b>
     where
         'a: 'b,
@@ -213,6 +220,7 @@ impl<'a> Checkout<'a> {
         Some(short_digest(&self.disk.identity(self.path)?))
     }
 
+    /// Returns a digest of the names of the services in all profiles, without the temporary one of `compose run`.
     fn services(self) -> Option<String> {
         let stack = self.stack?;
         let active = stack.services.iter().map(|service| &service.spec.name);
@@ -226,6 +234,7 @@ impl<'a> Checkout<'a> {
             .is_some_and(|identity| marks.identities.contains(&identity))
     }
 
+    /// Returns whether the directory has one of the marked Compose files, with the same content.
     fn has_file(self, marks: &Marks) -> bool {
         marks
             .files
@@ -233,6 +242,7 @@ impl<'a> Checkout<'a> {
             .any(|mark| self.file_mark(&mark.name).as_ref() == Some(mark))
     }
 
+    /// Like [`Self::has_file`], but the content may differ.
     fn has_file_name(self, marks: &Marks) -> bool {
         marks
             .files
@@ -252,6 +262,7 @@ impl<'a> Checkout<'a> {
         })
     }
 
+    /// Returns the path from [`Self::outermost_project`] to this directory. It is empty if they are the same.
     fn nesting(self) -> &'a Path {
         self.path.strip_prefix(self.outermost_project()).unwrap_or(self.path)
     }

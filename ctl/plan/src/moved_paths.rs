@@ -1,4 +1,4 @@
-//! Notices when a path that the stack has a copy of seems to have got another name.
+//! Notices that a project's path seems to have been renamed while its data is in a *copy*, a volume in the swarm.
 //!
 //! In Compose, a directory takes its data along when it is renamed, or replaced by a symlink. Here, the data is in the
 //! copy under the old name, and a service on the new name would start without it.
@@ -48,34 +48,42 @@ pub(crate) fn check_restored(input: Input<'_>, update: &CopyUpdate) -> Option<Re
     if input.intent.uses_checkout {
         return None;
     }
-    let is_recorded = |path: &Path| {
-        record
-            .paths
-            .keys()
-            .any(|inner| path.starts_with(volume.local_path(inner)))
-    };
-    let is_deployed = |path: &Path| {
-        let mut writable = volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
-        writable.any(|mount| volume.mounted_path(mount) == path)
-    };
     // After `down`, no deployed service shows whether a path was mounted before the restore. So any written path with
     // local files is suspect, until a command has succeeded since the restore, which the record shows as a
     // reconciliation.
     let is_first_command = record.reconciled.iter().all(|entry| entry.recovered_at != recovered_at);
-    let has_files = |path: &Path| !matches!(input.disk.find(path), Found::Nothing | Found::EmptyDirectory);
-    let (lacking, _) = update.paths.iter().find(|(path, mounted)| {
-        let may_have_earlier_data = is_first_command && mounted.is_written && has_files(path);
-        let may_have_been_mounted = is_deployed(path) || may_have_earlier_data;
-        may_have_been_mounted && !is_recorded(path)
-    })?;
-    Some(Refusal::new(
+    for (path, mounted) in &update.paths {
+        let may_have_earlier_data = is_first_command && mounted.is_written && has_local_files(input, path);
+        let mut writable_mounts = volume.deployed_mounts(input.swarm).filter(|mount| !mount.read_only);
+        let is_deployed = writable_mounts.any(|mount| volume.mounted_path(mount) == *path);
+        let may_have_been_mounted = is_deployed || may_have_earlier_data;
+        if !may_have_been_mounted {
+            continue;
+        }
+        let is_recorded = record
+            .paths
+            .keys()
+            .any(|inner| path.starts_with(volume.local_path(inner)));
+        if !is_recorded {
+            return Some(refuse_restored(input, path));
+        }
+    }
+    None
+}
+
+fn has_local_files(input: Input<'_>, path: &Path) -> bool {
+    !matches!(input.disk.find(path), Found::Nothing | Found::EmptyDirectory)
+}
+
+fn refuse_restored(input: Input<'_>, lacking: &Path) -> Refusal {
+    Refusal::new(
         format!(
             "a restore or a failover has taken the swarm's copy back to a time before {} was mounted",
             Directory::of(input.stack).relative(lacking).display()
         ),
         "mount the paths of that time again; or, to fill this one with the files here, run `shoal compose up --detach \
          --use-checkout`",
-    ))
+    )
 }
 
 /// Finds a written path that a checkout has had, and that this one neither mounts nor has.

@@ -50,12 +50,8 @@ impl Plan<'_> {
         let input = self.input;
         let mut external_volumes = BTreeSet::new();
         for service in &mut request.services {
-            let Some(written) = input
-                .stack
-                .services
-                .iter()
-                .find(|written| written.spec.name == service.spec.name)
-            else {
+            let mut in_files = input.stack.services.iter();
+            let Some(written) = in_files.find(|written| written.spec.name == service.spec.name) else {
                 continue;
             };
             if life_cycle::keeps_definition(input, &service.spec.name) {
@@ -127,14 +123,12 @@ impl Plan<'_> {
         // The anonymous volumes of a one-off task are deleted with it, so they get no names.
         let is_one_off = input.intent.one_off.as_ref() == Some(&spec.name);
         if !is_one_off {
-            notes.extend(anonymous::name_volumes(
-                spec,
-                written,
-                mounter.images.volumes.get(&spec.name),
-                input,
-            ));
+            let image_volumes = mounter.images.volumes.get(&spec.name);
+            notes.extend(anonymous::name_volumes(spec, written, image_volumes, input));
         }
-        let mounted = mounter.rewrite(spec, &|_| true);
+        let every_mount = |_: &Mount| true;
+        let mounted = mounter.rewrite(spec, &every_mount);
+        // A container of Compose records which files it was sent, so that later commands can send it their edits.
         if ContainerIdentity::of(spec).is_some() {
             let mut sent = secret_files::declared(input, &written.spec);
             sent.extend(mounted.immutable);
@@ -178,7 +172,8 @@ impl Plan<'_> {
     /// Returns the deployed spec of a service with new immutable copies of its paths.
     fn refresh(&self, service: &Refreshed, mounter: &Mounter<'_>, notes: &mut Vec<String>) -> ServiceSpec {
         let mut spec = service.spec.clone();
-        let mounted = mounter.rewrite(&mut spec, &|mount| service.sent.contains_key(&mount.target));
+        let was_sent = |mount: &Mount| service.sent.contains_key(&mount.target);
+        let mounted = mounter.rewrite(&mut spec, &was_sent);
         if ContainerIdentity::of(&spec).is_some() {
             let mut sent = secret_files::after_edits(self.input, &service.spec);
             sent.extend(mounted.immutable.clone());

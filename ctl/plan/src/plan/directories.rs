@@ -1,5 +1,8 @@
-//! Refuses a command whose paths would get the data of another project directory. The stack's [claims](crate::claims) say
-//! whose data it is.
+//! Refuses a command whose paths would get the data of another project directory.
+//!
+//! The swarm finds a path's data by its *spelling* in the Compose file, such as `./data`. If two directories use one
+//! project name, that spelling can mean two different paths, which are then *namesakes*. To tell them apart, the
+//! managers store a [claim](crate::claims) for each directory, which lists the paths whose data belongs to it.
 
 use std::path::{Path, PathBuf};
 
@@ -41,40 +44,35 @@ impl Plan<'_> {
         }
     }
 
+    /// Fails if the data that the swarm has for a path belongs, or seems to belong, to another directory.
     pub(super) fn check_is_own(&self, claims: Claims<'_>, path: &Path) -> Result<(), Refusal> {
         if let Some(claim) = claims.namesake(path) {
-            return Err(refuse_namesake(
-                self.input,
-                path,
-                claims.checkout.locate(&claim.marks, &[]),
-            ));
+            let other_directory = claims.checkout.locate(&claim.marks, &[]);
+            return Err(refuse_namesake(self.input, path, other_directory));
         }
         // A bind on a node is found by the end of its path, which another directory's spelling may share by chance.
+        // So a source other than the local path is only a guess.
         let guess = match self.decisions.get(path) {
             Some(Storage::Bind { source, .. }) => Some(normalize(Path::new(source))).filter(|real| real != path),
             Some(Storage::Copy(_) | Storage::Immutable { .. }) | None => None,
         };
-        let confirms = |claim: &Claim, base: &Path| {
-            let has_bound = |real: &PathBuf| claim.bound.values().any(|bound| overlap(bound, real));
-            claim.overlapping(base, path).next().is_some() && guess.as_ref().is_none_or(has_bound)
-        };
-        let is_same_path = |claim: &Claim| {
-            let there = claims.checkout.locate(&claim.marks, &[path]);
-            there.is_some_and(|there| confirms(claim, &there))
-        };
-        if claims.own().is_some_and(|own| confirms(own, claims.checkout.path)) || claims.all.iter().any(is_same_path) {
+        if is_confirmed_by_claim(claims, path, guess.as_deref()) {
             return Ok(());
         }
-        let is_guessed = guess.is_some();
         let is_foreign = if claims.all.is_empty() {
             self.seems_foreign_without_claims(claims, path, guess.as_deref())
         } else {
-            is_guessed || claims.own.is_none() && claims.checkout.is_nested() && self.has_other_services()
+            guess.is_some() || self.seems_separate_nested_project(claims)
         };
         if is_foreign {
             return Err(refuse_namesake(self.input, path, None));
         }
         Ok(())
+    }
+
+    /// Returns whether this directory has no claim, lies inside another project, and has other services than the stack.
+    fn seems_separate_nested_project(&self, claims: Claims<'_>) -> bool {
+        claims.own.is_none() && claims.checkout.is_nested() && self.has_other_services()
     }
 
     /// Judges a stack from `stack deploy` or from before format version 17, which has no claims. `guess` is the node's
@@ -121,18 +119,20 @@ impl Plan<'_> {
     /// Returns the paths that the command sends edits for, and those that its services mount. That includes a dependency
     /// which is already running, since Compose would give it this directory's paths.
     pub(super) fn used_paths(&self) -> impl Iterator<Item = &PathBuf> {
-        self.decisions.keys().filter(|path| {
-            let is_of_selected =
-                self.uses.all.iter().any(|used| {
-                    used.path == **path && used.spec.is_some_and(|spec| self.input.is_selected(&spec.name))
-                });
-            let gets_edits = self
-                .transfers
-                .copies
-                .iter()
-                .any(|update| update.paths.contains_key(*path));
-            is_of_selected || gets_edits || self.is_needed(path)
-        })
+        self.decisions
+            .keys()
+            .filter(|path| self.is_of_selected_service(path) || self.sends_edits_for(path) || self.is_needed(path))
+    }
+
+    fn is_of_selected_service(&self, path: &Path) -> bool {
+        let uses = self.uses.all.iter().filter(|used| used.path == path);
+        let mut services = uses.filter_map(|used| used.spec);
+        services.any(|spec| self.input.is_selected(&spec.name))
+    }
+
+    fn sends_edits_for(&self, path: &Path) -> bool {
+        let mut updates = self.transfers.copies.iter();
+        updates.any(|update| update.paths.contains_key(path))
     }
 
     /// Returns whether the path would get what an earlier release has left in the swarm.
@@ -154,10 +154,35 @@ impl Plan<'_> {
     fn would_hide_bind(&self, directory: &Directory, path: &Path) -> bool {
         let spelling = directory.relative(path);
         let spelling = spelling.strip_prefix(".").unwrap_or(&spelling);
-        let mut bound = self.input.swarm.homes.iter().flat_map(|home| &home.paths);
-        matches!(self.decisions.get(path), Some(Storage::Copy(_)))
-            && bound.any(|real| Path::new(real).ends_with(spelling))
+        let mut node_paths = self.input.swarm.homes.iter().flat_map(|home| &home.paths);
+        let is_copy = matches!(self.decisions.get(path), Some(Storage::Copy(_)));
+        is_copy && node_paths.any(|node_path| Path::new(node_path).ends_with(spelling))
     }
+}
+
+/// Returns whether this directory's claim, or that of another directory which can be located from here, has the path.
+fn is_confirmed_by_claim(claims: Claims<'_>, path: &Path, guess: Option<&Path>) -> bool {
+    if let Some(own_claim) = claims.own()
+        && confirms(own_claim, claims.checkout.path, path, guess)
+    {
+        return true;
+    }
+    for claim in claims.all {
+        if let Some(claim_directory) = claims.checkout.locate(&claim.marks, &[path])
+            && confirms(claim, &claim_directory, path, guess)
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns whether the claim overlaps the local path. If the path's source on a node is a `guess`, the claim must have
+/// bound that source too.
+fn confirms(claim: &Claim, claim_directory: &Path, path: &Path, guess: Option<&Path>) -> bool {
+    let has_path = claim.overlapping(claim_directory, path).next().is_some();
+    let has_bound = |source: &Path| claim.bound.values().any(|bound| overlap(bound, source));
+    has_path && guess.is_none_or(has_bound)
 }
 
 /// Returns the local paths that this checkout has claimed, with any of its Compose files.

@@ -1,13 +1,19 @@
 //! Works out the stack's [claims](crate::claims) after a release.
+//!
+//! A *claim* lists the paths whose data belongs to one project directory, with the *marks* by which that directory is
+//! recognized. A release adds its paths to its own directory's claim, and removes them from the others. A path that the
+//! files now spell differently is *abandoned*: its old spelling goes to a claim without marks, which matches no
+//! directory.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use super::Plan;
-use crate::claims::Claim;
+use crate::claims::{Claim, Claims};
 use crate::directory::{Directory, normalize};
 use crate::facts::{Input, claims_of};
 use crate::marks::Marks;
 use crate::paths::Storage;
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 impl Plan<'_> {
     /// Returns the claims that the managers must store before the release, or `None` if they stay as they are.
@@ -19,66 +25,95 @@ impl Plan<'_> {
         let directory = Directory::of(stack);
         let claims = claims_of(self.input, &directory);
         let releases_nothing = intent.selected.as_ref().is_some_and(BTreeSet::is_empty);
-        // A one-off task may borrow data, but only `up` makes it this directory's.
-        let only_borrows = intent.one_off.is_some()
-            && (intent.uses_checkout || claims.own.is_none() && self.used_paths().any(|path| self.has_data(path)));
-        if releases_nothing || only_borrows {
+        if releases_nothing || self.only_borrows_data(claims) {
             return None;
         }
-        let mut all = swarm.claims.clone();
+
+        let mut updated = swarm.claims.clone();
         let mut abandoned = Claim::default();
-        for found in self.respelled(claims) {
-            all[found.claim].give_up(&found.claimed);
-            abandoned.paths.insert(found.claimed);
+        for respelled in self.respelled(claims) {
+            updated[respelled.claim].give_up(&respelled.claimed);
+            abandoned.paths.insert(respelled.claimed);
         }
-        let mut own = claims
-            .own
-            .map(|index| std::mem::take(&mut all[index]))
-            .unwrap_or_default();
+
+        // This directory's claim is taken out of the list while the others give up their paths to it.
+        let mut own_claim = match claims.own {
+            Some(index) => std::mem::take(&mut updated[index]),
+            None => Claim::default(),
+        };
         for (path, storage) in &self.decisions {
-            if matches!(storage, Storage::Immutable { .. }) {
+            if matches!(storage, Storage::Immutable { .. }) || !self.may_claim(claims, path) {
                 continue;
             }
-            // Without the flag, another directory's path is taken only if it is in use and has no data to lose.
-            let may_take = intent.uses_checkout || (self.is_needed(path) && !self.has_data(path));
-            let is_claimed_by_other = claims
-                .others()
-                .any(|claim| claim.overlapping(&directory.path, path).next().is_some());
-            // The command has checked only the paths that it uses.
-            let is_foreign = !intent.uses_checkout && self.has_data(path) && self.check_is_own(claims, path).is_err();
-            if is_foreign || is_claimed_by_other && !may_take {
-                continue;
-            }
-            for other in &mut all {
+            for other in &mut updated {
                 let taken: Vec<PathBuf> = other.overlapping(&directory.path, path).cloned().collect();
-                taken.iter().for_each(|claimed| other.give_up(claimed));
+                for claimed in &taken {
+                    other.give_up(claimed);
+                }
             }
-            own.paths.insert(directory.relative(path));
+            own_claim.paths.insert(directory.relative(path));
             if let Storage::Bind { source, .. } = storage {
-                own.bound.insert(directory.relative(path), normalize(Path::new(source)));
+                own_claim
+                    .bound
+                    .insert(directory.relative(path), normalize(Path::new(source)));
             }
             if self.uses.is_written(path) {
-                own.written.insert(directory.relative(path));
+                own_claim.written.insert(directory.relative(path));
             }
         }
-        // New marks end the search for the directory's earlier place, so only a release that has checked it leaves them.
-        let is_unused = |path: &&PathBuf| self.used_paths().all(|used| used != *path);
-        let unchecked = self.replaced_paths(claims, self.decisions.keys().filter(is_unused));
-        if claims.own.is_none() || intent.one_off.is_none() && unchecked.is_empty() {
-            claims.checkout.leave_marks(&mut own.marks, &stack.file);
+        if self.may_leave_marks(claims) {
+            claims.checkout.leave_marks(&mut own_claim.marks, &stack.file);
         }
         match claims.own {
-            Some(index) => all[index] = own,
-            None => all.push(own),
+            Some(index) => updated[index] = own_claim,
+            None => updated.push(own_claim),
         }
-        match all
-            .iter_mut()
-            .find(|claim| claim.marks == Marks::default() && !claim.paths.is_empty())
-        {
-            Some(earlier) => earlier.paths.append(&mut abandoned.paths),
-            None => all.push(abandoned),
+
+        let has_abandoned_paths = |claim: &Claim| claim.marks == Marks::default() && !claim.paths.is_empty();
+        match updated.iter().position(has_abandoned_paths) {
+            Some(index) => updated[index].paths.append(&mut abandoned.paths),
+            None => updated.push(abandoned),
         }
-        all.retain(|claim| !claim.paths.is_empty());
-        (all != swarm.claims).then_some(all)
+        updated.retain(|claim| !claim.paths.is_empty());
+        (updated != swarm.claims).then_some(updated)
+    }
+
+    /// Returns whether the command is a one-off task that may use another directory's data. Only `up` takes that over.
+    fn only_borrows_data(&self, claims: Claims<'_>) -> bool {
+        let intent = self.input.intent;
+        if intent.one_off.is_none() {
+            return false;
+        }
+        if intent.uses_checkout {
+            return true;
+        }
+        claims.own.is_none() && self.used_paths().any(|path| self.has_data(path))
+    }
+
+    /// Returns whether this directory may claim the path. With `--use-checkout`, it always may.
+    fn may_claim(&self, claims: Claims<'_>, path: &PathBuf) -> bool {
+        if self.input.intent.uses_checkout {
+            return true;
+        }
+        let has_data = self.has_data(path);
+        // So far, the command has checked the owners of only the paths that it uses.
+        if has_data && self.check_is_own(claims, path).is_err() {
+            return false;
+        }
+        let is_claimed_by_other = claims
+            .others()
+            .any(|claim| claim.overlapping(claims.checkout.path, path).next().is_some());
+        // Another directory's path is taken over only if it is in use and has no data to lose.
+        let may_take_over = self.is_needed(path) && !has_data;
+        !is_claimed_by_other || may_take_over
+    }
+
+    /// Returns whether the claim gets this checkout's marks. With those, later commands no longer notice that the
+    /// directory has moved. So an existing claim gets them only if no unused path may still be affected by a move.
+    fn may_leave_marks(&self, claims: Claims<'_>) -> bool {
+        let is_unused = |path: &&PathBuf| self.used_paths().all(|used| used != *path);
+        let unchecked = self.replaced_paths(claims, self.decisions.keys().filter(is_unused));
+        let has_checked_all = self.input.intent.one_off.is_none() && unchecked.is_empty();
+        claims.own.is_none() || has_checked_all
     }
 }

@@ -1,4 +1,13 @@
 //! Finds the data that the files would miss, because the Compose file has moved and now spells its paths differently.
+//!
+//! The swarm keeps a path's data in a *copy*: a volume that it finds by the path's *spelling*, such as `./data`. If the
+//! Compose file moves to a subdirectory, the same path is *respelled* as `../data`, and would get a new copy. The
+//! earlier spelling is known from the [claim](crate::claims) that the managers store for each project directory.
+
+use std::collections::BTreeSet;
+use std::path::{Component, Path, PathBuf};
+
+use shoal_values::refusal::Refusal;
 
 use super::Plan;
 use crate::claims::{Claim, Claims};
@@ -9,9 +18,6 @@ use crate::facts::{Input, claims_of};
 use crate::notes::WARNING;
 use crate::path_kinds::is_system_path;
 use crate::paths::Storage;
-use shoal_values::refusal::Refusal;
-use std::collections::BTreeSet;
-use std::path::{Component, Path, PathBuf};
 
 /// A copy that services have written to, and that this checkout's files name by another spelling.
 pub(super) struct Respelled {
@@ -29,50 +35,61 @@ impl Plan<'_> {
     /// Finds the written copies that the files reach by another spelling, and would therefore miss.
     pub(super) fn respelled(&self, claims: Claims<'_>) -> Vec<Respelled> {
         let here = claims.checkout.path;
-        // A bind that already has the stack's data misses nothing. A host path is that of a node, where the copy is not.
-        let may_miss_copy =
-            |path: &&PathBuf| !(matches!(self.decisions.get(*path), Some(Storage::Bind { .. })) && self.has_data(path));
-        let host_paths = self.uses.host_paths.iter().filter(|path| !is_system_path(path));
         let mut found = Vec::new();
         for (index, claim) in claims.all.iter().enumerate() {
+            let is_own_claim = claims.own == Some(index);
             // A directory that has moved is checked as a whole, because its claim is about to follow it.
-            let project_paths: Vec<&PathBuf> = if claims.own == Some(index) {
+            let project_paths: Vec<&PathBuf> = if is_own_claim {
                 self.decisions.keys().collect()
             } else {
                 self.used_paths().collect()
             };
-            let paths = project_paths
-                .into_iter()
-                .filter(may_miss_copy)
-                .chain(host_paths.clone());
-            let paths: Vec<&Path> = paths.map(PathBuf::as_path).collect();
+            let paths = self.paths_that_may_miss_copy(project_paths);
             // Only Git can show that this checkout's own directory was elsewhere.
-            let located = if claims.own == Some(index) {
+            let located = if is_own_claim {
                 claims.checkout.at_git_position(&claim.marks)
             } else {
                 claims.checkout.locate(&claim.marks, &paths)
             };
-            if located.is_none() && claims.own == Some(index) && claims.is_in_place() {
+            let has_not_moved = located.is_none() && is_own_claim && claims.is_in_place();
+            if has_not_moved {
                 continue;
             }
             for claimed in claim.written_copies() {
-                let there = located.clone().unwrap_or_else(|| assumed_subdirectory(here, claimed));
-                let real = normalize(&there.join(claimed));
-                let own_meaning = normalize(&here.join(claimed));
+                let claim_directory = located.clone().unwrap_or_else(|| assumed_subdirectory(here, claimed));
+                let path_from_claim = normalize(&claim_directory.join(claimed));
+                let path_from_here = normalize(&here.join(claimed));
                 // A moved directory takes along the paths that its files spell as before.
-                let has_followed = claims.own == Some(index) && self.decisions.contains_key(&own_meaning);
-                let is_mounted = paths.iter().any(|path| overlap(path, &real));
-                if real != own_meaning && !has_followed && is_mounted && has_copy(self.input, &there, &real) {
+                let has_followed = is_own_claim && self.decisions.contains_key(&path_from_here);
+                let is_respelled = path_from_claim != path_from_here && !has_followed;
+                let is_mounted = paths.iter().any(|path| overlap(path, &path_from_claim));
+                if is_respelled && is_mounted && has_copy(self.input, &claim_directory, &path_from_claim) {
                     found.push(Respelled {
                         claim: index,
                         claimed: claimed.clone(),
                         directory: located.clone(),
-                        path: real,
+                        path: path_from_claim,
                     });
                 }
             }
         }
         found
+    }
+
+    /// Returns those of the `project_paths` and of the host paths that could lack the data of an existing copy.
+    fn paths_that_may_miss_copy<'p>(&'p self, project_paths: Vec<&'p PathBuf>) -> Vec<&'p Path> {
+        let mut paths = Vec::new();
+        for path in project_paths {
+            let is_bind = matches!(self.decisions.get(path), Some(Storage::Bind { .. }));
+            let is_bound_to_data = is_bind && self.has_data(path);
+            if !is_bound_to_data {
+                paths.push(path.as_path());
+            }
+        }
+        // A host path is a directory of a node, so it never shows a copy.
+        let host_paths = self.uses.host_paths.iter().filter(|path| !is_system_path(path));
+        paths.extend(host_paths.map(PathBuf::as_path));
+        paths
     }
 
     /// Finds those of the `paths` that seem to replace a written one, as pairs of that path and the new one. If a Compose
@@ -91,21 +108,20 @@ impl Plan<'_> {
             } else {
                 claims.checkout.locate(&claim.marks, &[]).is_some()
             };
+            // If the claim's directory is known, `respelled` compares the real paths, and no guess is needed.
             if is_located {
                 continue;
             }
             for path in &empty_paths {
                 let spelling = directory.relative(path);
-                // `.` and `..` have no name, and may become any path.
-                let may_be_same = |claimed: &&PathBuf| match (claimed.file_name(), spelling.file_name()) {
-                    (Some(earlier), Some(new)) => earlier == new,
-                    (None, _) | (_, None) => true,
-                };
-                // Between two directories of nodes, `checkouts.rs` decides.
                 let is_copy = matches!(self.decisions.get(*path), Some(Storage::Copy(_)));
-                let involves_copy = |claimed: &&PathBuf| is_copy || !claim.bound.contains_key(*claimed);
-                let replaced = self.dropped_paths(claim).filter(may_be_same).filter(involves_copy);
-                found.extend(replaced.map(|claimed| (claimed, spelling.clone())));
+                for claimed in self.dropped_paths(claim) {
+                    // If both paths are bind mounts on nodes, `checkouts.rs` decides instead.
+                    let involves_copy = is_copy || !claim.bound.contains_key(claimed);
+                    if may_have_same_name(claimed, &spelling) && involves_copy {
+                        found.push((claimed, spelling.clone()));
+                    }
+                }
             }
         }
         found
@@ -175,6 +191,14 @@ impl Plan<'_> {
     }
 }
 
+/// Compares the last components of two relative paths. `.` and `..` have no name, and so match any.
+fn may_have_same_name(left: &Path, right: &Path) -> bool {
+    match (left.file_name(), right.file_name()) {
+        (Some(left_name), Some(right_name)) => left_name == right_name,
+        (None, _) | (_, None) => true,
+    }
+}
+
 /// Returns a directory below `here` from which the `claimed` path leads back into `here`. Without Git, nothing else shows
 /// that another directory's `../data` is this one's `./data`.
 fn assumed_subdirectory(here: &Path, claimed: &Path) -> PathBuf {
@@ -195,7 +219,8 @@ fn has_copy(input: Input<'_>, base: &Path, path: &Path) -> bool {
 }
 
 pub(super) fn refuse_replaced(claimed: &Path, path: &Path) -> Refusal {
-    let (claimed, path) = (claimed.display(), path.display());
+    let claimed = claimed.display();
+    let path = path.display();
     Refusal::new(
         format!("{path} would take the place of {claimed}, but would lack what the services have written there"),
         format!(
