@@ -82,7 +82,10 @@ impl CopyVolume {
     /// Returns the path in the volume for a local path at or below the root.
     #[must_use]
     pub fn inner_path(&self, local: &Path) -> PathBuf {
-        let mut inner = PathBuf::from(if self.layout == Layout::OldDirectory { "" } else { TOP });
+        let mut inner = match self.layout {
+            Layout::OldDirectory => PathBuf::new(),
+            Layout::Recorded | Layout::OldFile => PathBuf::from(TOP),
+        };
         inner.extend(local.strip_prefix(&self.root).unwrap_or(local));
         inner
     }

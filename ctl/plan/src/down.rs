@@ -3,6 +3,9 @@
 //!
 //! A command touches only what its files name, because other files may describe other services of the same stack. Without
 //! files, the stack's label decides. The project's paths are never among the volumes that `--volumes` deletes.
+//!
+//! "The files" are the command's Compose files. A volume is *unlisted* if no node lists it, and only the managers'
+//! records know it.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +37,8 @@ pub struct Down {
 pub enum Target {
     /// `shoal down`: all of the stack.
     Stack,
-    /// `shoal compose down`: the named services and those that depend on them, or else all that the files select.
+    /// `shoal compose down`: the named services and those that depend on them, or else all that the files select. An
+    /// orphan is a service of the stack that the files do not define.
     Project { named: Names, removes_orphans: bool },
     /// `shoal compose rm`: exactly these, and none of their named volumes.
     Services(Names),
@@ -204,19 +208,18 @@ impl Down {
         !volume.unlisted && kind_by_labels(&volume.labels) == Kind::ProjectPath && self.owns(volume, Kind::ProjectPath)
     }
 
-    /// Returns what the volume is for. A volume is *unlisted* if no node lists it, and only the managers' records know
-    /// it.
+    /// Returns what the volume is for.
     fn kind(&self, volume: &NodeVolume, removed: &[Service]) -> Kind {
         if !volume.unlisted {
             return kind_by_labels(&volume.labels);
         }
         // An unlisted volume has lost its labels with its data. Its kind is inferred from the removed services' mounts,
         // from the files, or else from its name.
-        let mut known = removed
+        let mut matching_mounts = removed
             .iter()
             .flat_map(volume_mounts)
             .filter(|mount| fits(&mount.source, &volume.name));
-        if let Some(options) = known.find_map(|mount| mount.volume_options.as_ref()) {
+        if let Some(options) = matching_mounts.find_map(|mount| mount.volume_options.as_ref()) {
             return kind_by_labels(&options.labels);
         }
         if self.declaration(volume).is_some() {
@@ -329,13 +332,9 @@ pub fn is_left_over(id: &str, name: &str, removed: &[Service], remaining: &[Serv
 /// Returns whether the spec uses the network, secret or config with this ID and name.
 fn refers_to(spec: &ServiceSpec, id: &str, name: &str) -> bool {
     let mut references: Vec<&str> = Vec::new();
-    references.extend(
-        spec.task_template
-            .networks
-            .iter()
-            .chain(&spec.networks)
-            .map(|network| network.target.as_str()),
-    );
+    for network in spec.task_template.networks.iter().chain(&spec.networks) {
+        references.push(network.target.as_str());
+    }
     if let Some(container) = &spec.task_template.container_spec {
         references.extend(container.secrets.iter().map(|used| used.secret_name.as_str()));
         references.extend(container.configs.iter().map(|used| used.config_name.as_str()));

@@ -80,8 +80,8 @@ impl HeldBinds {
         for home in &swarm.homes {
             for (age, source) in (1..).zip(&home.paths) {
                 let path = normalize(Path::new(source));
-                let is_listed = held.iter().any(|bind| bind.path == path && bind.is_writable);
-                if is_listed {
+                let is_already_held = held.iter().any(|bind| bind.path == path && bind.is_writable);
+                if is_already_held {
                     continue;
                 }
                 held.push(HeldBind {
@@ -109,8 +109,9 @@ impl HeldBinds {
 
     /// Looks for the other checkout from which the stack was released, given the project's `paths` in this one.
     ///
-    /// A directory *explains* a bind if one of the project's paths would have that source in it. The result is the
-    /// directory that explains the latest, and then the most, of the binds that the files no longer name.
+    /// A directory *explains* a bind if one of the project's paths would have that source in it: `/srv/v1` explains
+    /// `/srv/v1/data` if the project mounts `./data`. Only the binds that the files no longer name count. This stores
+    /// the directory that explains the most recent one. In a tie, the directory that explains more binds wins.
     pub(crate) fn find_earlier_directory(
         &mut self,
         directory: &Directory,

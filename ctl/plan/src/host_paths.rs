@@ -229,8 +229,9 @@ impl NewHostPath<'_> {
     /// Fails if a service would read an empty directory, where Compose would show it the files of the client's machine.
     fn check_is_not_local(&self, input: Input<'_>) -> Result<(), Refusal> {
         let was_asked = !input.swarm.host_paths.is_empty();
-        let is_local = input.swarm.client_node.is_none() && !input.disk.find(&self.path).is_lacking();
-        if self.is_writable || !was_asked || !is_local || input.intent.meaning == Meaning::Swarm {
+        let is_only_on_client = input.swarm.client_node.is_none() && !input.disk.find(&self.path).is_lacking();
+        let would_read_nothing = !self.is_writable && was_asked && is_only_on_client;
+        if !would_read_nothing || input.intent.meaning == Meaning::Swarm {
             return Ok(());
         }
         Err(Refusal::new(
@@ -261,14 +262,14 @@ impl NewHostPath<'_> {
             self.key(),
             hosts.join(" and on ")
         );
-        let chosen = chosen.map(|node| input.swarm.hostname(node));
-        if let Some(home) = chosen {
+        let chosen_host = chosen.map(|node| input.swarm.hostname(node));
+        if let Some(home) = chosen_host {
             problem += &format!(", but its other data is on {home}");
         }
         let fix = format!(
             "choose the node with a constraint such as node.hostname=={} under deploy.placement.constraints, and copy the \
              data there if you need it",
-            chosen.unwrap_or(hosts[0])
+            chosen_host.unwrap_or(hosts[0])
         );
         Err(Refusal::new(problem, fix))
     }

@@ -2,6 +2,9 @@
 //!
 //! The label `shoal.compose.container` identifies a container. It is a digest of the service's definition, and a
 //! generation that rises whenever Compose would recreate the container.
+//!
+//! The functions see a service in three forms: `written` as in the Compose files, `deployed` as the swarm has it, and
+//! `spec` as it will be released. `Meaning::Compose` stands for `shoal compose`, and `Meaning::Swarm` for `shoal up`.
 
 use std::collections::BTreeMap;
 
@@ -157,6 +160,7 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
     labels.insert("com.docker.compose.service".to_owned(), written.key.clone());
     labels.insert("com.docker.compose.oneoff".to_owned(), "False".to_owned());
     image_time::set_label(spec, input.swarm);
+    // The temporary service of `compose run` must not take the real service's container name.
     let is_template = input.intent.one_off.as_ref() == Some(&spec.name);
     if let Some(name) = &written.container_name
         && !is_template
@@ -190,7 +194,9 @@ fn next_identity(spec: &ServiceSpec, written: &StackService, input: Input<'_>) -
 /// Warns if a container that Compose would keep gets a home, which may be another node than the one with its files.
 pub(crate) fn warn_of_move(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<String> {
     let deployed = swarm.deployed(&spec.name)?;
-    let is_kept = ContainerIdentity::of(spec)? == ContainerIdentity::of(deployed)?;
+    let new_identity = ContainerIdentity::of(spec)?;
+    let deployed_identity = ContainerIdentity::of(deployed)?;
+    let is_kept = new_identity == deployed_identity;
     let gets_home = has_home(spec) && !has_home(deployed);
     let may_move = is_kept && gets_home && swarm.nodes.len() > 1;
     if !may_move {
@@ -228,23 +234,25 @@ fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
 /// Lets a service without `restart` stay stopped after it succeeds, if it came from `shoal compose`. A service that
 /// came from `shoal up` is restarted.
 pub fn let_complete(spec: &mut ServiceSpec, written: &StackService, deployed: Option<&ServiceSpec>, meaning: Meaning) {
-    let may_complete = match deployed {
-        None => meaning == Meaning::Compose,
-        Some(deployed) => match &deployed.task_template.restart_policy {
-            Some(policy) => {
-                // A deployed policy of on-failure may be one that this function has set earlier, so it is kept.
-                let is_of_compose = meaning == Meaning::Compose || ContainerIdentity::of(deployed).is_some();
-                is_of_compose || policy.condition == RestartCondition::OnFailure
-            }
-            // Adding a policy would replace the tasks.
-            None => false,
-        },
-    };
-    if written.lacks_restart && may_complete {
+    if written.lacks_restart && may_complete(deployed, meaning) {
         spec.task_template
             .restart_policy
             .get_or_insert(restart_on(RestartCondition::OnFailure));
     }
+}
+
+/// Returns whether a service without `restart` should be restarted only after a failure.
+fn may_complete(deployed: Option<&ServiceSpec>, meaning: Meaning) -> bool {
+    let Some(deployed) = deployed else {
+        return meaning == Meaning::Compose;
+    };
+    let Some(policy) = &deployed.task_template.restart_policy else {
+        // Adding a policy would replace the tasks.
+        return false;
+    };
+    let is_of_compose = meaning == Meaning::Compose || ContainerIdentity::of(deployed).is_some();
+    // A deployed policy of on-failure may be one that `let_complete` has set earlier, so it is kept.
+    is_of_compose || policy.condition == RestartCondition::OnFailure
 }
 
 fn restart_on(condition: RestartCondition) -> RestartPolicy {

@@ -157,11 +157,7 @@ impl Mounter<'_> {
                 }
                 let target = outer_target.join(below);
                 // The path is skipped if the service already has a more specific mount at or above its target.
-                let has_other_mount = taken_targets.iter().any(|taken| {
-                    let is_below_outer = *taken != outer_target && taken.starts_with(&outer_target);
-                    is_below_outer && target.starts_with(taken)
-                });
-                if !has_other_mount {
+                if !has_mount_between(&outer_target, &target, &taken_targets) {
                     let mount = Mount {
                         target: target.display().to_string(),
                         ..outer_mount.clone()
@@ -185,9 +181,9 @@ impl Mounter<'_> {
                 return false;
             }
             let mut deployed_binds = deployed.into_iter().flat_map(binds);
-            match deployed_binds.find(|deployed| deployed.source == mount.source) {
+            match deployed_binds.find(|bind| bind.source == mount.source) {
                 // A deployed mount keeps its option, because changing it would replace the tasks.
-                Some(deployed) => creates_source(deployed),
+                Some(deployed_bind) => creates_source(deployed_bind),
                 None => creates_source(mount) && self.may_create(mount, held, runs_on_client_node),
             }
         });
@@ -218,6 +214,14 @@ impl Mounter<'_> {
         let is_wanted_empty = self.input.intent.uses_checkout && runs_on_client_node;
         !had_data || is_wanted_empty
     }
+}
+
+/// Returns whether one of the `mount_targets` is below `outer`, and at or above `inner`.
+fn has_mount_between(outer: &Path, inner: &Path, mount_targets: &[PathBuf]) -> bool {
+    mount_targets.iter().any(|target| {
+        let is_below_outer = target.as_path() != outer && target.starts_with(outer);
+        is_below_outer && inner.starts_with(target)
+    })
 }
 
 /// Returns whether a mount of a directory in `outer` also shows a path below it that lives in `inner`.

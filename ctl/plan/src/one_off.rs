@@ -34,11 +34,8 @@ pub fn add_template(stack: &mut Stack, service: &str, suffix: &str) -> Option<St
     template.is_implied_job = false;
     let spec = &mut template.spec;
     let ending = template_name::ending(suffix);
-    spec.name = service
-        .chars()
-        .take(NAME_LENGTH_MAX - ending.len())
-        .chain(ending.chars())
-        .collect();
+    let prefix: String = service.chars().take(NAME_LENGTH_MAX - ending.len()).collect();
+    spec.name = format!("{prefix}{ending}");
     spec.mode = ServiceMode {
         replicated: Some(ReplicatedService { replicas: Some(1) }),
         ..ServiceMode::default()
@@ -72,31 +69,18 @@ pub fn choose_parent(
     swarm: &SwarmFacts,
     networks: &[NetworkResource],
 ) -> Parent {
-    let released = |name: &str| {
-        request
-            .services
-            .iter()
-            .map(|released| &released.spec)
-            .find(|spec| spec.name == name)
-    };
-    let wanted = released(template).cloned().unwrap_or_default();
-    let deployed = released(service).or(swarm.deployed(service));
-    // Only the template's `depends_on` makes the release wait for the conditions.
+    let wanted = released_spec(request, template).cloned().unwrap_or_default();
+    let released_service = released_spec(request, service);
+    let deployed = released_service.or(swarm.deployed(service));
+    // If the release starts a dependency, the template is needed: only its `depends_on` makes the release wait.
     let starts_dependency = request
         .services
         .iter()
         .any(|released| released.spec.name != template && is_started(&released.spec, request, swarm));
     let is_usable = |deployed: &&ServiceSpec| {
-        // Older managers would give the task the service's own anonymous volumes.
-        let has_fresh_volumes = swarm.is_current() || !mounts(deployed).any(stands_for_anonymous);
-        let has_same_settings = Settings::of(deployed, networks) == Settings::of(&wanted, networks);
-        // A service that is not released may still have earlier versions.
-        let may_have_old_files = swarm.is_current() && has_secrets_or_configs(deployed) && released(service).is_none();
-        has_fresh_volumes
-            && has_same_settings
-            && !drops_setting(deployed, &wanted)
-            && !may_have_old_files
-            && !starts_dependency
+        // A service that is not released may still have earlier versions of its secrets and configs.
+        let may_have_old_files = swarm.is_current() && has_secrets_or_configs(deployed) && released_service.is_none();
+        can_stand_in(deployed, &wanted, swarm, networks) && !may_have_old_files && !starts_dependency
     };
     let Some(deployed) = deployed.filter(is_usable) else {
         return Parent {
@@ -104,13 +88,32 @@ pub fn choose_parent(
             differences: OneOffSpec::default(),
         };
     };
-    let mut differences = differences(container(deployed), container(&wanted).cloned().unwrap_or_default());
+    let wanted_container = container(&wanted).cloned().unwrap_or_default();
+    let mut differences = differences(container(deployed), wanted_container);
     differences.fresh_volumes = mounts(deployed).any(stands_for_anonymous);
     request.services.retain(|released| released.spec.name != template);
     Parent {
         service: service.to_owned(),
         differences,
     }
+}
+
+fn released_spec<'a>(request: &'a ReleaseRequest, name: &str) -> Option<&'a ServiceSpec> {
+    let mut specs = request.services.iter().map(|service| &service.spec);
+    specs.find(|spec| spec.name == name)
+}
+
+/// Returns whether a one-off task of the deployed service can get the wanted mounts and settings.
+fn can_stand_in(
+    deployed: &ServiceSpec,
+    wanted: &ServiceSpec,
+    swarm: &SwarmFacts,
+    networks: &[NetworkResource],
+) -> bool {
+    // Older managers would give the task the service's own anonymous volumes.
+    let has_fresh_volumes = swarm.is_current() || !mounts(deployed).any(stands_for_anonymous);
+    let has_same_settings = Settings::of(deployed, networks) == Settings::of(wanted, networks);
+    has_fresh_volumes && has_same_settings && !drops_setting(deployed, wanted)
 }
 
 /// Returns whether the files lack a setting of the deployed service. A task can add or override one, but not remove it.
@@ -168,7 +171,7 @@ fn differences(deployed: Option<&ContainerSpec>, wanted: ContainerSpec) -> OneOf
         env,
         ..OneOffSpec::default()
     };
-    // Another image also drops the service's entrypoint.
+    // Overriding the image also drops the service's entrypoint, so the task overrides both or neither.
     if deployed.is_some_and(|deployed| spec.image == deployed.image && spec.command == deployed.command) {
         spec.image.clear();
         spec.command.clear();

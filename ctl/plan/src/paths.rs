@@ -1,11 +1,13 @@
 //! Decides where each path of the project lives.
 //!
-//! A path that the swarm already has data for stays where it is. Otherwise, a path in the project's directory that no
-//! service can write to becomes an immutable copy. Any other is the real path if the client runs on a node, and a part of
-//! the stack's copy if it runs elsewhere.
+//! In outline, the first of these rules that applies decides:
 //!
-//! An *immutable copy* is sent with each release. The *stack's copy* is a volume that gets the checkout's edits. A bind
-//! or a volume is *held* if an earlier release has left data in it.
+//! 1. A path stays in the bind mount or the volume in which an earlier release has left its data. These are called
+//!    *held*.
+//! 2. A path in the project's directory that no service can write to becomes an *immutable copy*, which is sent with
+//!    each release.
+//! 3. If the client runs on a node, the path is bind-mounted there.
+//! 4. Otherwise, it becomes a part of the *stack's copy*: a volume that gets the edits of the local checkout.
 
 mod checkouts;
 mod placement;
@@ -243,15 +245,14 @@ impl Decider<'_> {
     fn complete_immutable(&self, path: &Path, reason: ImmutableReason) -> Result<Storage, Refusal> {
         self.check_exists(path)?;
         let left_out = self.state_below(path);
-        match self.input.disk.obstacle(path, &left_out) {
-            None => Ok(Storage::Immutable { left_out, reason }),
-            Some(obstacle) if self.placement(path).fits_client_node() => Ok(self.bind(
-                path,
-                self.input.swarm.client_node.clone(),
-                BindReason::Unsendable(obstacle),
-            )),
-            Some(obstacle) => Err(self.unsendable(path, &obstacle)),
+        let Some(obstacle) = self.input.disk.obstacle(path, &left_out) else {
+            return Ok(Storage::Immutable { left_out, reason });
+        };
+        if !self.placement(path).fits_client_node() {
+            return Err(self.unsendable(path, &obstacle));
         }
+        let client_node = self.input.swarm.client_node.clone();
+        Ok(self.bind(path, client_node, BindReason::Unsendable(obstacle)))
     }
 
     /// Returns whether a service with a home on the client's node mounts the path. That node may since have been drained.
@@ -335,22 +336,21 @@ impl Decider<'_> {
         checkouts::judge_written(self.input, path, &holder) == Ok(Verdict::EarlierPlace)
     }
 
-    /// Returns the services that mount the path or something below it.
+    /// Returns where the services that mount the path, or something below it, can run.
     fn placement(&self, path: &Path) -> Placement<'_> {
-        Placement::new(
-            self.input.swarm,
-            self.uses.at_or_below(path).filter_map(|used| used.spec).collect(),
-        )
+        let services = self.uses.at_or_below(path).filter_map(|used| used.spec).collect();
+        Placement::new(self.input.swarm, services)
     }
 
     /// Puts the path into the volume that the stack's paths share, or into one of its own if it cannot join them.
     fn new_copy(&self, path: &Path) -> Result<Storage, Refusal> {
         self.check_exists(path)?;
-        let held_parts = self
+        let held_parts: Vec<PathBuf> = self
             .uses
             .at_or_below(path)
-            .filter(|part| self.held_copy(&part.path).is_some());
-        let held_parts: Vec<PathBuf> = held_parts.map(|part| part.path.clone()).collect();
+            .filter(|part| self.held_copy(&part.path).is_some())
+            .map(|part| part.path.clone())
+            .collect();
         if let Some(obstacle) = self.input.disk.obstacle(path, &held_parts) {
             return Err(self.unsendable(path, &obstacle));
         }
@@ -376,6 +376,7 @@ impl Decider<'_> {
         specs
     }
 
+    /// Binds this checkout's own path, on the client's node.
     fn bind_here(&self, path: &Path) -> Result<Storage, Refusal> {
         self.check_exists(path)?;
         Ok(self.bind(path, self.input.swarm.client_node.clone(), BindReason::Here))

@@ -92,10 +92,8 @@ pub(crate) fn declared(input: Input<'_>, spec: &ServiceSpec) -> SentPaths {
     let mut entries = SentPaths::new();
     for name in SecretName::used_by(spec) {
         if let Some(file) = name.declared_file(input.stack) {
-            entries.insert(
-                name.label_key(),
-                describe(input, &Directory::of(input.stack).relative(&file)),
-            );
+            let relative = Directory::of(input.stack).relative(&file);
+            entries.insert(name.label_key(), describe(input, &relative));
         }
     }
     entries
@@ -197,6 +195,7 @@ pub fn unedited_secrets(input: Input<'_>) -> BTreeSet<SecretName> {
 /// Returns whether the checkout that sent a file has changed it since. Another checkout's file does not count, because
 /// it may have a developer's password. Nor does a file that has been deleted.
 fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
+    // An entry has the file's fingerprint, so a new one differs after an edit.
     sent.is_from_this_checkout(input)
         && input.disk.find(&sent.local_path(input)).is_file()
         && *sent != describe(input, &sent.path)

@@ -23,15 +23,15 @@ pub fn resolve(stack: &str, keys: &[String], known: &Names) -> Result<Names, Ref
     for wanted in keys {
         let name = service_name(stack, wanted);
         if !known.contains(&name) {
-            let keys: Vec<&str> = known.iter().map(|name| key(stack, name)).collect();
-            let listed = if keys.is_empty() {
+            let known_keys: Vec<&str> = known.iter().map(|name| key(stack, name)).collect();
+            let available = if known_keys.is_empty() {
                 "none".to_owned()
             } else {
-                keys.join(", ")
+                known_keys.join(", ")
             };
             return Err(Refusal::new(
                 format!("no such service: {wanted}"),
-                format!("project {stack} has {listed}"),
+                format!("project {stack} has {available}"),
             ));
         }
         names.insert(name);
@@ -65,7 +65,9 @@ pub fn dependencies(stack: &str, spec: &ServiceSpec) -> Vec<String> {
 
 /// Returns the full name of the service in an entry `NAME[:CONDITION]` of the label `shoal.depends-on`.
 fn dependency(stack: &str, entry: &str) -> String {
-    format!("{stack}_{}", key(stack, entry.split(':').next().unwrap_or(entry)))
+    let name = entry.split(':').next().unwrap_or(entry);
+    // The name may already have the stack's prefix.
+    format!("{stack}_{}", key(stack, name))
 }
 
 /// Adds to `names` the services that they need, directly or not. `needs` returns the direct needs of one service.

@@ -38,21 +38,20 @@ impl Refreshed {
     pub(crate) fn is_read_only(&self, input: Input<'_>, target: &str, path: &Path) -> bool {
         let has_copy = self.sent.get(target).is_some_and(|sent| sent.local_path(input) == path);
         // A writable file is an immutable copy too if its services cannot share a volume.
-        let writable_name = Directory::of(input.stack).inline_name(path, true);
-        let deployed = input.swarm.deployed(&self.spec.name).and_then(container);
-        let was_writable = deployed.is_some_and(|container| {
-            let is_config = container
-                .configs
-                .iter()
-                .any(|config| config.config_name == writable_name);
-            let is_secret = container
-                .secrets
-                .iter()
-                .any(|secret| secret.secret_name == writable_name);
-            is_config || is_secret
-        });
+        // Only the name of its config or secret shows that the mount was writable.
+        let is_writable = true;
+        let writable_name = Directory::of(input.stack).inline_name(path, is_writable);
+        let deployed = input.swarm.deployed(&self.spec.name);
+        let was_writable = deployed.is_some_and(|spec| has_config_or_secret(spec, &writable_name));
         has_copy && !was_writable
     }
+}
+
+fn has_config_or_secret(spec: &ServiceSpec, name: &str) -> bool {
+    let Some(container) = container(spec) else { return false };
+    let has_config = container.configs.iter().any(|config| config.config_name == name);
+    let has_secret = container.secrets.iter().any(|secret| secret.secret_name == name);
+    has_config || has_secret
 }
 
 /// The deployed services that get this checkout's edits without being redefined. A [`crate::Plan`] borrows it.
@@ -192,11 +191,11 @@ fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
     refreshed
 }
 
-/// Returns the paths of a deployed service's immutable copies. Without the label, the files tell.
+/// Returns the paths of a deployed service's immutable copies. Without the label, they come from the Compose files.
 pub(crate) fn sent_paths(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths {
-    let mut sent = read_label(deployed).unwrap_or_else(|| declared_paths(input, &deployed.name));
-    sent.retain(|target, sent| has_immutable_copy(deployed, target) && may_send(input, sent));
-    sent
+    let mut paths = read_label(deployed).unwrap_or_else(|| declared_paths(input, &deployed.name));
+    paths.retain(|target, sent| has_immutable_copy(deployed, target) && may_send(input, sent));
+    paths
 }
 
 /// Returns the paths that the files mount in a service, without keys and fingerprints.

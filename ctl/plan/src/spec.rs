@@ -72,13 +72,9 @@ pub(crate) fn subpath(mount: &Mount) -> &str {
 
 /// Returns the option `device` of a volume, such as the directory of the host that it binds.
 pub(crate) fn volume_device(mount: &Mount) -> Option<&String> {
-    mount
-        .volume_options
-        .as_ref()?
-        .driver_config
-        .as_ref()?
-        .options
-        .get("device")
+    let volume = mount.volume_options.as_ref()?;
+    let driver = volume.driver_config.as_ref()?;
+    driver.options.get("device")
 }
 
 /// Returns whether the managers keep the service on one node, its home.

@@ -95,6 +95,7 @@ fn check_name(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> Result<
     )))
 }
 
+/// Warns if `old` keeps running although the files lack it, and `new` would run the same program on the same data.
 fn warn_of_second_writer(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> Option<String> {
     let is_left_running = !is_in_files(input, old) && !old.labels.contains_key(STOPPED);
     if !is_new_writer(input, new) || !is_left_running || !runs_same_program(new, old) {
@@ -137,15 +138,27 @@ fn shared_mount<'a>(input: Input<'_>, new: &'a ServiceSpec, old: &ServiceSpec) -
     let node = new.labels.get(HOME_PATHS_ON);
     let is_same_node = stack_of(new) == stack_of(old) || (node.is_some() && node == old.labels.get(HOME_PATHS_ON));
     let is_client_node = node.is_some() && node == input.swarm.client_node.as_ref();
-    let is_same_data = |mount: &Mount, other: &Mount| {
-        if !is_bind(mount) {
-            let has_same_device = volume_device(mount).is_some() && volume_device(mount) == volume_device(other);
-            return (mount.source == other.source || has_same_device) && subpath(mount) == subpath(other);
+    for new_mount in written_mounts(new) {
+        for old_mount in written_mounts(old) {
+            let is_same_data = if is_bind(new_mount) {
+                // A rename can be seen only on the client's own disk.
+                let is_renamed = is_client_node && may_be_renamed(input, old_mount, new_mount);
+                is_same_node && (new_mount.source == old_mount.source || is_renamed)
+            } else {
+                is_same_volume_data(new_mount, old_mount)
+            };
+            if is_same_data {
+                return Some(new_mount);
+            }
         }
-        let is_renamed = is_client_node && may_be_renamed(input, other, mount);
-        is_same_node && (mount.source == other.source || is_renamed)
-    };
-    written_mounts(new).find(|mount| written_mounts(old).any(|other| is_same_data(mount, other)))
+    }
+    None
+}
+
+/// Returns whether two mounts have the same subpath of the same volume or device.
+fn is_same_volume_data(new: &Mount, old: &Mount) -> bool {
+    let has_same_device = volume_device(new).is_some() && volume_device(new) == volume_device(old);
+    (new.source == old.source || has_same_device) && subpath(new) == subpath(old)
 }
 
 /// Returns whether a directory above the `old` mount's source may have been renamed, so that the `new` one has its data.
@@ -187,7 +200,9 @@ fn has_default_image(spec: &ServiceSpec) -> bool {
 
 /// Returns the service's name in its file.
 fn key_of(spec: &ServiceSpec) -> Option<&str> {
-    spec.name.strip_prefix(stack_of(spec)?)?.strip_prefix('_')
+    let stack = stack_of(spec)?;
+    let after_stack = spec.name.strip_prefix(stack)?;
+    after_stack.strip_prefix('_')
 }
 
 /// Says how to remove the old service.

@@ -87,7 +87,7 @@ pub struct CopyUpdate {
     pub left_out: Vec<PathBuf>,
     /// A node may yet have to create the volume, so it needs an image of the paths.
     pub needs_fill: bool,
-    /// What stands for this checkout in the record.
+    /// This checkout's identifier in the volume's record of sent files.
     pub checkout: String,
     /// When the first of the deployed services that mount the volume was created.
     pub first_mounted_at: Option<Timestamp>,
@@ -277,9 +277,9 @@ pub(crate) fn is_of_other_checkout(input: Input<'_>, volume: &CopyVolume, path: 
     let recorded = volume
         .record(input.swarm)
         .and_then(|record| record.paths.get(&volume.key(path)));
-    let latest = recorded.and_then(|mounted| mounted.origins.last());
-    let own = origin_of(input.disk, &Directory::of(input.stack), path);
-    latest.is_some_and(|latest| Some(latest) != own.as_ref())
+    let last_sender = recorded.and_then(|mounted| mounted.origins.last());
+    let this_checkout = origin_of(input.disk, &Directory::of(input.stack), path);
+    last_sender.is_some() && last_sender != this_checkout.as_ref()
 }
 
 /// Returns whether the release needs a new fill image, because a task may start on a node that lacks the volume.

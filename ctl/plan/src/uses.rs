@@ -2,6 +2,9 @@
 //!
 //! A path belongs to the project if it is in the project's directory, or if a file writes it as a relative one, such as
 //! `../shared`. Any other is a host path. All spellings of a path lead to one normalized path.
+//!
+//! The mounts come from the services that the Compose files *define*, and from the *refreshed* ones: deployed services
+//! that keep their definitions, and only get the edits of their mounted files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
@@ -150,7 +153,10 @@ fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a 
         }
     }
     for service in refreshed {
-        found.extend(service.binds().map(|mount| Candidate::of(mount, &service.spec, true)));
+        let is_released = true;
+        for mount in service.binds() {
+            found.push(Candidate::of(mount, &service.spec, is_released));
+        }
     }
     let is_active = |service: &str| defined.iter().any(|spec| spec.name == service);
     for bind in input.stack.binds.iter().filter(|bind| !is_active(&bind.service)) {

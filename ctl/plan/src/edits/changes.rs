@@ -1,8 +1,9 @@
 //! Decides whether the checkout has edited or deleted a file, by comparing it with the record. The copy's present state
 //! plays no part here.
 //!
-//! The record has a file's *sent* version, and an *own* version for each checkout that has fetched it. A checkout's
-//! *base* is its own version, or else the sent one.
+//! The *checkout* is the project's directory on this machine, and the *copy* is the volume that stands in for it. The
+//! copy's *record* has each file's last *sent* version, and an *own* version for each checkout that has fetched the
+//! file. A checkout's *base* is its own version, or else the sent one.
 
 use shoal_api::types::FileKind;
 

@@ -1,8 +1,10 @@
 //! Plans `shoal compose fetch`, which brings what services have written from the swarm's copy into the checkout, and
 //! keeps the checkout's edits that have yet to be sent.
 //!
-//! The record has a file's *sent* version, and an *own* version for each checkout that has fetched it. A checkout's
-//! *base* is its own version, or else the sent one.
+//! The *checkout* is the project's directory on this machine, and the *copy* is the volume that stands in for it. The
+//! copy's *record* has each file's last *sent* version, and an *own* version for each checkout that has fetched the
+//! file. A checkout's *base* is its own version, or else the sent one. A local file that differs from its base is an
+//! edit.
 
 use std::collections::BTreeSet;
 use std::path::Path;

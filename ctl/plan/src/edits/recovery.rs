@@ -1,10 +1,11 @@
 //! Keeps a checkout's earlier changes out of a copy that a restore or a failover has replaced.
 //!
+//! The *checkout* is the project's directory on this machine, and the *copy* is the volume that stands in for it. A
+//! *recovery* is a restore or a failover.
+//!
 //! The record of sent files is stored in the copy, so it is restored too. Later fetches, edits and deletions then look like
 //! new edits, and sending them would mix two states of a service's data. Such a change is a conflict until the checkout has
 //! been reconciled with the path: by a `fetch`, a `replace`, or a command that finds no conflict.
-//!
-//! A *recovery* is a restore or a failover.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,5 +1,9 @@
 //! Plans the edits that a release sends to the swarm's copy: what the checkout has changed since the record was written.
-//! If a service has changed one of those files too, nothing is sent. The [parent module](super) explains the terms.
+//! If a service has changed one of those files too, nothing is sent.
+//!
+//! The *checkout* is the project's directory on this machine, and the *copy* is the volume that stands in for it. The
+//! copy's *record* has each file's last *sent* version, and an *own* version for each checkout that has fetched the
+//! file. A checkout's *base* is its own version, or else the sent one. The [parent module](super) has the rules.
 
 use std::collections::BTreeSet;
 
@@ -35,6 +39,7 @@ impl Comparison<'_> {
             ));
         }
         let mut outcome = Outcome::starting_from(self.record);
+        // These are the checkout's changes that a restore or a failover may have undone in the copy.
         let undone = self.changes_before_recovery(remote);
         let mut conflicts = Vec::new();
         for path in self.known_paths() {
@@ -145,7 +150,8 @@ impl Comparison<'_> {
                 state,
                 ..Version::default()
             };
-            outcome.record.files.entry(path).or_default().sent.get_or_insert(sent);
+            let known = outcome.record.files.entry(path).or_default();
+            known.sent.get_or_insert(sent);
         }
     }
 

@@ -1,5 +1,5 @@
 //! Tells what ties a service to one node: the host's paths, devices, addresses and namespaces, local volumes, and the
-//! namespaces of other services.
+//! namespaces of other services. A service with such a tie needs a *home*: a node on which the managers keep it.
 
 use std::path::Path;
 
@@ -20,8 +20,8 @@ pub(super) fn uses_host(spec: &ServiceSpec, input: Input<'_>) -> bool {
     let is_single = most_tasks(spec).is_some_and(|count| count <= 1);
     let binds_state = binds(spec).any(|mount| binds_host_state(mount, input));
     // Even a path that is only read ties a single task to a host, once it is known which host is meant.
-    let binds_own_path = binds(spec).any(|mount| !is_system_path(&source_path(mount)));
-    let reads_known_host = binds_own_path && is_single && knows_host(spec, input.swarm);
+    let binds_non_system_path = binds(spec).any(|mount| !is_system_path(&source_path(mount)));
+    let reads_known_host = binds_non_system_path && is_single && knows_host(spec, input.swarm);
     let binds_through_volume =
         mounts(spec).any(|mount| is_shared_local_volume(mount) && volume_device(mount).is_some());
     let has_devices = container(spec).is_some_and(|container| container.labels.contains_key(DEVICES));

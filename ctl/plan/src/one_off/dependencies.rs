@@ -2,6 +2,8 @@
 //!
 //! Compose recreates a dependency whose definition has changed. A service that `shoal up` has deployed has no record of its
 //! definition, and is left as it is. A test could then reach the real data through it, so any visible difference is refused.
+//!
+//! Throughout, `named` is a mount in the Compose files, and `used` is a mount of the deployed service.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -67,6 +69,7 @@ pub fn check_dependency_settings(
     Ok(())
 }
 
+/// Returns the deployed spec of a service that the `run` depends on, but does not redefine.
 fn dependency_left_as_deployed<'a>(input: Input<'a>, name: &str) -> Option<&'a ServiceSpec> {
     let is_left = input.intent.one_off.is_some() && input.is_selected(name) && keeps_definition(input, name);
     if is_left { input.swarm.deployed(name) } else { None }
@@ -156,25 +159,28 @@ fn target_with_other_data<'a>(
     for used in mounts(deployed).filter(|mount| is_live(mount) && !mount.read_only) {
         let is_named = match mounts(written).find(|named| has_same_target(named, used)) {
             Some(named) => !named.read_only && names_same_data(named, used, uses, decisions),
-            // `up` adds mounts for an image's volumes, and for the parts of a bind mount that live apart from it.
-            None => {
-                let is_part_of_bind = mounts(written).any(|outer| is_bind(outer) && is_below(used, outer));
-                let is_declared = volume_label(used, STACK_LABEL).is_some() && !is_copy(used, decisions);
-                stands_for_anonymous(used) || (is_part_of_bind && !is_declared)
-            }
+            None => is_added_by_up(used, written, decisions),
         };
         if !is_named {
             return Some(&used.target);
         }
-        let is_new = |named: &&Mount| !mounts(deployed).any(|other| has_same_target(named, other));
-        let mut hiding = mounts(written)
-            .filter(|named| !named.read_only && is_below(named, used))
-            .filter(is_new);
-        if let Some(named) = hiding.next() {
-            return Some(&named.target);
+        // A new writable mount below this one would hide a part of its data.
+        for named in mounts(written).filter(|named| !named.read_only && is_below(named, used)) {
+            let is_deployed = mounts(deployed).any(|other| has_same_target(named, other));
+            if !is_deployed {
+                return Some(&named.target);
+            }
         }
     }
     None
+}
+
+/// Returns whether a mount that the files lack is one that `up` adds by itself: for an image's volume, or for a part of
+/// a bind mount that is stored apart from it.
+fn is_added_by_up(used: &Mount, written: &ServiceSpec, decisions: &Decisions) -> bool {
+    let is_part_of_bind = mounts(written).any(|outer| is_bind(outer) && is_below(used, outer));
+    let is_declared_volume = volume_label(used, STACK_LABEL).is_some() && !is_copy(used, decisions);
+    stands_for_anonymous(used) || (is_part_of_bind && !is_declared_volume)
 }
 
 /// Returns whether the mount has data that outlives a task, and that can change without a release.
@@ -185,19 +191,25 @@ fn is_live(mount: &Mount) -> bool {
 /// Returns whether the files mount something else where the deployed service has no live data, but an immutable copy, a
 /// config, an image or scratch space.
 fn replaces_fixed_content(named: &Mount, deployed: &ServiceSpec) -> bool {
-    // The immutable copy of a bind mount is replaced with the files' path anyway.
-    match mounts(deployed).find(|used| has_same_target(named, used)) {
-        Some(used) if is_live(used) => false,
-        Some(used) if is_bind(named) => used.kind != Some(MountType::Image),
-        Some(used) => used.kind != named.kind || without_digest(&used.source) != without_digest(&named.source),
-        None => !is_bind(named) && targets(deployed).contains(&target_path(named)),
+    let Some(used) = mounts(deployed).find(|used| has_same_target(named, used)) else {
+        // A config or a secret may be at the target. It can be the immutable copy of a bind mount, but of nothing else.
+        return !is_bind(named) && targets(deployed).contains(&target_path(named));
+    };
+    if is_live(used) {
+        return false;
     }
+    if is_bind(named) {
+        // An image is the immutable copy of the bind mount, and is replaced with the files' path anyway.
+        return used.kind != Some(MountType::Image);
+    }
+    used.kind != named.kind || without_digest(&used.source) != without_digest(&named.source)
 }
 
 fn without_digest(image: &str) -> &str {
     image.split_once('@').map_or(image, |(name, _digest)| name)
 }
 
+/// Returns whether the mount's volume stands in for paths of the project.
 fn is_copy(mount: &Mount, decisions: &Decisions) -> bool {
     decisions
         .values()

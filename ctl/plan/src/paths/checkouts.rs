@@ -65,10 +65,13 @@ pub(super) fn judge_read_only(input: Input<'_>, path: &Path, holder: &Holder<'_>
     let is_lacking = input.disk.find(path).is_lacking();
     let stays_in_earlier_place = if is_on_client_node(input, holder) {
         let is_other_checkout = !is_same_directory(input, path, holder);
-        is_other_checkout && is_lacking && input.intent.meaning == Meaning::Swarm && !input.intent.uses_checkout
+        // Only `shoal up` without `--use-checkout` falls back to another checkout on the same node.
+        let may_fall_back = input.intent.meaning == Meaning::Swarm && !input.intent.uses_checkout;
+        is_other_checkout && is_lacking && may_fall_back
     } else {
         let belongs_to_node = holder.bind.is_writable || holder.bind.is_left_on_node;
-        belongs_to_node || is_lacking || input.disk.obstacle(path, &[]).is_some()
+        let cannot_be_sent = || input.disk.obstacle(path, &[]).is_some();
+        belongs_to_node || is_lacking || cannot_be_sent()
     };
     if stays_in_earlier_place {
         Verdict::EarlierPlace
