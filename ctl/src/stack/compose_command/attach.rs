@@ -227,8 +227,12 @@ impl<'a> Session<'a> {
     /// Runs the release, and follows its containers to the end. Returns the command's exit code.
     pub(super) async fn run(mut self, release: impl Future<Output = Result<(), Error>>) -> Result<u8, Error> {
         let mut terminate = signal(SignalKind::terminate()).map_err(|source| Error::Signals { source })?;
+        let release_and_follow = async {
+            release.await?;
+            self.follow().await
+        };
         let outcome = tokio::select! {
-            outcome = async { release.await?; self.follow().await } => outcome,
+            outcome = release_and_follow => outcome,
             _ = terminate.recv() => Ok(End::Interrupted),
         };
         let end = match outcome {
@@ -408,8 +412,7 @@ impl<'a> Session<'a> {
 }
 
 async fn poll(client: &Client, stack: &str) -> Result<(Vec<Service>, Snapshot), Error> {
-    Ok((
-        stack_services(client, stack).await?,
-        Snapshot::fetch(client, stack).await?,
-    ))
+    let services = stack_services(client, stack).await?;
+    let snapshot = Snapshot::fetch(client, stack).await?;
+    Ok((services, snapshot))
 }

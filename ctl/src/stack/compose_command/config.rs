@@ -92,12 +92,8 @@ impl ConfigArgs {
 
 pub(super) fn config(args: &ConfigArgs, project: &ProjectFlags) -> Result<u8, Error> {
     let text = if args.environment {
-        lines(
-            project
-                .variables()?
-                .iter()
-                .map(|(name, value)| format!("{name}={value}")),
-        )
+        let variables = project.variables()?;
+        lines(variables.iter().map(|(name, value)| format!("{name}={value}")))
     } else if args.profiles {
         profiles(project)?
     } else if args.no_interpolate {
@@ -133,7 +129,8 @@ fn profiles(project: &ProjectFlags) -> Result<String, Error> {
 fn resolved(args: &ConfigArgs, project: &ProjectFlags) -> Result<String, Error> {
     let (name, mut files) = project.find()?;
     files.services.clone_from(&args.names);
-    let (mut document, stack) = files.read(&name, Dialect::Project, true)?;
+    let reads_builds = true;
+    let (mut document, stack) = files.read(&name, Dialect::Project, reads_builds)?;
     let mut names = select::named(&stack, &args.names)?;
     select::add_dependencies(&stack, &mut names);
     if args.images {

@@ -85,9 +85,10 @@ struct Copies<'a> {
 impl<'a> Copies<'a> {
     /// Finds the volumes that hold a local path or parts of it. Fails if there is none, or if one cannot be read.
     async fn find(client: &'a Client, project: &ProjectFlags, path: &Path, node: Option<&str>) -> Result<Self, Error> {
+        let reads_builds = false;
         let mut stack: Stack = match edits::outline(project)? {
             Some(stack) => stack,
-            None => project.load(&[], false)?,
+            None => project.load(&[], reads_builds)?,
         };
         let disk = LocalDisk::of(&stack);
         let source = stack.directory.join(path);
@@ -124,13 +125,9 @@ impl<'a> Copies<'a> {
         }
         updates.retain(|update| update.volume.on_nodes(&swarm).next().is_some());
         if updates.is_empty() {
+            let on_node = node.map(|node| format!(" on {node}")).unwrap_or_default();
             return Err(Error::usage(
-                format!(
-                    "stack {} has no copy of {}{}",
-                    stack.name,
-                    path.display(),
-                    node.map(|node| format!(" on {node}")).unwrap_or_default()
-                ),
+                format!("stack {} has no copy of {}{on_node}", stack.name, path.display()),
                 "only paths that `up` has copied to a volume have one; `shoal compose cp` reads a container's files",
             ));
         }
@@ -252,14 +249,8 @@ impl<'a> Copies<'a> {
         drop(downloads);
         // The copy gets no edits, only a new record of what the checkout has now.
         let local_after_fetch = self.disk.local_files(update, &record)?;
-        remote
-            .apply(
-                copy,
-                &update.volume,
-                Vec::new(),
-                &comparison.after_fetch(&found, &local_after_fetch),
-            )
-            .await?;
+        let new_record = comparison.after_fetch(&found, &local_after_fetch);
+        remote.apply(copy, &update.volume, Vec::new(), &new_record).await?;
         if !fetch.unsent.is_empty() {
             note(&format!(
                 "Keeping the edits of {}, which are not sent yet",
@@ -363,10 +354,10 @@ impl Download {
         let unreadable = |obstacle| Error::file("fetch", &self.root)(io::Error::other(obstacle));
         let mut tree = Tree::scan(&staging, &download_root, &[]).map_err(unreadable)?;
         let below_root = |path: &Path| path.strip_prefix(&download_root).unwrap_or(path).to_owned();
-        for (path, _) in tree
+        let not_utf8 = tree
             .entries
-            .extract_if(.., |(path, _)| below_root(path).to_str().is_none())
-        {
+            .extract_if(.., |(path, _)| below_root(path).to_str().is_none());
+        for (path, _) in not_utf8 {
             note(&format!(
                 "WARNING: {} is not fetched, because its name is not UTF-8; rename it in a container",
                 self.root.join(below_root(&path)).display()

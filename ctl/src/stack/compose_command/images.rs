@@ -97,11 +97,7 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
     if let Some(progress) = args.progress {
         progress.apply()?;
     }
-    let stack = project.load(&args.services, true)?;
-    let mut names = select::named(&stack, &args.services)?;
-    if args.with_dependencies {
-        select::add_dependencies(&stack, &mut names);
-    }
+    let (stack, names) = load_selection(project, &args.services, args.with_dependencies)?;
     let mut part = select::part(&stack, &names);
     for service in &mut part.services {
         let Some(build) = &mut service.build else { continue };
@@ -115,7 +111,8 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
         build.pull |= args.pull;
     }
     let is_dry_run = false;
-    if builds::build(client, &part, is_dry_run, args.quiet).await?.is_empty() {
+    let built = builds::build(client, &part, is_dry_run, args.quiet).await?;
+    if built.is_empty() {
         note("No service has a build key.");
     }
     if args.push {
@@ -124,12 +121,19 @@ pub(super) async fn build(args: BuildArgs, project: &ProjectFlags, client: &Clie
     Ok(EXIT_SUCCESS)
 }
 
-pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    let stack = project.load(&args.services, true)?;
-    let mut names = select::named(&stack, &args.services)?;
-    if args.include_deps {
+/// Loads the project. Also returns the full names of the services with these `keys`, or of all if there are none.
+fn load_selection(project: &ProjectFlags, keys: &[String], with_dependencies: bool) -> Result<(Stack, Names), Error> {
+    let reads_builds = true;
+    let stack = project.load(keys, reads_builds)?;
+    let mut names = select::named(&stack, keys)?;
+    if with_dependencies {
         select::add_dependencies(&stack, &mut names);
     }
+    Ok((stack, names))
+}
+
+pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let (stack, names) = load_selection(project, &args.services, args.include_deps)?;
     let buildable = stack.services.iter().filter(|service| service.build.is_some());
     let built: BTreeSet<String> = buildable.map(|service| with_tag(image(&service.spec))).collect();
     // A built image with the default name, `PROJECT-SERVICE`, is in no registry, so it is never pulled.
@@ -163,11 +167,10 @@ pub(super) async fn pull(args: PullArgs, project: &ProjectFlags, client: &Client
 /// Returns the images of the named services, and of their `pre_start` steps.
 fn used_images(stack: &Stack, names: &Names) -> BTreeSet<String> {
     let mut images = BTreeSet::new();
-    for service in stack
-        .services
-        .iter()
-        .filter(|service| names.contains(&service.spec.name))
-    {
+    for service in &stack.services {
+        if !names.contains(&service.spec.name) {
+            continue;
+        }
         images.insert(with_tag(image(&service.spec)));
         for step in service.pre_start.iter().filter(|step| !step.image.is_empty()) {
             images.insert(with_tag(&step.image));
@@ -182,22 +185,15 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 async fn is_present(client: &Client, name: &str) -> Result<bool, Error> {
-    match client
-        .get(format!("/images/{name}/json"), "inspect the image")
-        .done()
-        .await
-    {
+    let call = client.get(format!("/images/{name}/json"), "inspect the image");
+    match call.done().await {
         Err(Error::Api { status: 404, .. }) => Ok(false),
         outcome => outcome.map(|()| true),
     }
 }
 
 pub(super) async fn push(args: PushArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    let stack = project.load(&args.services, true)?;
-    let mut names = select::named(&stack, &args.services)?;
-    if args.include_deps {
-        select::add_dependencies(&stack, &mut names);
-    }
+    let (stack, names) = load_selection(project, &args.services, args.include_deps)?;
     let mut failures = Vec::new();
     for error in push_images(client, &stack, &names, args.quiet).await {
         if args.ignore_push_failures && is_refusal(&error) {
@@ -212,27 +208,27 @@ pub(super) async fn push(args: PushArgs, project: &ProjectFlags, client: &Client
 /// Pushes the images of the services that have both a `build` key and an `image` key, and returns the failures.
 async fn push_images(client: &Client, stack: &Stack, names: &Names, quiet: bool) -> Vec<Error> {
     let mut wanted = BTreeSet::new();
-    for service in stack
-        .services
-        .iter()
-        .filter(|service| names.contains(&service.spec.name))
-    {
+    for service in &stack.services {
+        if !names.contains(&service.spec.name) {
+            continue;
+        }
         let key = select::key(&stack.name, &service.spec.name);
         let name = image(&service.spec);
-        match &service.build {
-            Some(build) if !kept_images::has_default_name(stack, service) => {
-                wanted.insert(with_tag(name));
-                wanted.extend(build.tags.iter().map(|tag| with_tag(tag)));
-            }
-            _ if quiet => {}
-            _ => note(&format!(
+        if let Some(build) = &service.build
+            && !kept_images::has_default_name(stack, service)
+        {
+            wanted.insert(with_tag(name));
+            wanted.extend(build.tags.iter().map(|tag| with_tag(tag)));
+        } else if !quiet {
+            note(&format!(
                 "Skipping service {key}, which lacks a build key or an image key"
-            )),
+            ));
         }
     }
     let mut failures = Vec::new();
+    let all_tags = false;
     for name in &wanted {
-        if let Err(error) = push_image(client, name, false, quiet).await {
+        if let Err(error) = push_image(client, name, all_tags, quiet).await {
             failures.push(error);
         }
     }

@@ -81,14 +81,8 @@ pub(super) async fn kill_services(
         }
     }
     // Wait until the managers know of the exits, so that the user's next command sees these containers as exited.
-    wait::until_stopped(
-        client,
-        stack,
-        &|task: &Task| ended.contains(&&task.id),
-        None,
-        Screen::Quiet,
-    )
-    .await?;
+    let was_ended = |task: &Task| ended.contains(&&task.id);
+    wait::until_stopped(client, stack, &was_ended, None, Screen::Quiet).await?;
     Error::all(failures)
 }
 

@@ -20,6 +20,7 @@ use super::readiness::{self, Goal};
 use crate::stack::containers::{Container, Snapshot, State, has_ended, has_started, is_cron_job};
 use crate::stack::members::stack_services;
 use crate::stack::order::{conditions, stages};
+use crate::stack::outline::Outline;
 use crate::stack::project::ProjectFlags;
 use crate::stack::stop::{Ending, change, end_services};
 use crate::stack::{edits, select, wait};
@@ -86,7 +87,8 @@ pub(super) async fn start(args: StartArgs, project: &ProjectFlags, client: &Clie
     let Deployed { stack, names, .. } = &deployed;
     let start = async {
         edits::send(client, project, names).await?;
-        start_in_order(client, stack, names, &|_, dependency| names.contains(dependency)).await?;
+        let awaits_selected = |_dependent: &str, dependency: &str| names.contains(dependency);
+        start_in_order(client, stack, names, &awaits_selected).await?;
         if args.wait {
             readiness::until_ready(client, stack, names, Goal::Healthy).await
         } else {
@@ -103,30 +105,10 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
         services: keys,
     } = args.stop;
     let mut deployed = Deployed::fetch(client, project, &keys).await?;
-    // Whether `dependent` has `restart: true` for `dependency`.
-    let passes_restart = |dependent: &str, dependency: &str| {
-        let Some(outline) = &deployed.outline else {
-            return false;
-        };
-        outline
-            .needs(dependent)
-            .iter()
-            .any(|need| need.name == dependency && need.passes_restart)
-    };
-    if !args.no_deps {
-        let active = deployed
-            .outline
-            .as_ref()
-            .map(|outline| outline.active())
-            .unwrap_or_default();
-        let dependents = |name: &str| {
-            active
-                .iter()
-                .filter(|dependent| passes_restart(dependent, name))
-                .cloned()
-                .collect()
-        };
-        select::extend(&mut deployed.names, &dependents);
+    if !args.no_deps
+        && let Some(outline) = &deployed.outline
+    {
+        add_restarted_dependents(outline, &mut deployed.names);
     }
     report_missing(&deployed);
     let mut services = deployed.selected();
@@ -141,8 +123,30 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
     edits::check(client, project, &names).await?;
     end_services(client, &deployed.stack, services, Ending::Stop, timeout).await?;
     edits::send(client, project, &names).await?;
-    start_in_order(client, &deployed.stack, &names, &passes_restart).await?;
+    let awaits = |dependent: &str, dependency: &str| match &deployed.outline {
+        Some(outline) => restarts_with(outline, dependent, dependency),
+        None => false,
+    };
+    start_in_order(client, &deployed.stack, &names, &awaits).await?;
     Ok(EXIT_SUCCESS)
+}
+
+/// Adds the active services that restart with one of `names`, directly or not.
+fn add_restarted_dependents(outline: &Outline, names: &mut Names) {
+    let active = outline.active();
+    let dependents_of = |name: &str| -> Vec<String> {
+        let dependents = active
+            .iter()
+            .filter(|dependent| restarts_with(outline, dependent, name));
+        dependents.cloned().collect()
+    };
+    select::extend(names, &dependents_of);
+}
+
+/// Returns whether a restart of `dependency` also restarts `dependent`, as with `restart: true` in `depends_on`.
+fn restarts_with(outline: &Outline, dependent: &str, dependency: &str) -> bool {
+    let needs = outline.needs(dependent);
+    needs.iter().any(|need| need.name == dependency && need.passes_restart)
 }
 
 /// Names the selected services that are not deployed. As in Compose, they are no failure.
@@ -211,7 +215,8 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
             for name in select::dependencies(stack, &service.spec) {
                 require_dependency(stack, all, &service, &name)?;
             }
-            await_dependencies(client, stack, all, std::slice::from_ref(&service), &|_, _| true).await?;
+            let awaits_all = |_dependent: &str, _dependency: &str| true;
+            await_dependencies(client, stack, all, std::slice::from_ref(&service), &awaits_all).await?;
         }
         Screen::on_stderr(false).print_line(&format!("Starting service {}", service.spec.name))?;
         if replaces_tasks {

@@ -72,7 +72,8 @@ fn status_filter(text: &str) -> Result<String, String> {
 }
 
 pub(super) async fn list(args: ListArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    let deployed = if args.names.is_empty() && args.orphans != Some(false) {
+    let shows_orphans = args.orphans.unwrap_or(true);
+    let deployed = if args.names.is_empty() && shows_orphans {
         Deployed::fetch_stack(client, project, &[]).await?
     } else {
         Deployed::fetch(client, project, &args.names).await?

@@ -81,11 +81,10 @@ pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goa
 /// the dependent service, but Compose also checks it if that service is already running.
 pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &Names) -> Result<(), Error> {
     let mut goals = BTreeMap::new();
-    for written in stack
-        .services
-        .iter()
-        .filter(|service| selected.contains(&service.spec.name))
-    {
+    for written in &stack.services {
+        if !selected.contains(&written.spec.name) {
+            continue;
+        }
         let service = Service {
             spec: written.spec.clone(),
             ..Service::default()
@@ -101,15 +100,9 @@ pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &
     }
     // Skip the services that want no task or whose nodes are down, because the wait for them would never end.
     let services = stack_services(client, &stack.name).await?;
-    let containers = Snapshot::fetch(client, &stack.name).await?.containers(&services);
-    let can_answer =
-        |container: &&Container<'_>| container.state != State::Unreachable && !is_asleep(container.service);
-    goals.retain(|name, _| {
-        containers
-            .iter()
-            .filter(can_answer)
-            .any(|container| container.service.spec.name == *name)
-    });
+    let mut containers = Snapshot::fetch(client, &stack.name).await?.containers(&services);
+    containers.retain(|container| container.state != State::Unreachable && !is_asleep(container.service));
+    goals.retain(|name, _| containers.iter().any(|container| container.service.spec.name == *name));
     until_reached(client, &stack.name, goals).await
 }
 
@@ -166,7 +159,6 @@ pub(super) async fn until_reached(
 /// Decides whether a container has reached the goal, may still reach it, or never will.
 async fn judge(client: &Client, container: &Container<'_>, goal: Goal) -> Result<Verdict, Error> {
     let task = &container.task;
-    let may_complete = matches!(goal, Goal::HealthyOrCompleted | Goal::Completed);
     let may_restart = matches!(goal, Goal::Healthy | Goal::Completed);
     Ok(match container.state {
         State::Created if is_stopped(&container.service.spec) => Verdict::Failed("is stopped".to_owned()),
@@ -181,12 +173,30 @@ async fn judge(client: &Client, container: &Container<'_>, goal: Goal) -> Result
             }
             Some(Health::Healthy) | None => Verdict::Met,
         },
-        State::Exited if may_complete && task.status.state == TaskState::Complete => Verdict::Met,
-        State::Exited if !stays_ended(client, container.service, task).await? => Verdict::Pending,
-        State::Exited if may_complete && exit_status(task) == 0 => Verdict::Met,
-        State::Exited if has_started(task) => Verdict::Failed(format!("exited ({})", exit_code(task))),
-        State::Exited => Verdict::Failed(format!("did not start: {}", task.status.err)),
+        State::Exited => judge_exited(client, container, goal).await?,
     })
+}
+
+async fn judge_exited(client: &Client, container: &Container<'_>, goal: Goal) -> Result<Verdict, Error> {
+    let task = &container.task;
+    let may_complete = matches!(goal, Goal::HealthyOrCompleted | Goal::Completed);
+    if may_complete && task.status.state == TaskState::Complete {
+        return Ok(Verdict::Met);
+    }
+    let will_restart = !stays_ended(client, container.service, task).await?;
+    if will_restart {
+        return Ok(Verdict::Pending);
+    }
+    // A task that was shut down is not `Complete`, but may have exited with 0 too.
+    if may_complete && exit_status(task) == 0 {
+        return Ok(Verdict::Met);
+    }
+    let reason = if has_started(task) {
+        format!("exited ({})", exit_code(task))
+    } else {
+        format!("did not start: {}", task.status.err)
+    };
+    Ok(Verdict::Failed(reason))
 }
 
 /// Returns whether the task's container has no health check. The spec does not show a check that comes from the image,

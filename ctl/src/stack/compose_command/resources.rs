@@ -97,19 +97,16 @@ impl Image {
             Some((repository, tag)) if !tag.contains('/') => (repository, tag),
             Some(_) | None => (name, ""),
         };
-        let details = match client
-            .get(format!("/images/{reference}/json"), "inspect the image")
-            .fetch()
-            .await
-        {
+        let call = client.get(format!("/images/{reference}/json"), "inspect the image");
+        let details = match call.fetch::<ImageInspect>().await {
             // A user who may not build cannot read the manager's images.
             Err(Error::Api { status: 403 | 404, .. }) => None,
             found => Some(found?),
         };
-        let id = details
-            .as_ref()
-            .map_or(digest, |found: &ImageInspect| &found.id)
-            .to_owned();
+        let id = match &details {
+            Some(found) => found.id.clone(),
+            None => digest.to_owned(),
+        };
         Ok(Self {
             container,
             repository: repository.to_owned(),
@@ -143,24 +140,27 @@ impl Image {
     }
 
     fn cells(&self) -> Vec<String> {
-        let unknown = || "N/A".to_owned();
-        let created = self.details.as_ref().and_then(|found| found.created);
+        let tag = if self.tag.is_empty() {
+            "<none>"
+        } else {
+            self.tag.as_str()
+        };
+        let size = match &self.details {
+            Some(found) => human::size(found.size, 3),
+            None => "N/A".to_owned(),
+        };
+        let created = match self.details.as_ref().and_then(|found| found.created) {
+            Some(time) => human::age_unix(time.0.unix_timestamp(), OffsetDateTime::now_utc()) + " ago",
+            None => "N/A".to_owned(),
+        };
         vec![
             self.container.clone(),
             self.repository.clone(),
-            if self.tag.is_empty() {
-                "<none>".to_owned()
-            } else {
-                self.tag.clone()
-            },
+            tag.to_owned(),
             self.platform(),
             human::short_id(self.hex_id()).to_owned(),
-            self.details
-                .as_ref()
-                .map_or_else(unknown, |found| human::size(found.size, 3)),
-            created.map_or_else(unknown, |time| {
-                human::age_unix(time.0.unix_timestamp(), OffsetDateTime::now_utc()) + " ago"
-            }),
+            size,
+            created,
         ]
     }
 }

@@ -231,9 +231,8 @@ pub(super) async fn up(
             wait::within(health_seconds, stack, ready).await?;
         }
         AfterStart::Attach => {
-            let services = args
-                .attach
-                .services(&selection, !args.selection.services.is_empty(), project)?;
+            let has_names = !args.selection.services.is_empty();
+            let services = args.attach.services(&selection, has_names, project)?;
             let session = Session::new(client, stack, services, &args.attach, options, stop_seconds).await?;
             let start = async {
                 release(client, deploy, &selection, stop_seconds).await?;
@@ -368,11 +367,10 @@ fn prepare(
         }
     }
     for Replicas { key, count } in &containers.scale {
+        // This fails unless the service is among the selected ones.
         select::resolve(&selection.stack.name, std::slice::from_ref(key), &selection.selected)?;
-        deploy
-            .intent
-            .scale
-            .insert(service_name(&selection.stack.name, key), *count);
+        let name = service_name(&selection.stack.name, key);
+        deploy.intent.scale.insert(name, *count);
     }
     Ok(selection)
 }
