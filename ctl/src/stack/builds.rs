@@ -1,7 +1,7 @@
 //! Builds a stack's images on the manager, in the order in which they need each other.
 //!
 //! Services with the same `build` key share one job. The jobs run in rounds: each round has those that use no image
-//! which another job has yet to build.
+//! which another job has yet to build. The result is a [`Pin`] for each image name, which identifies the built image.
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -77,8 +77,10 @@ pub(super) async fn build_untagged(client: &Client, stack: &Stack, service: &str
     }
     let screen = RefCell::new(Screen::Quiet);
     let mut pins = Pins::new();
+    let no_tags: &[String] = &[];
+    let quiet = true;
     for job in jobs(&stack)? {
-        pins.extend(run(client, &stack, &job, &[], &screen, true).await?);
+        pins.extend(run(client, &stack, &job, no_tags, &screen, quiet).await?);
     }
     Ok(pins)
 }
@@ -165,9 +167,11 @@ fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
     Ok(images)
 }
 
+/// Returns each word that follows `FROM`, `--from=` or a mount's `from=`, as an image name with a tag.
 fn images_after_from(dockerfile: &str) -> BTreeSet<String> {
     let mut words = Vec::new();
     for word in dockerfile.split_whitespace() {
+        // A platform or a line continuation can stand between `FROM` and its image.
         let precedes_image = word.starts_with("--platform=") || word == "\\";
         if !precedes_image {
             words.extend(word.split(['=', ',']).filter(|part| !part.is_empty()));

@@ -99,10 +99,8 @@ impl Snapshot {
             // What remains of a slot that was scaled away is no container.
             let is_removed = |task: &Task| task.desired_state == TaskState::Remove && !is_running(task);
             for task in self.tasks_of(service).filter(|task| !is_removed(task)) {
-                slots
-                    .entry(slot_or_node(task, Some(&service.spec.mode)))
-                    .or_default()
-                    .push(task);
+                let slot = slot_or_node(task, Some(&service.spec.mode));
+                slots.entry(slot).or_default().push(task);
             }
             if slots.is_empty() && is_stopped(&service.spec) {
                 containers.extend(never_started(service));
@@ -315,11 +313,8 @@ pub(super) async fn stays_ended(client: &Client, service: &Service, task: &Task)
         return Ok(true);
     }
     // Only the managers know whether the restart policy allows another attempt.
-    match client
-        .get(format!("/shoal/tasks/{}/explain", task.id), "explain the task")
-        .fetch::<TaskExplanation>()
-        .await
-    {
+    let call = client.get(format!("/shoal/tasks/{}/explain", task.id), "explain the task");
+    match call.fetch::<TaskExplanation>().await {
         Ok(explanation) => Ok(explanation.is_final),
         Err(Error::Api { status: 404, .. }) => Ok(false),
         Err(error) => Err(error),

@@ -119,12 +119,8 @@ impl<'a> RemoteCopy<'a> {
     }
 
     async fn stat(self, request: FileStatRequest) -> Result<RemoteFiles, Error> {
-        Ok(self
-            .call(Method::POST, "stat", READ)
-            .json(&request)
-            .fetch::<FileStatResponse>()
-            .await?
-            .files)
+        let response: FileStatResponse = self.call(Method::POST, "stat", READ).json(&request).fetch().await?;
+        Ok(response.files)
     }
 
     /// Returns the copy's record, or works one out if it has none.
@@ -143,12 +139,8 @@ impl<'a> RemoteCopy<'a> {
 
     /// Extracts a path of the volume as `name` in a local directory. Returns false if the volume lacks the path.
     pub(super) async fn download(self, path: &str, directory: &Path, name: &'static str) -> Result<bool, Error> {
-        let body = match self
-            .call(Method::GET, "archive", READ)
-            .query("path", path)
-            .response()
-            .await
-        {
+        let call = self.call(Method::GET, "archive", READ).query("path", path);
+        let body = match call.response().await {
             Err(Error::Api {
                 code: Some(ErrorCode::NoSuchPath),
                 ..
@@ -158,10 +150,10 @@ impl<'a> RemoteCopy<'a> {
         let chunks = body.into_data_stream().map_err(io::Error::other);
         let archive = SyncIoBridge::new(StreamReader::new(chunks));
         let destination = directory.to_owned();
-        let extracted = spawn_blocking(move || extract(archive, &destination, name, false)).await;
-        extracted
-            .map_err(|error| Error::file("copy to", directory)(error.into()))?
-            .map(|()| true)
+        let keeps_owners = false;
+        let joined = spawn_blocking(move || extract(archive, &destination, name, keeps_owners)).await;
+        let extracted = joined.map_err(|error| Error::file("copy to", directory)(error.into()))?;
+        extracted.map(|()| true)
     }
 
     /// Applies the edits with the checkout's files, and then stores the record. It does nothing if neither would change

@@ -1,5 +1,6 @@
 //! `shoal stack deploy`, and the part of it that `shoal up` shares.
 //!
+//! A *release* sends the whole stack to the managers in one request, and they record it as a numbered *revision*.
 //! An *atomic* release is one that the managers revert if a service fails. A plain `stack deploy` is not atomic, and
 //! falls back to one request for each object if the swarm cannot take a release.
 
@@ -241,12 +242,8 @@ fn announce(revision: &Revision, names: &[String], known: &StackObjects) -> Resu
 /// Waits until the named services have converged. The managers apply a release in the order of the dependencies, so
 /// each service is watched only once it has its new spec.
 async fn converge(client: &Client, mut revision: Revision, mut names: Vec<String>, quiet: bool) -> Result<(), Error> {
-    let mut follow = Follow::new(
-        Operation::Release {
-            stack: revision.stack.clone(),
-        },
-        Screen::on_stderr(quiet),
-    )?;
+    let stack = revision.stack.clone();
+    let mut follow = Follow::new(Operation::Release { stack }, Screen::on_stderr(quiet))?;
     while !names.is_empty() {
         if !revision.services.is_empty() {
             revision = follow.fetch(|| release::refresh(client, &revision)).await?;

@@ -178,10 +178,8 @@ impl ComposeDownArgs {
             },
         };
         let paths = self.flags.named_paths(client, project, &named).await?;
-        let removal = Removal {
-            paths,
-            ..Removal::plan(client, down).await?
-        };
+        let mut removal = Removal::plan(client, down).await?;
+        removal.paths = paths;
         let images = self
             .rmi
             .map(|scope| scope.of(outline.as_ref(), &named, &removal))
@@ -302,6 +300,7 @@ impl Removal {
         !removes_only_services && is_left_over(id, name, &self.removed, &self.remaining)
     }
 
+    /// After `compose down`, says if the stack was empty, or lists the services that stay although none was named.
     fn report_remaining(&self) {
         let stack = &self.down.stack;
         let Target::Project { named, .. } = &self.down.target else {

@@ -1,4 +1,7 @@
-//! Sends a checkout's edits to the deployed services, or warns of them, for the commands that release no definition.
+//! Sends local edits of mounted files to the deployed services, or warns that they have not been sent.
+//!
+//! In Compose, a container sees such an edit at once. In a swarm, it may have only a copy of the file. This module is
+//! for the commands that leave the services' definitions as they are, such as `start`, `restart` and `ps`.
 
 use serde_json::Value;
 use shoal_api::types::{ReleaseOptions, Revision};
@@ -143,11 +146,8 @@ pub(super) async fn release_changes(
 }
 
 /// Returns whether the prepared release would change a service, or the content of a secret or config.
-async fn has_changes(
-    client: &Client,
-    stack: &Stack,
-    Prepared { request, swarm, .. }: &Prepared,
-) -> Result<bool, Error> {
+async fn has_changes(client: &Client, stack: &Stack, prepared: &Prepared) -> Result<bool, Error> {
+    let Prepared { request, swarm, .. } = prepared;
     let differs = |spec| swarm.as_ref().is_none_or(|swarm| differs_from_deployed(spec, swarm));
     if request.services.iter().any(|service| differs(&service.spec)) || !request.options.recreate.is_empty() {
         return Ok(true);
@@ -213,7 +213,7 @@ async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<Stri
             Unsent::OtherCheckout { .. } | Unsent::UnrecordedSecrets { .. } => {}
         }
     }
-    // The contents of those services are compared by planning to start them.
+    // Without a fingerprint, only the contents can show an edit. A plan to start those services includes their files.
     let needs_contents = !without_fingerprints.is_empty();
     let intent = Intent {
         started: without_fingerprints,
@@ -247,7 +247,8 @@ async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<Stri
     Ok(edited.into_iter().collect())
 }
 
-/// Compares the immutable copies by making, in a dry run, the release that would send them.
+/// Returns whether the read-only mounted files differ from the deployed ones. It finds out by a dry run of their
+/// release.
 async fn contents_differ(client: &Client, plan: &Plan<'_>, stack: &Stack, swarm: &SwarmFacts) -> Result<bool, Error> {
     let mut prepared = Prepared {
         swarm: Some(swarm.clone()),

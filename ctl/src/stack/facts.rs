@@ -1,6 +1,7 @@
 //! Reads what a plan depends on: the node that the client runs on, and the state that the stack already has.
 //!
-//! A *copy* is a volume that holds a project's paths on a node. Its *record* says what was last sent to it.
+//! A *copy* is a volume that holds a project's paths on a node. Its *record* says what was last sent to it. A *claim*
+//! says which project directory those paths belong to. A service's *home* is the node that has its state.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -186,9 +187,10 @@ pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &Swarm
         }
     }
     let read_record = async |copy: RemoteCopy<'_>| {
+        let described = copy.describe(swarm).await?;
         Some(OtherCopy {
             stack: copy.stack.to_owned(),
-            record: copy.describe(swarm).await?.record?,
+            record: described.record?,
         })
     };
     let records: Vec<_> = stream::iter(copies)

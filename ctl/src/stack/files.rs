@@ -136,12 +136,10 @@ impl Reader {
             note(&format!("WARNING: {}: {warning}", file.display()));
         }
         if let Some(variables) = variables {
+            let look_up = |name: &str| variables.get(name).cloned();
+            let is_compose = self.dialect == Dialect::Project;
             self.expansion
-                .value(
-                    &mut document,
-                    &|name| variables.get(name).cloned(),
-                    self.dialect == Dialect::Project,
-                )
+                .value(&mut document, &look_up, is_compose)
                 .map_err(in_file(file))?;
             self.report_unset();
             compose::check(&document, self.dialect)
@@ -175,7 +173,9 @@ impl Reader {
     /// its own directory and variables.
     fn resolve_includes(&mut self, document: &mut Value, source: Source<'_>) -> Result<(), Error> {
         for entry in take(document, "include").as_array().into_iter().flatten() {
-            let files = source.paths(if entry.is_object() { &entry["path"] } else { entry })?;
+            // In the short syntax, the entry is the path itself.
+            let path_value = if entry.is_object() { &entry["path"] } else { entry };
+            let files = source.paths(path_value)?;
             let first = files
                 .first()
                 .ok_or_else(|| source.error("include", "path is missing"))?;
@@ -189,9 +189,8 @@ impl Reader {
                 env_files.push(default_env_file);
             }
             let variables = self.variables(&env_files, source.variables)?;
-            self.expansion
-                .count(variables.values().map(String::len).sum())
-                .map_err(in_file(source.file))?;
+            let variable_bytes: usize = variables.values().map(String::len).sum();
+            self.expansion.count(variable_bytes).map_err(in_file(source.file))?;
             self.enter(first.display().to_string())
                 .map_err(|reason| source.error("include", &reason))?;
             let mut included = self.merged(&files, &directory, Some(&variables))?;
@@ -279,7 +278,7 @@ impl Reader {
         let base_name = texts(reference).pop().ok_or_else(|| invalid("service is missing"))?;
         self.enter(format!("{name} in {}", source.file.display()))
             .map_err(|reason| invalid(&reason))?;
-        let base = match source.paths(&extends["file"])?.pop() {
+        let base_service = match source.paths(&extends["file"])?.pop() {
             Some(file) => {
                 let directory = file.with_file_name("");
                 let (mut other, tags) = self.document(&file, Some(source.variables))?;
@@ -295,16 +294,16 @@ impl Reader {
             None => self.extended(document, &base_name, source)?,
         };
         self.open_references.pop();
-        self.expansion.count_copy(&base).map_err(in_file(source.file))?;
+        self.expansion.count_copy(&base_service).map_err(in_file(source.file))?;
         // The merge functions take whole documents, so each service is wrapped in one.
-        let mut base = json!({"services": {name: base}});
+        let mut inherited = json!({"services": {name: base_service}});
         let extending = json!({"services": {name: service}});
-        cut_tagged(&mut base, source.tags);
+        cut_tagged(&mut inherited, source.tags);
         let is_project = self.dialect == Dialect::Project;
         let mut merged = if is_project {
-            compose::merge_projects(base, extending)
+            compose::merge_projects(inherited, extending)
         } else {
-            compose::merged(vec![base, extending])
+            compose::merged(vec![inherited, extending])
         };
         Ok(merged["services"][name].take())
     }
@@ -348,18 +347,19 @@ struct Source<'a> {
 impl Source<'_> {
     /// Resolves one path or a list. Directories are canonical, so that a file has one name however it is reached.
     fn paths(self, value: &Value) -> Result<Vec<PathBuf>, Error> {
-        let resolve = |text: &String| {
-            if text.contains("://") {
-                return Err(self.error(text, "only local files can be read: download it first"));
-            }
-            let path = base(self.directory).resolve(text);
-            let canonical = match path.parent().zip(path.file_name()) {
-                Some((parent, name)) => parent.canonicalize().map(|parent| parent.join(name)),
-                None => path.canonicalize(),
-            };
-            canonical.map_err(|source| Error::ReadFile { path, source })
+        texts(value).iter().map(|text| self.path(text)).collect()
+    }
+
+    fn path(self, text: &str) -> Result<PathBuf, Error> {
+        if text.contains("://") {
+            return Err(self.error(text, "only local files can be read: download it first"));
+        }
+        let path = base(self.directory).resolve(text);
+        let canonical = match path.parent().zip(path.file_name()) {
+            Some((parent, name)) => parent.canonicalize().map(|parent| parent.join(name)),
+            None => path.canonicalize(),
         };
-        texts(value).iter().map(resolve).collect()
+        canonical.map_err(|source| Error::ReadFile { path, source })
     }
 
     fn error(self, location: &str, reason: &str) -> Error {

@@ -223,7 +223,8 @@ impl ImageFlags {
     /// Returns the image of a deployed service with its volumes, for another service.
     pub(super) async fn pin_of_deployed(&self, client: &Client, deployed: &ServiceSpec) -> Result<Pin, Error> {
         let names = BTreeSet::from([image(deployed).to_owned()]);
-        let found = self.look_up(client, &names, true).await?;
+        let with_volumes = true;
+        let found = self.look_up(client, &names, with_volumes).await?;
         Ok(Pin {
             volumes: found.into_values().find_map(|pin| pin.volumes),
             ..Pin::of(deployed)
@@ -267,7 +268,8 @@ impl ImageFlags {
             .await
     }
 
-    /// Fails if a container would be stopped for an image that its registry denies having. Compose pulls first.
+    /// Fails if a deployed service would change to an image that its registry does not have. Compose pulls before it
+    /// stops a container, so a mistyped name must not stop one here either.
     pub(super) async fn check_replacements(
         &self,
         client: &Client,
@@ -298,7 +300,8 @@ impl ImageFlags {
         Ok(())
     }
 
-    /// Reads the `VOLUME` paths from the manager's copy of an image that was not looked up, if the user can.
+    /// Reads the `VOLUME` paths from the manager's copy of an image that was not looked up. Returns `None` if that
+    /// fails. `is_new` says that the service is not deployed with this image.
     async fn local_volumes(&self, client: &Client, spec: &ServiceSpec, is_new: bool) -> Option<Vec<String>> {
         let name = image(spec);
         let found = client

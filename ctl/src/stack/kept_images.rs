@@ -1,9 +1,12 @@
-//! Chooses the images of `shoal compose` that it neither builds again nor looks up in a registry.
+//! Decides when `shoal compose` reuses an existing image, instead of building it again or asking a registry.
 //!
 //! Compose uses the image that its daemon has under a name, and changes that only by a build or a pull. Here, the manager
 //! stands for that daemon, and [`super::manager_tags`] keeps its tags current. Unlike Compose, `up` and `run` build by
 //! default and ask registries. That must not replace the running dependencies of `run`, discard the arguments of
 //! `compose build`, or prefer a registry's image to the last build.
+//!
+//! - A *pin* is an image's name with a digest, which selects one *version* of it.
+//! - The *task* is the one-off container of `run`. Its *template* is a temporary service that has its settings.
 
 use std::collections::BTreeSet;
 
@@ -74,9 +77,10 @@ impl KeptImages<'_> {
         for service in &part.services {
             let name = with_tag(image(&service.spec));
             let is_wanted = self.must_pull(service) && self.is_built_by_project(&name);
-            if !is_wanted || self.is_built_anyway(part, &name) || !pulled.insert(name.clone()) {
+            if !is_wanted || self.is_built_anyway(part, &name) || pulled.contains(&name) {
                 continue;
             }
+            pulled.insert(name.clone());
             match pull_image(self.client, &name, None, Screen::on_stderr(quiet)).await {
                 // A user who may not pull cannot read the manager's image either, so the registry is asked instead.
                 Ok(()) | Err(Error::Api { status: 403, .. }) => {}
@@ -145,7 +149,9 @@ impl KeptImages<'_> {
                 continue;
             };
             if builds == Builds::Usual {
-                if found.config.labels.get(ARGUMENTS_LABEL) != Some(&name) {
+                // By default, an image is built again unless that would lose its build arguments.
+                let was_built_with_arguments = found.config.labels.get(ARGUMENTS_LABEL) == Some(&name);
+                if !was_built_with_arguments {
                     continue;
                 }
                 if !pins.contains_key(&name) {
@@ -185,34 +191,40 @@ impl KeptImages<'_> {
     pub(super) async fn pin_pulled(&self, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
         for service in &part.services {
             let name = with_tag(image(&service.spec));
-            let own = self.deployed_with_same_image(service);
+            let deployed_itself = self.deployed_with_same_image(service);
+            let is_deployed = deployed_itself.is_some();
             let is_create = self.intent.image_updates == ImageUpdates::AfterBuildOrPull && !self.must_pull(service);
-            let avoids_registry = self.flags.prefers_present(service) || (is_create && own.is_some());
+            let avoids_registry = self.flags.prefers_present(service) || (is_create && is_deployed);
             if !avoids_registry || pins.contains_key(&name) {
                 continue;
             }
-            let Some(deployed) = own.or_else(|| self.deployed_sibling(service)) else {
+            let Some(deployed) = deployed_itself.or_else(|| self.deployed_sibling(service)) else {
                 continue;
             };
             let Some(deployed_digest) = digest(&deployed.spec) else {
                 continue;
             };
-            match inspect(self.client, &name).await? {
-                Some(found) if is_version(&found, deployed_digest) => continue,
-                Some(found) if !self.is_superseded(&name, &found, deployed).await? => {
-                    if own.is_some() {
+            if let Some(on_manager) = inspect(self.client, &name).await? {
+                if is_version(&on_manager, deployed_digest) {
+                    continue;
+                }
+                let is_manager_outdated = self.is_superseded(&name, &on_manager, deployed).await?;
+                if !is_manager_outdated {
+                    if is_deployed {
                         note(&format!(
                             "{} gets the version of {name} that the manager has",
                             service.key
                         ));
                     }
-                    pins.insert(name.clone(), Pin::pulled(&name, &found));
+                    pins.insert(name.clone(), Pin::pulled(&name, &on_manager));
                     continue;
                 }
-                Some(_older) if !self.is_dry_run => manager_tags::update(self.client, &name, deployed_digest).await?,
-                Some(_) | None => {}
+                if !self.is_dry_run {
+                    manager_tags::update(self.client, &name, deployed_digest).await?;
+                }
             }
-            if own.is_none() {
+            // The manager lacks the image or had an older one, so a new user of it gets the other service's version.
+            if !is_deployed {
                 pins.insert(name, self.flags.pin_of_deployed(self.client, &deployed.spec).await?);
             }
         }
@@ -265,13 +277,19 @@ impl KeptImages<'_> {
 
     /// Returns whether two specs have the same version of the same image.
     async fn is_same_image(&self, one: &ServiceSpec, other: &ServiceSpec) -> Result<bool, Error> {
-        let pins = image(one).split_once('@').zip(image(other).split_once('@'));
-        let Some(((name, one_digest), (other_name, other_digest))) = pins else {
-            return Ok(image(one) == image(other));
-        };
-        if name != other_name || one_digest == other_digest {
-            return Ok(name == other_name);
+        if image(one) == image(other) {
+            return Ok(true);
         }
+        let Some((name, one_digest)) = image(one).split_once('@') else {
+            return Ok(false);
+        };
+        let Some((other_name, other_digest)) = image(other).split_once('@') else {
+            return Ok(false);
+        };
+        if name != other_name {
+            return Ok(false);
+        }
+        // One digest may be the image's ID, and the other its digest in a registry.
         let found = inspect(self.client, name).await?;
         Ok(found.is_some_and(|found| is_version(&found, one_digest) && is_version(&found, other_digest)))
     }
@@ -317,10 +335,12 @@ impl KeptImages<'_> {
             let Some(released) = released_spec(request, &service.spec.name) else {
                 continue;
             };
-            let is_checked = task.is_some() || kept.contains(&released.name) || self.flags.prefers_present(service);
-            if !is_checked {
+            let may_keep_old_version =
+                task.is_some() || kept.contains(&released.name) || self.flags.prefers_present(service);
+            if !may_keep_old_version {
                 continue;
             }
+            // The spec that the service will really have after the release.
             let effective = self.left_as_deployed(&released.name).unwrap_or(released);
             let name = with_tag(image(&service.spec));
             let task_has_other_version = match task {
@@ -374,17 +394,19 @@ impl KeptImages<'_> {
     /// Returns any deployed service of the project that has the same image as this one. A one-off task and its
     /// template do not count.
     fn deployed_sibling(&self, service: &StackService) -> Option<&Service> {
-        self.known.services.iter().find(|deployed| {
-            let labels = &deployed.spec.labels;
-            let is_in_files = self
-                .stack
-                .services
-                .iter()
-                .any(|other| other.spec.name == deployed.spec.name);
-            let is_template = labels.contains_key(STOPPED) && may_be_template(&deployed.spec.name);
-            let is_lasting = is_in_files || !(is_template || labels.contains_key(ONE_OFF_OF));
-            is_lasting && labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL)
+        let wanted_image = service.spec.labels.get(IMAGE_LABEL);
+        let mut services = self.known.services.iter();
+        services.find(|deployed| {
+            !self.is_temporary(&deployed.spec) && deployed.spec.labels.get(IMAGE_LABEL) == wanted_image
         })
+    }
+
+    /// Returns whether a deployed service is a one-off task or its template, and not a service of the files.
+    fn is_temporary(&self, deployed: &ServiceSpec) -> bool {
+        let is_in_files = self.stack.services.iter().any(|other| other.spec.name == deployed.name);
+        let is_template = deployed.labels.contains_key(STOPPED) && may_be_template(&deployed.name);
+        let is_task = deployed.labels.contains_key(ONE_OFF_OF);
+        !is_in_files && (is_template || is_task)
     }
 
     /// Returns the manager's version of the named image, unless it is the one that a service's spec has.
@@ -397,8 +419,8 @@ impl KeptImages<'_> {
             .filter(|found| !is_version(found, digest)))
     }
 
-    /// Returns whether the service has a later version than the manager's pull, which the user has not chosen since. That
-    /// happens after a release through another manager, or by `service update`.
+    /// Returns whether the manager's image, `found`, was pulled before the service got its present version. That
+    /// happens after a release through another manager, or after `service update`. A local build is never superseded.
     async fn is_superseded(&self, name: &str, found: &ImageInspect, deployed: &Service) -> Result<bool, Error> {
         let is_from_registry = !found.repo_digests.is_empty();
         let Some(deployed_digest) = digest(&deployed.spec) else {
@@ -415,7 +437,8 @@ impl KeptImages<'_> {
         if tagged_at > Some(deployed.updated_at) {
             return Ok(false);
         }
-        // The last update may have been only a stop, so the later build wins.
+        // The service was updated after the pull, but that may have been only a stop. So the images' creation times
+        // decide.
         let deployed_image = manager_tags::fetch_version(self.client, name, deployed_digest, self.is_dry_run).await?;
         Ok(deployed_image.is_none_or(|deployed_image| deployed_image.created > found.created))
     }

@@ -142,17 +142,15 @@ impl FileFlags {
                 .map_err(|source| self.error(source.into()))?;
         }
         let inactive_services = inactive.iter().map(|key| compose::service_name(name, key)).collect();
-        Ok((
-            document,
-            Stack {
-                file: self.first_file(),
-                inactive_services,
-                built_images,
-                binds,
-                variables,
-                ..stack
-            },
-        ))
+        let stack = Stack {
+            file: self.first_file(),
+            inactive_services,
+            built_images,
+            binds,
+            variables,
+            ..stack
+        };
+        Ok((document, stack))
     }
 
     fn add_mounts(&self, document: &mut Value) -> Result<(), Error> {
@@ -168,13 +166,10 @@ impl FileFlags {
     /// Returns the base for relative paths: `--project-directory`, or else the first file's directory, which is the
     /// current directory for standard input.
     pub(super) fn directory(&self) -> Result<PathBuf, Error> {
-        let directory = self
-            .compose_file
-            .first()
-            .ok_or(FlagError::NoComposeFile)?
-            .parent()
-            .unwrap_or(Path::new(""));
-        let directory = self.project_directory.as_deref().unwrap_or(directory);
+        let first_file = self.compose_file.first().ok_or(FlagError::NoComposeFile)?;
+        let file_directory = first_file.parent().unwrap_or(Path::new(""));
+        let directory = self.project_directory.as_deref().unwrap_or(file_directory);
+        // `absolute` refuses an empty path, so "." is appended.
         std::path::absolute(directory.join(".")).map_err(|source| Error::ReadFile {
             path: directory.into(),
             source,

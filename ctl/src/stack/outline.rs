@@ -80,44 +80,56 @@ impl Outline {
     pub(super) fn needs(&self, name: &str) -> Vec<Need> {
         let service = self.service(name);
         let mut needs = Vec::new();
-        let mut add = |reference: &str, passes_restart| {
-            // A link or a `volumes_from` entry may have a suffix, as in `db:alias` or `db:ro`.
-            let key = reference.split(':').next().unwrap_or(reference);
-            needs.push(Need {
-                name: service_name(&self.stack, key),
-                passes_restart,
-            });
-        };
         // As in Compose, links and shared namespaces always pass on a restart, and `depends_on` only if it says so.
         match &service["depends_on"] {
             Value::Object(entries) => {
                 for (key, options) in entries {
-                    add(key, is_true(&options["restart"]));
+                    needs.push(Need {
+                        name: self.referenced_service(key),
+                        passes_restart: is_true(&options["restart"]),
+                    });
                 }
             }
             list => {
                 for key in texts(list) {
-                    add(&key, false);
+                    needs.push(Need {
+                        name: self.referenced_service(&key),
+                        passes_restart: false,
+                    });
                 }
             }
         }
         for link in texts(&service["links"]) {
-            add(&link, true);
+            needs.push(Need {
+                name: self.referenced_service(&link),
+                passes_restart: true,
+            });
         }
-        for mode in ["network_mode", "ipc", "pid"]
-            .iter()
-            .flat_map(|key| texts(&service[key]))
-        {
-            if let Some(key) = mode.strip_prefix("service:") {
-                add(key, true);
+        for namespace in ["network_mode", "ipc", "pid"] {
+            for mode in texts(&service[namespace]) {
+                if let Some(key) = mode.strip_prefix("service:") {
+                    needs.push(Need {
+                        name: self.referenced_service(key),
+                        passes_restart: true,
+                    });
+                }
             }
         }
         for source in texts(&service["volumes_from"]) {
-            add(&source, false);
+            needs.push(Need {
+                name: self.referenced_service(&source),
+                passes_restart: false,
+            });
         }
         // A reference may name something other than a service, such as a container.
         needs.retain(|need| !self.service(&need.name).is_null());
         needs
+    }
+
+    /// Returns the full name of the service in a reference such as `db`, `db:alias` or `db:ro`.
+    fn referenced_service(&self, reference: &str) -> String {
+        let key = reference.split(':').next().unwrap_or(reference);
+        service_name(&self.stack, key)
     }
 
     /// Returns the services that a command acts on: the named ones with their dependencies, or those of the active

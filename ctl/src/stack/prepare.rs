@@ -1,4 +1,7 @@
 //! Makes the request for a release: gathers the facts, asks the planner, builds the images and sends the files.
+//!
+//! Throughout, `stack` has all that the files define, `part` only the selected services, and `known` the stack's
+//! objects in the swarm. *Edits* are local changes to mounted files of which the swarm has a copy.
 
 use std::collections::BTreeSet;
 
@@ -127,13 +130,9 @@ impl Preparation<'_> {
             note_all(&plan.check_other_stacks(&others)?);
         }
         secrets::omit(&mut prepared.request, &unedited_secrets(input));
-        secrets::check_unchanged(
-            client,
-            &stack.name,
-            &prepared.request,
-            &protected_secrets(input, self.prune),
-        )
-        .await?;
+        let protected = protected_secrets(input, self.prune);
+        secrets::check_unchanged(client, &stack.name, &prepared.request, &protected).await?;
+
         let volumes = self.pin_images(stack, part, prepared, VolumeLookup::Needed).await?;
         let is_compose_up = intent.meaning == Meaning::Compose && intent.one_off.is_none();
         if is_compose_up && !is_dry_run {
@@ -141,6 +140,8 @@ impl Preparation<'_> {
                 .check_replacements(client, &prepared.request, &prepared.known)
                 .await?;
         }
+
+        // Find the edits, upload the files that no running service sees yet, and write the plan into the request.
         let sender = Sender {
             client,
             swarm,
@@ -161,6 +162,8 @@ impl Preparation<'_> {
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
         }
+
+        // The request is complete. Check it, record which directory its paths belong to, and send the edits.
         let has_edits = edits.iter().any(|pending| !pending.outcome.edits.is_empty());
         if has_edits && !is_dry_run {
             check_release(client, &stack.name, &prepared.request).await?;
@@ -169,13 +172,14 @@ impl Preparation<'_> {
         if can_claim && let Some(claims) = plan.new_claims() {
             facts::store_claims(client, &stack.name, &claims).await?;
         }
-        // `run`, `start` and `restart` hide the release's progress, but an edit overwrites a file.
+        // `run`, `start` and `restart` hide the release's progress. An edit overwrites a file, so they report it
+        // anyway.
         let hides_release = intent.one_off.is_some() || !intent.started.is_empty();
-        let sends_in_passing = hides_release && !is_dry_run;
-        if sends_in_passing {
+        let must_report_edits = hides_release && !is_dry_run;
+        if must_report_edits {
             note_all(&plan.describe_restarts());
         }
-        sender.send_edits(edits, quiet && !sends_in_passing).await
+        sender.send_edits(edits, quiet && !must_report_edits).await
     }
 
     /// `stack deploy` and an old swarm get the mounts as they are written.
@@ -221,6 +225,7 @@ impl Preparation<'_> {
             return Ok(volumes);
         }
 
+        // `shoal compose` reuses some images. Their builds are removed from `part` before the others run.
         let keeper = KeptImages {
             client,
             intent,
@@ -237,6 +242,8 @@ impl Preparation<'_> {
         let mut pins = keeper.keep_built(&mut part).await?;
         let task_build = keeper.take_default_build(&mut part).await?;
         pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
+
+        // Pin the other images from the manager where that is allowed, and ask the registries for the rest.
         part.services.retain(|service| !kept.contains(&service.spec.name));
         keeper.pin_last_builds(&part, &mut pins).await?;
         keeper.pin_pulled(&part, &mut pins).await?;

@@ -64,14 +64,11 @@ impl ProjectFlags {
         Reader::default().variables(&env_files, &environment())
     }
 
-    /// Loads the project. Naming a service activates its profiles.
+    /// Loads the project. Naming a service activates its profiles. `builds` selects whether `build` keys are read.
     pub(super) fn load(&self, services: &[String], builds: bool) -> Result<Stack, Error> {
-        let (name, files) = self.find()?;
-        FileFlags {
-            services: services.to_vec(),
-            ..files
-        }
-        .load(&name, Dialect::Project, builds)
+        let (name, mut files) = self.find()?;
+        files.services = services.to_vec();
+        files.load(&name, Dialect::Project, builds)
     }
 
     /// Like [`Self::outline`], but returns `None` if `--project-name` is given and no file is named. As in Compose, the
@@ -110,24 +107,13 @@ impl ProjectFlags {
         if inherits_keys || !document["include"].is_null() {
             document = reader.merged(&files.compose_file, &directory, Some(&variables))?;
         } else {
-            let expand = |parent: &mut Value, key: &str| {
-                let Some(value) = parent.get_mut(key) else {
-                    return Ok(());
-                };
-                let expanded = compose::expand(value, |name| variables.get(name).cloned(), true);
-                expanded.map(drop).map_err(|error| {
-                    Error::from(CommandError::Stack {
-                        path: files.compose_file[0].clone(),
-                        source: error.into(),
-                    })
-                })
-            };
+            let first_file = &files.compose_file[0];
             for section in sections {
-                expand(&mut document, section)?;
+                expand_key(&mut document, section, &variables, first_file)?;
             }
             for (_, service) in compose::services(&mut document) {
                 for key in keys {
-                    expand(service, key)?;
+                    expand_key(service, key, &variables, first_file)?;
                 }
             }
         }
@@ -188,7 +174,8 @@ impl ProjectFlags {
         }
         // The project directory's variables go first, so that those from the file that set `COMPOSE_FILE` override
         // them.
-        files.env_file.splice(0..0, self.env_files(&files.directory()?));
+        let project_env_files = self.env_files(&files.directory()?);
+        files.env_file.splice(0..0, project_env_files);
         Ok(Some(files))
     }
 
@@ -206,6 +193,21 @@ impl ProjectFlags {
         } else {
             self.env_file.clone()
         }
+    }
+}
+
+/// Replaces the variables in `parent[key]`, if that exists. An error names `file`.
+fn expand_key(parent: &mut Value, key: &str, variables: &Variables, file: &Path) -> Result<(), Error> {
+    let Some(value) = parent.get_mut(key) else {
+        return Ok(());
+    };
+    let is_compose = true;
+    match compose::expand(value, |name| variables.get(name).cloned(), is_compose) {
+        Ok(_unset) => Ok(()),
+        Err(error) => Err(Error::from(CommandError::Stack {
+            path: file.to_owned(),
+            source: error.into(),
+        })),
     }
 }
 
@@ -243,9 +245,9 @@ fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> R
         };
         let (text, _) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
         let mut document = compose::parse(&text).map_err(in_file)?;
-        let mut name = compose::take(&mut document, "name");
-        compose::expand(&mut name, |name| variables.get(name).cloned(), true).map_err(|error| in_file(error.into()))?;
-        if let Some(name) = compose::texts(&name).pop().filter(|name| !name.is_empty()) {
+        expand_key(&mut document, "name", variables, file)?;
+        let value = compose::take(&mut document, "name");
+        if let Some(name) = compose::texts(&value).pop().filter(|name| !name.is_empty()) {
             return Ok(normalized(&name));
         }
     }

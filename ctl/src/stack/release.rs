@@ -1,4 +1,7 @@
 //! Shows a revision's changes, and follows its release to the end.
+//!
+//! A *release* updates a whole stack in one request, and a *revision* is the managers' numbered record of it. The
+//! managers revert an *atomic* release if a service fails.
 
 use std::time::Duration;
 
@@ -189,12 +192,8 @@ impl ReleaseFlags {
 
     /// Polls the revision and shows its progress, until it ends or is ready enough. Returns its last state.
     async fn watch(&self, client: &Client, mut revision: Revision, screen: Screen) -> Result<Revision, Error> {
-        let mut follow = Follow::new(
-            Operation::Release {
-                stack: revision.stack.clone(),
-            },
-            screen,
-        )?;
+        let stack = revision.stack.clone();
+        let mut follow = Follow::new(Operation::Release { stack }, screen)?;
         let started = Instant::now();
         while revision.state.is_active() && !self.is_ready_enough(&revision) {
             let pause = started.elapsed() / ELAPSED_TIME_PER_PAUSE;
@@ -224,17 +223,23 @@ impl ReleaseFlags {
 
 /// Says how far the release has got with one service.
 fn service_status<'a>(revision: &Revision, service: &'a RevisionService) -> &'a str {
-    let is_reverted = revision.state == RevisionState::Reverted || is_partly_reverted(revision);
-    match revision.state {
-        RevisionState::Succeeded if service.action == "remove" => "removed",
-        RevisionState::Succeeded => "ready",
-        _ if service.kept => "not reverted",
-        _ if is_reverted && service.applied => "reverted",
-        _ if is_reverted => "not changed",
-        RevisionState::Failed if service.applied => "left in place",
-        RevisionState::Failed => "not released",
-        _ => &service.status,
+    if revision.state == RevisionState::Succeeded {
+        return if service.action == "remove" { "removed" } else { "ready" };
     }
+    if service.kept {
+        return "not reverted";
+    }
+    if revision.state == RevisionState::Reverted || is_partly_reverted(revision) {
+        return if service.applied { "reverted" } else { "not changed" };
+    }
+    if revision.state == RevisionState::Failed {
+        return if service.applied {
+            "left in place"
+        } else {
+            "not released"
+        };
+    }
+    &service.status
 }
 
 /// Returns whether a failed release was reverted except for some services, which are marked `kept`.

@@ -103,12 +103,8 @@ pub(super) fn read_data(name: &str, source: &DataSource, variables: &Variables) 
                 name: name.to_owned(),
                 variable: variable.clone(),
             };
-            variables
-                .get(variable)
-                .filter(|value| !value.is_empty())
-                .ok_or_else(unset)?
-                .clone()
-                .into_bytes()
+            let value = variables.get(variable).filter(|value| !value.is_empty());
+            value.ok_or_else(unset)?.clone().into_bytes()
         }
         DataSource::Driver => Vec::new(),
     })

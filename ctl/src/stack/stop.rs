@@ -52,6 +52,7 @@ pub(super) async fn end_services(
     for service in &services {
         check(service, ending, limit)?;
     }
+    // A stage has services that do not depend on each other. They stop in the reverse of their start order.
     for stage in stages(stack, services.clone()).iter().rev() {
         let deadline = limit.map(|limit| Instant::now() + limit);
         let endings = stage
@@ -71,11 +72,9 @@ pub(super) async fn end_services(
 /// Warns of each container on an unreachable node, because it keeps running and writing.
 async fn warn_of_unreachable(client: &Client, stack: &str, services: &[Service]) -> Result<(), Error> {
     let snapshot = Snapshot::fetch(client, stack).await?;
+    let may_still_run = |task: &&Task| is_running(task) && snapshot.is_away(task);
     for service in services {
-        for task in snapshot
-            .tasks_of(service)
-            .filter(|task| is_running(task) && snapshot.is_away(task))
-        {
+        for task in snapshot.tasks_of(service).filter(may_still_run) {
             note(&format!(
                 "WARNING: {} is unreachable, so a container of {} may run there until it returns",
                 snapshot.hostname(task),

@@ -91,13 +91,13 @@ impl<'a> Sender<'a> {
     }
 
     pub(super) async fn send_edits(&self, pending: Vec<PendingEdits<'_>>, quiet: bool) -> Result<(), Error> {
-        for PendingEdits {
-            update,
-            copy,
-            outcome,
-            summary,
-        } in pending
-        {
+        for edits in pending {
+            let PendingEdits {
+                update,
+                copy,
+                outcome,
+                summary,
+            } = edits;
             let count = outcome.edits.len();
             if !self.is_dry_run {
                 let remote = RemoteCopy::new(self.client, self.stack(), copy);
@@ -152,26 +152,25 @@ impl<'a> Sender<'a> {
             images.trees.insert(root.clone(), image);
         }
         for update in transfers.copies.iter().filter(|update| update.needs_fill) {
-            images
-                .fills
-                .insert(update.volume.name.clone(), self.send_fill(update).await?);
+            let image = self.send_fill(update).await?;
+            images.fills.insert(update.volume.name.clone(), image);
         }
         Ok(images)
     }
 
     /// Sends the image from which a node fills a new copy. It has the paths and their record.
     async fn send_fill(&self, update: &CopyUpdate) -> Result<String, Error> {
-        let record = SentRecord::default();
-        let local = self.disk.local_files(update, &record)?;
+        let empty_record = SentRecord::default();
+        let local = self.disk.local_files(update, &empty_record)?;
         let comparison = Comparison {
             directory: &self.disk.directory,
             update,
-            record: &record,
+            record: &empty_record,
             local: &local,
         };
         // The record is the one that sending all files to an empty volume would leave.
         let outcome = comparison.send(&RemoteFiles::new())?;
-        let record = encode(&outcome.record)?;
+        let record_json = encode(&outcome.record)?;
         let mut trees = Vec::new();
         for root in update.outermost_paths() {
             trees.push((self.scan(root, &update.left_out)?, update.volume.inner_path(root)));
@@ -182,7 +181,7 @@ impl<'a> Sender<'a> {
                 append_parents(archive, path_in_volume, &mut added_parents)?;
                 tree.append_to(archive, path_in_volume, Times::Own)?;
             }
-            append_file(archive, RECORD_PATH, &record)
+            append_file(archive, RECORD_PATH, &record_json)
         };
         send_image(self.client, self.stack(), self.is_dry_run, Box::new(append)).await
     }

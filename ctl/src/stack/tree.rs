@@ -96,14 +96,7 @@ impl Tree {
         while let Some((path, metadata)) = pending.pop() {
             let failed = |error| unreadable(&path, error);
             if metadata.is_dir() {
-                let mut children = Vec::new();
-                for entry in fs::read_dir(&path).map_err(failed)?.take(ENTRIES_MAX + left_out.len()) {
-                    let entry = entry.map_err(failed)?;
-                    let is_staging = entry.file_name().to_string_lossy().starts_with(STAGING_PREFIX);
-                    if !is_staging && !left_out.contains(&entry.path()) {
-                        children.push((entry.path(), entry.metadata().map_err(failed)?));
-                    }
-                }
+                let mut children = list_children(&path, left_out).map_err(failed)?;
                 // `pending` is a stack, so the descending order visits the children in ascending order.
                 children.sort_by(|(left, _), (right, _)| right.as_os_str().cmp(left.as_os_str()));
                 pending.append(&mut children);
@@ -148,6 +141,20 @@ impl Tree {
         }
         Ok(())
     }
+}
+
+/// Lists a directory without the `left_out` paths and this client's staging directories. It stops reading a directory
+/// that has too many entries to be sent.
+fn list_children(directory: &Path, left_out: &[PathBuf]) -> io::Result<Vec<(PathBuf, Metadata)>> {
+    let mut children = Vec::new();
+    for entry in fs::read_dir(directory)?.take(ENTRIES_MAX + left_out.len()) {
+        let entry = entry?;
+        let is_staging = entry.file_name().to_string_lossy().starts_with(STAGING_PREFIX);
+        if !is_staging && !left_out.contains(&entry.path()) {
+            children.push((entry.path(), entry.metadata()?));
+        }
+    }
+    Ok(children)
 }
 
 fn too_large() -> String {
@@ -255,7 +262,8 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
         header.set_mtime(TIMES_FROM + u64::from(checksum.sum() >> 2));
     }
     archive.append_data(&mut header, name, head.as_slice().chain(&mut content))?;
-    if content.limit() == 0 {
+    let missing_bytes = content.limit();
+    if missing_bytes == 0 {
         Ok(())
     } else {
         Err(io::Error::other("it shrank while it was read"))

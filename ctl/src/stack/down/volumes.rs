@@ -39,7 +39,8 @@ pub(super) struct Deletion<'a> {
 impl Facts {
     /// Fails unless every node has answered, because the next `up` would otherwise start on a volume that was left
     /// behind.
-    async fn fetch(client: &Client, Deletion { down, removed, paths }: Deletion<'_>) -> Result<Self, Error> {
+    async fn fetch(client: &Client, deletion: Deletion<'_>) -> Result<Self, Error> {
+        let Deletion { down, removed, paths } = deletion;
         let call = client
             .get("/shoal/volumes", "list the swarm's volumes")
             .query("records", "1");
@@ -74,7 +75,7 @@ impl Facts {
     }
 }
 
-/// Returns the project's copies in which services may have written to other paths than the named ones.
+/// Returns the volumes with copies of the project's paths in which services may have written outside the named `paths`.
 async fn find_shared_copies(client: &Client, down: &Down, paths: &NamedPaths, list: &SwarmVolumes) -> BTreeSet<String> {
     let disk = LocalDisk {
         directory: paths.directory.clone(),
@@ -170,7 +171,11 @@ pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<()
     Error::all(failures)?;
     // The managers drop a volume's record when its node next reports. Wait for that, because an `up` that still finds
     // the record would not fill the project's paths again.
-    while !deleted.is_empty() && facts.list.has_records && Instant::now() < deadline + VOLUME_RELEASE_WAIT {
+    if deleted.is_empty() || !facts.list.has_records {
+        return Ok(());
+    }
+    let records_deadline = deadline + VOLUME_RELEASE_WAIT;
+    while Instant::now() < records_deadline {
         let records: Vec<VolumeRecord> = client
             .get("/shoal/volume-records", "list the volume records")
             .fetch()
@@ -206,13 +211,8 @@ fn explain(reason: KeepReason) -> &'static str {
 /// Deletes a volume on one node, and tries again until the deadline while a container still uses it.
 async fn delete_copy(client: &Client, path: &str, node: &str, deadline: Instant) -> Result<(), Error> {
     loop {
-        match client
-            .delete(path, "remove the volume")
-            .query("node", node)
-            .done()
-            .await
-            .map_err(Error::or_unsupported)
-        {
+        let call = client.delete(path, "remove the volume").query("node", node);
+        match call.done().await.map_err(Error::or_unsupported) {
             // A node removes a task's container some time after the task has ended.
             Err(Error::Api { status: 409, .. }) if Instant::now() < deadline => sleep(POLL_INTERVAL * 3).await,
             // Several nodes may list the same volume of a plugin, so it may already have been deleted through another
