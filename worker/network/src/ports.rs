@@ -51,10 +51,8 @@ pub(super) fn is_free(protocol: PortProtocol, port: u16) -> bool {
 
 /// Binds a port on `address`, or else on all addresses of both IP families. Returns the sockets and the port number.
 fn try_hold_families(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -> Result<(Vec<OwnedFd>, u16), Errno> {
-    let (held, chosen) = try_hold(
-        protocol,
-        SocketAddr::new(address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port),
-    )?;
+    let first_address = address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+    let (held, chosen) = try_hold(protocol, SocketAddr::new(first_address, port))?;
     let mut sockets = vec![held];
     if address.is_none() {
         match try_hold(protocol, SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen))) {
@@ -136,12 +134,10 @@ fn find_holder(protocol: PortProtocol, port: u16) -> Option<(String, String)> {
     let wanted = format!("socket:[{}]", socket_with(protocol, port)?);
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let name = process.file_name();
-        let Some(pid) = name
-            .to_str()
-            .filter(|name| name.bytes().all(|byte| byte.is_ascii_digit()))
-        else {
+        let Some(pid) = name.to_str() else { continue };
+        if !pid.bytes().all(|byte| byte.is_ascii_digit()) {
             continue;
-        };
+        }
         let Ok(files) = fs::read_dir(process.path().join("fd")) else {
             continue;
         };
@@ -235,13 +231,12 @@ fn first_unprivileged_port() -> u16 {
 }
 
 /// Parses an address from a `/proc/net` socket table: 32-bit words in host byte order, in hexadecimal.
-fn parse_proc_address(listed: &str) -> Option<IpAddr> {
+fn parse_proc_address(hex: &str) -> Option<IpAddr> {
     let word = |index: usize| {
-        u32::from_str_radix(listed.get(index * 8..index * 8 + 8)?, 16)
-            .ok()
-            .map(u32::to_ne_bytes)
+        let digits = hex.get(index * 8..index * 8 + 8)?;
+        u32::from_str_radix(digits, 16).ok().map(u32::to_ne_bytes)
     };
-    match listed.len() {
+    match hex.len() {
         8 => Some(IpAddr::from(word(0)?)),
         32 => {
             let words = [word(0)?, word(1)?, word(2)?, word(3)?];

@@ -12,7 +12,8 @@
 //! are open or opening them is being retried.
 //!
 //! A few hosts are *watched*: they are probed continuously for liveness, checksums and TCP. A `ProbedHost` has two
-//! addresses: `host` on the underlay, and `address` on the probed network.
+//! addresses: `host` on the underlay, and `address` on the probed network. The *fallback port* is a second UDP port for
+//! VXLAN, which is used with hosts that cannot be reached on the standard one. A *port probe* tests one of the two.
 
 mod checksum_probe;
 mod fallback_port;
@@ -254,11 +255,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         if has_moved || has_other_network {
             self.sockets = None;
         }
-        self.liveness.set_hosts(
-            watched(&hosts)
-                .map(|(node, address)| (node, MacAddress::from_ip(address)))
-                .collect(),
-        );
+        let watched_macs = watched(&hosts).map(|(node, address)| (node, MacAddress::from_ip(address)));
+        self.liveness.set_hosts(watched_macs.collect());
         self.checksums.set_hosts(watched(&hosts));
         self.fallback_ports
             .set_hosts(hosts.values().map(|host| host.host).collect());
@@ -350,10 +348,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
             ProbePort::Fallback => 1,
         };
         for node in nodes.take(node_limit) {
-            if let Err(error) = socket
-                .get_ref()
-                .send((host, MacAddress::from_ip(node.address)), port, &frame.encode())
-            {
+            let mac = MacAddress::from_ip(node.address);
+            if let Err(error) = socket.get_ref().send((host, mac), port, &frame.encode()) {
                 tracing::trace!(%host, ?port, %error, "failed to send a probe");
             }
         }
@@ -376,6 +372,7 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         if self.fallback_ports.is_own(&frame) {
             return;
         }
+        // The sender is trying the fallback port, so the standard port may be blocked. Test it from this side too.
         if port == ProbePort::Fallback {
             self.fallback_ports.suspect(host);
         }
@@ -492,7 +489,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
                 kind: FrameKind::Pong,
                 ..frame
             };
-            if let Err(error) = socket.get_ref().send(from, &reply.encode(), false) {
+            let with_checksum = false;
+            if let Err(error) = socket.get_ref().send(from, &reply.encode(), with_checksum) {
                 tracing::trace!(%from, %error, "failed to send a probe reply");
             }
         }

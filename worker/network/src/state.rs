@@ -297,10 +297,12 @@ pub fn gateway_bridge_capacity(exec_root: &Path, settings: &BridgeSettings) -> u
         .ok()
         .and_then(|state| state.bridge_subnet);
     let routes: Vec<Cidr> = host_routes().iter().map(|route| route.subnet).collect();
-    let Some(subnet) = stored.or_else(|| free_subnet(&settings.pools(true), &routes)) else {
+    let is_ipv4 = true;
+    let Some(subnet) = stored.or_else(|| free_subnet(&settings.pools(is_ipv4), &routes)) else {
         return BRIDGE_CAPACITY;
     };
+    let host_bits = 32_u8.saturating_sub(subnet.prefix);
+    let addresses = 2_u32.saturating_pow(host_bits.into());
     // The network, gateway and broadcast addresses are not for tasks.
-    let addresses = 2_u32.saturating_pow(32_u8.saturating_sub(subnet.prefix).into());
     addresses.saturating_sub(3).min(BRIDGE_CAPACITY)
 }

@@ -149,17 +149,16 @@ impl RouteChannel {
             } => {
                 // A recreated interface gets a new index.
                 self.indexes.remove(name);
-                let local = local.map(|local| match local {
-                    IpAddr::V4(address) => InfoVxlan::Local(address),
-                    IpAddr::V6(address) => InfoVxlan::Local6(address),
-                });
                 let mut data = vec![InfoVxlan::Id(*vni), InfoVxlan::Port(*port)];
-                if let Some(local) = local {
-                    data.push(local);
+                match *local {
+                    Some(IpAddr::V4(address)) => data.push(InfoVxlan::Local(address)),
+                    Some(IpAddr::V6(address)) => data.push(InfoVxlan::Local6(address)),
+                    None => {}
                 }
                 if let Some(lower) = lower {
-                    let zero_checksums = [InfoVxlan::UDPZeroCsumTX(true), InfoVxlan::UDPZeroCsumRX(true)];
-                    data.extend([InfoVxlan::Link(self.index(lower)?)].into_iter().chain(zero_checksums));
+                    data.push(InfoVxlan::Link(self.index(lower)?));
+                    // The lower device is the WireGuard tunnel, whose authentication makes UDP checksums redundant.
+                    data.extend([InfoVxlan::UDPZeroCsumTX(true), InfoVxlan::UDPZeroCsumRX(true)]);
                 }
                 data.extend([InfoVxlan::Learning(false), InfoVxlan::Proxy(true)]);
                 let mut message = link(name, Some((InfoKind::Vxlan, Some(InfoData::Vxlan(data)))));
@@ -195,14 +194,11 @@ impl RouteChannel {
                 let grouped = with_group(link(name, None), self.retired_group);
                 let disabled = port_settings(name, vec![InfoBridgePort::State(BridgePortState::Disabled)]);
                 // The interface may be down, or it or its bridge may already be gone.
-                let request = |message| {
-                    request(
-                        RouteNetlinkMessage::NewLink(message),
-                        0,
-                        &[ENETDOWN, ENODEV, EOPNOTSUPP],
-                    )
-                };
-                vec![request(disabled), request(grouped)]
+                let tolerated = &[ENETDOWN, ENODEV, EOPNOTSUPP];
+                vec![
+                    request(RouteNetlinkMessage::NewLink(disabled), 0, tolerated),
+                    request(RouteNetlinkMessage::NewLink(grouped), 0, tolerated),
+                ]
             }
             Step::Route(route) => {
                 let message = RouteNetlinkMessage::NewRoute(self.route(route)?);
@@ -356,6 +352,7 @@ fn source_rule(source: IpAddr, table: u8) -> NetlinkRequest<RouteNetlinkMessage>
     )
 }
 
+/// Starts a message about the interface `name`. `kind` is needed only to create the interface.
 fn link(name: &str, kind: Option<(InfoKind, Option<InfoData>)>) -> LinkMessage {
     let mut message = LinkMessage::default();
     message.attributes.push(LinkAttribute::IfName(name.to_owned()));
@@ -427,6 +424,7 @@ fn change(message: LinkMessage) -> NetlinkRequest<RouteNetlinkMessage> {
     request(RouteNetlinkMessage::NewLink(message), 0, &[])
 }
 
+/// Builds a request. The errno values in `tolerated` count as success.
 fn request(message: RouteNetlinkMessage, flags: u16, tolerated: &'static [i32]) -> NetlinkRequest<RouteNetlinkMessage> {
     NetlinkRequest {
         message,

@@ -1,4 +1,8 @@
-//! Plans for containers' namespaces and interfaces.
+//! Builds the plans that create and remove a container's network namespace and interfaces. A *plan* is a list of steps
+//! for the host's namespace or the container's, which `executor` performs.
+//!
+//! A *shared* interface is a macvlan or ipvlan interface. Any other is one end of a veth pair whose other end is on a
+//! bridge. The *return-path rules* send replies on the ingress network back to the host that forwarded the request.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
@@ -120,17 +124,25 @@ impl EndpointLayout {
 
 /// Chooses among the interfaces with a gateway: by gateway priority, then by role, then by position.
 fn preferred<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Option<&'a Interface> {
-    let ranked = interfaces.filter_map(|interface| {
-        let rank = match interface.role {
-            InterfaceRole::Ingress { .. } => 0,
-            InterfaceRole::Bridge { .. } => 1,
-            InterfaceRole::Local { internal: false, .. } => 2,
-            InterfaceRole::Shared { .. } => 3,
-            InterfaceRole::Local { .. } | InterfaceRole::Overlay => return None,
-        };
-        Some(((Reverse(interface.options.gateway_priority), rank), interface))
-    });
-    ranked.min_by_key(|(order, _)| *order).map(|(_, interface)| interface)
+    interfaces
+        .filter(|interface| gateway_rank(&interface.role).is_some())
+        .min_by_key(|interface| {
+            (
+                Reverse(interface.options.gateway_priority),
+                gateway_rank(&interface.role),
+            )
+        })
+}
+
+/// Ranks a role for the default route; the lowest rank wins. Returns `None` if the role has no gateway.
+fn gateway_rank(role: &InterfaceRole) -> Option<u8> {
+    match role {
+        InterfaceRole::Ingress { .. } => Some(0),
+        InterfaceRole::Bridge { .. } => Some(1),
+        InterfaceRole::Local { internal: false, .. } => Some(2),
+        InterfaceRole::Shared { .. } => Some(3),
+        InterfaceRole::Local { .. } | InterfaceRole::Overlay => None,
+    }
 }
 
 /// Creates a container's namespace and interfaces. The namespace is mounted last, so the mount shows that it is
@@ -167,16 +179,16 @@ pub(crate) fn endpoint_removal(layout: &EndpointLayout) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     for interface in &layout.interfaces {
         interface.host_removal(&mut plan);
-        plan.host(if interface.is_shared() {
-            Step::SubinterfaceRemoved {
+        if interface.is_shared() {
+            plan.host(Step::SubinterfaceRemoved {
                 namespace: layout.namespace.clone(),
                 inside: interface.name(),
-            }
+            });
         } else {
-            Step::PortRetired {
+            plan.host(Step::PortRetired {
                 name: interface.link.clone(),
-            }
-        });
+            });
+        }
     }
     plan.host(Step::NamespaceRemoved {
         path: layout.namespace.clone(),
@@ -404,8 +416,8 @@ impl Interface {
             .unwrap_or_else(|| MacAddress::from_ip(self.address.address))
     }
 
-    /// Returns the host's routes to a task on the ingress network. They are host routes, so they take precedence over
-    /// other daemons' subnet routes.
+    /// Returns the host's routes to a task on the ingress network. Each is for a single address, so it takes
+    /// precedence over other daemons' subnet routes.
     fn host_routes(&self) -> Vec<Route> {
         let InterfaceRole::Ingress { metric, .. } = self.role else {
             return Vec::new();
@@ -518,6 +530,7 @@ impl Interface {
     fn add_ingress_routes(&self, plan: &mut NetworkPlan, subnet: Cidr) {
         let name = &self.name();
         let subnets = std::iter::once(subnet).chain(self.ipv6);
+        // The gateways, subnets and addresses each have one item per IP family, in the same order.
         for ((gateway, subnet), own_address) in self.gateways().into_iter().zip(subnets).zip(self.addresses()) {
             plan.container(Step::Neighbour {
                 link: name.clone(),

@@ -79,15 +79,14 @@ fn underlay() -> Underlay {
     }
 }
 
-/// A task on the gateway bridge, the ingress network and an overlay network. An empty string stands for no IPv6
-/// address.
+/// A task on the gateway bridge, the ingress network and an overlay network.
 fn layout() -> EndpointLayout {
-    let interface = |network, link: &str, bridge: &str, (text, ipv6): (&str, &str), role| Interface {
+    let interface = |network, link: &str, bridge: &str, ipv4: &str, role| Interface {
         network,
         link: link.to_owned(),
         bridge: bridge.to_owned(),
-        address: cidr(text),
-        ipv6: ipv6.parse().ok(),
+        address: cidr(ipv4),
+        ipv6: None,
         other_subnets: Vec::new(),
         mtu: 1450,
         role,
@@ -106,34 +105,27 @@ fn layout() -> EndpointLayout {
         metric: 43,
         tracks_return_path: true,
     };
+    let mut on_bridge = interface(
+        AttachmentNetwork::Bridge,
+        "sv00002a0000010",
+        "sb00002a",
+        "172.17.0.2/16",
+        gateway_bridge,
+    );
+    on_bridge.ipv6 = Some(cidr("fd01::ac11:2/64"));
+    let mut on_ingress = interface(overlay, "sv00002a0000011", "so00002a-1000", "10.0.0.5/24", mesh);
+    on_ingress.ipv6 = Some(cidr("fd00::a00:5/64"));
+    let mut on_overlay = interface(
+        overlay,
+        "sv00002a0000012",
+        "so00002a-1001",
+        "10.0.1.5/24",
+        InterfaceRole::Overlay,
+    );
+    on_overlay.other_subnets = vec![cidr("10.0.2.0/24")];
     EndpointLayout {
         namespace: PathBuf::from("/run/shoal/netns/web"),
-        interfaces: vec![
-            interface(
-                AttachmentNetwork::Bridge,
-                "sv00002a0000010",
-                "sb00002a",
-                ("172.17.0.2/16", "fd01::ac11:2/64"),
-                gateway_bridge,
-            ),
-            interface(
-                overlay,
-                "sv00002a0000011",
-                "so00002a-1000",
-                ("10.0.0.5/24", "fd00::a00:5/64"),
-                mesh,
-            ),
-            Interface {
-                other_subnets: vec![cidr("10.0.2.0/24")],
-                ..interface(
-                    overlay,
-                    "sv00002a0000012",
-                    "so00002a-1001",
-                    ("10.0.1.5/24", ""),
-                    InterfaceRole::Overlay,
-                )
-            },
-        ],
+        interfaces: vec![on_bridge, on_ingress, on_overlay],
     }
 }
 
@@ -292,59 +284,39 @@ fn local_networks() {
     let printed =
         |record: &LocalRecord| local_plan(record, &BTreeSet::new()).to_string() + &local_removal(record).to_string();
     assert_golden("local", &printed(&record));
-    let subnet = cidr("fd93:1::/64");
-    let gateway = address("fd93:1::1");
-    let extra_subnets = vec![LocalSubnet {
-        subnet,
+
+    let mut dual_stack = record.clone();
+    dual_stack.spec.extra_subnets = vec![LocalSubnet {
+        subnet: cidr("fd93:1::/64"),
         range: None,
-        gateway,
+        gateway: address("fd93:1::1"),
     }];
-    let dual_stack = LocalNetwork {
-        extra_subnets,
-        ..record.spec.clone()
-    };
-    assert_golden(
-        "local-dual-stack",
-        &printed(&LocalRecord {
-            spec: dual_stack,
-            ..record.clone()
-        }),
-    );
-    let detached = LocalNetwork {
-        medium: LocalMedium::Detached,
-        ..record.spec.clone()
-    };
-    assert_golden(
-        "local-isolated",
-        &printed(&LocalRecord {
-            spec: detached,
-            ..record.clone()
-        }),
-    );
-    let link = SharedLink {
-        parent: "eth0.50".to_owned(),
-        sharing: LinkSharing::Macvlan(MacvlanMode::Bridge),
-    };
-    let shared = LocalNetwork {
-        medium: LocalMedium::Shared(link),
-        ..record.spec
-    };
-    let vlan = LocalRecord {
-        spec: shared,
+    assert_golden("local-dual-stack", &printed(&dual_stack));
+
+    let mut detached = record.clone();
+    detached.spec.medium = LocalMedium::Detached;
+    assert_golden("local-isolated", &printed(&detached));
+
+    let mut vlan = LocalRecord {
         bridge: "eth0.50".to_owned(),
         mtu: 1500,
         created_vlan: true,
         ..record
     };
+    vlan.spec.medium = LocalMedium::Shared(SharedLink {
+        parent: "eth0.50".to_owned(),
+        sharing: LinkSharing::Macvlan(MacvlanMode::Bridge),
+    });
     assert_golden("local-vlan", &printed(&vlan));
+    vlan.created_vlan = false;
     assert!(
-        printed(&LocalRecord {
-            created_vlan: false,
-            ..vlan
-        })
-        .is_empty(),
+        printed(&vlan).is_empty(),
         "an existing host interface must not be modified"
     );
+}
+
+#[test]
+fn local_interfaces() {
     let whole = local_layout();
     let connected = interface_plan(&whole, &whole.interfaces[1]).to_string();
     let remaining = EndpointLayout {
@@ -355,27 +327,26 @@ fn local_networks() {
         "local-interface",
         &(connected + &interface_removal(&remaining, &whole.interfaces[0]).to_string()),
     );
-    let range = |number: u8, internal| LocalRange {
+}
+
+/// Network 1 is internal, network 2 masquerades, and network 3 does neither. The first two are dual-stack.
+#[test]
+fn local_rules() {
+    let range = |number: u8| LocalRange {
         link: format!("sl00002a-{number}"),
         subnet: Cidr {
             address: IpAddr::from([10, 93, number, 0]),
             prefix: 24,
         },
-        internal,
+        internal: number == 1,
         masquerade: number == 2,
         source: None,
     };
-    let ipv6_range = |number, internal| LocalRange {
+    let ipv6_range = |number| LocalRange {
         subnet: cidr("fd93::/64"),
-        ..range(number, internal)
+        ..range(number)
     };
-    let locals = vec![
-        range(1, true),
-        ipv6_range(1, true),
-        range(2, false),
-        ipv6_range(2, false),
-        range(3, false),
-    ];
+    let locals = vec![range(1), ipv6_range(1), range(2), ipv6_range(2), range(3)];
     let rules = HostRules {
         locals,
         ..HostRules::default()
@@ -394,12 +365,12 @@ fn local_networks() {
 /// A dual-stack macvlan interface with options, and an ipvlan L3 interface.
 #[test]
 fn shared_interfaces() {
-    let shared = |number: u128, link: &str, addresses: (&str, &str), sharing, gateways: &[&str]| Interface {
+    let shared = |number: u128, link: &str, ipv4: &str, sharing, gateways: &[&str]| Interface {
         network: AttachmentNetwork::Local(NetworkId::from_random(number)),
         link: link.to_owned(),
         bridge: "eth0".to_owned(),
-        address: cidr(addresses.0),
-        ipv6: addresses.1.parse().ok(),
+        address: cidr(ipv4),
+        ipv6: None,
         other_subnets: Vec::new(),
         mtu: 1500,
         role: InterfaceRole::Shared {
@@ -411,10 +382,16 @@ fn shared_interfaces() {
     };
     let macvlan = LinkSharing::Macvlan(MacvlanMode::Bridge);
     let ipvlan = LinkSharing::Ipvlan(IpvlanMode::L3, IpvlanFlag::Private);
-    let dual_stack = ("192.168.7.9/24", "fd07::9/64");
     let tuned = "net.ipv4.conf.IFNAME.log_martians=1".to_owned();
     let options = [("com.docker.network.endpoint.sysctls".to_owned(), tuned)].into();
-    let mut lan = shared(1, "sv00002a0000010", dual_stack, macvlan, &["192.168.7.1", "fd07::1"]);
+    let mut lan = shared(
+        1,
+        "sv00002a0000010",
+        "192.168.7.9/24",
+        macvlan,
+        &["192.168.7.1", "fd07::1"],
+    );
+    lan.ipv6 = Some(cidr("fd07::9/64"));
     lan.options = InterfaceOptions {
         extra_addresses: vec![address("169.254.7.9")],
         mac: "02:00:00:00:00:09".parse().ok(),
@@ -422,7 +399,7 @@ fn shared_interfaces() {
         settings: EndpointOptions::parse(&options).unwrap().sysctls,
         ..InterfaceOptions::default()
     };
-    let routed = shared(2, "sv00002a0000021", ("10.8.0.2/24", ""), ipvlan, &["10.8.0.1"]);
+    let routed = shared(2, "sv00002a0000021", "10.8.0.2/24", ipvlan, &["10.8.0.1"]);
     let macvlan_layout = EndpointLayout {
         interfaces: vec![lan, routed],
         ..layout()
@@ -460,18 +437,11 @@ fn peers() {
     // One peer is unchanged, one moves, one is removed and one is added.
     assert_golden("peers", &peer_plan(&ingress(), &old, &new).to_string());
     assert!(peer_plan(&ingress(), &new, &new).steps.is_empty());
-    assert!(
-        peer_plan(
-            &OverlayRecord {
-                tunnel: None,
-                ..ingress()
-            },
-            &old,
-            &new
-        )
-        .steps
-        .is_empty()
-    );
+    let without_tunnel = OverlayRecord {
+        tunnel: None,
+        ..ingress()
+    };
+    assert!(peer_plan(&without_tunnel, &old, &new).steps.is_empty());
 }
 
 #[test]

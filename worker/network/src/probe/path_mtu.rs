@@ -46,6 +46,7 @@ pub(super) enum PathStep {
         node: NodeId,
         host: IpAddr,
         mtu: u16,
+        /// Whether the MTU differs from the previous measurement.
         is_new: bool,
     },
 }
@@ -155,7 +156,7 @@ impl PathMtus {
             if self.tick - trial.started >= PMTU_PROBE_ATTEMPTS {
                 continue;
             }
-            steps.extend(trial.missing().map(|length| {
+            for length in trial.missing() {
                 // The reply repeats the sequence number, which therefore carries the probe's tick and length.
                 let sequence = self.tick << 16 | u64::from(length);
                 let frame = Frame {
@@ -163,13 +164,13 @@ impl PathMtus {
                     token: self.token,
                     sequence,
                 };
-                PathStep::Probe {
+                steps.push(PathStep::Probe {
                     node: *node,
                     to: path.to,
                     frame,
                     length,
-                }
-            }));
+                });
+            }
         }
         steps
     }
@@ -179,15 +180,12 @@ impl PathMtus {
         // The low 16 bits of the sequence number are the probe's length, and the others are its tick.
         let tick = frame.sequence >> 16;
         let length = frame.sequence as u16;
-        let trial = self
-            .paths
-            .values_mut()
-            .find(|path| path.to.mac == from)
-            .and_then(|path| path.trial.as_mut());
-        let is_expected = |trial: &&mut Trial| {
-            frame.token == self.token && (trial.started..=self.tick).contains(&tick) && trial.lengths.contains(&length)
+        let Some(path) = self.paths.values_mut().find(|path| path.to.mac == from) else {
+            return;
         };
-        if let Some(trial) = trial.filter(is_expected) {
+        let Some(trial) = &mut path.trial else { return };
+        let belongs_to_trial = (trial.started..=self.tick).contains(&tick) && trial.lengths.contains(&length);
+        if frame.token == self.token && belongs_to_trial {
             trial.arrived = trial.arrived.max(Some(length));
         }
     }
@@ -269,7 +267,7 @@ impl Trial {
         self.lengths
             .iter()
             .copied()
-            .filter(|length| Some(*length) > self.arrived)
+            .filter(|length| self.arrived.is_none_or(|arrived| *length > arrived))
     }
 
     fn is_over(&self, now: u64) -> bool {

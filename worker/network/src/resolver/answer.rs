@@ -133,14 +133,14 @@ fn code(answer: &[u8]) -> Option<u8> {
 
 /// Builds the SERVFAIL response for a query that no upstream server answered.
 pub(super) fn failure(query: &[u8], transport: Transport) -> Verdict {
-    match Message::from_vec(query) {
-        Ok(message) => Reply {
-            message: &message,
-            transport,
-        }
-        .error_response(ResponseCode::ServFail),
-        Err(_) => Verdict::Drop,
-    }
+    let Ok(message) = Message::from_vec(query) else {
+        return Verdict::Drop;
+    };
+    let reply = Reply {
+        message: &message,
+        transport,
+    };
+    reply.error_response(ResponseCode::ServFail)
 }
 
 /// Returns whether a response matches the query's ID and question. Its records are not parsed: they may be cut off, and
@@ -165,6 +165,7 @@ pub(super) fn is_answer_to(query: &[u8], answer: &[u8]) -> bool {
 /// The bytes of a message's first question: its name, type and class.
 fn question_of(message: &[u8]) -> Option<&[u8]> {
     let mut end = HEADER;
+    // Skip the labels of the name. Each starts with its length.
     while *message.get(end)? != 0 {
         end += 1 + usize::from(message[end]);
     }
@@ -195,18 +196,22 @@ pub(super) fn relay(query: &[u8], response: Vec<u8>, transport: Transport) -> Ve
 
 /// If `query` asks for the address of a name without a dot, returns the same query in each of the search domains.
 pub(super) fn search_queries(query: &[u8], domains: &[String]) -> Vec<Vec<u8>> {
-    let in_domain = |domain: &String| {
-        let mut message = Message::from_vec(query).ok()?;
-        let question = message.queries.first_mut()?;
-        if question.name().num_labels() != 1 || !question.query_type().is_ip_addr() {
-            return None;
-        }
-        let domain = Name::from_ascii(domain).ok()?;
-        let full_name = question.name().clone().append_domain(&domain).ok()?;
-        question.set_name(full_name);
-        message.to_vec().ok()
-    };
-    domains.iter().filter_map(in_domain).collect()
+    domains
+        .iter()
+        .filter_map(|domain| query_in_domain(query, domain))
+        .collect()
+}
+
+fn query_in_domain(query: &[u8], domain: &str) -> Option<Vec<u8>> {
+    let mut message = Message::from_vec(query).ok()?;
+    let question = message.queries.first_mut()?;
+    if question.name().num_labels() != 1 || !question.query_type().is_ip_addr() {
+        return None;
+    }
+    let domain = Name::from_ascii(domain).ok()?;
+    let full_name = question.name().clone().append_domain(&domain).ok()?;
+    question.set_name(full_name);
+    message.to_vec().ok()
 }
 
 /// Answers `query` with the response to one of its [`search_queries`], as an alias. `None` if that name does not exist.
@@ -305,13 +310,13 @@ impl Reply<'_> {
         };
         // An A record with a compressed name takes 16 bytes, and no record of interest takes fewer.
         let most = records.len().min(limit / 16);
-        let encoded = encode(most).or_else(|| {
-            // Not all of them fit. Find the largest number that does by binary search.
-            let counts: Vec<usize> = (1..most).collect();
-            let fitting = counts.partition_point(|count| encode(*count).is_some());
-            encode(fitting)
-        });
-        encoded.map_or(Verdict::Drop, Verdict::Answer)
+        if let Some(bytes) = encode(most) {
+            return Verdict::Answer(bytes);
+        }
+        // Not all of them fit. Find the largest number that does by binary search.
+        let counts: Vec<usize> = (1..most).collect();
+        let fitting = counts.partition_point(|count| encode(*count).is_some());
+        encode(fitting).map_or(Verdict::Drop, Verdict::Answer)
     }
 }
 

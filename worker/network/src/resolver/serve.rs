@@ -1,4 +1,5 @@
-//! The resolver's actor. It runs one task per container to serve that container's sockets.
+//! Runs the containers' embedded DNS server. An actor starts one Tokio task per container, which reads queries from
+//! that container's sockets. `answer` resolves the names of services and containers, and `upstream` forwards the rest.
 
 use std::collections::HashMap;
 use std::io;
@@ -142,11 +143,7 @@ impl Server {
     fn handle(&mut self, command: Command) {
         match command {
             Command::Attach(container, sockets, scope) => {
-                let register = || -> io::Result<_> {
-                    let udp = UdpSocket::from_std(sockets.udp.try_clone()?)?;
-                    Ok((Arc::new(udp), TcpListener::from_std(sockets.tcp.try_clone()?)?))
-                };
-                let (udp, tcp) = match register() {
+                let (udp, tcp) = match async_sockets(&sockets) {
                     Ok(sockets) => sockets,
                     Err(error) => {
                         tracing::error!(container, %error, "failed to serve the container's DNS sockets; it cannot resolve names");
@@ -178,6 +175,13 @@ impl Server {
             }
         }
     }
+}
+
+/// Duplicates a container's sockets, and registers the copies with Tokio.
+fn async_sockets(sockets: &ResolverSockets) -> io::Result<(Arc<UdpSocket>, TcpListener)> {
+    let udp = UdpSocket::from_std(sockets.udp.try_clone()?)?;
+    let tcp = TcpListener::from_std(sockets.tcp.try_clone()?)?;
+    Ok((Arc::new(udp), tcp))
 }
 
 /// Resolves the queries of one container.
@@ -349,11 +353,8 @@ async fn serve_connection(mut stream: TcpStream, lookup: &ContainerLookup) -> io
         };
         let Verdict::Answer(bytes) = verdict else { return Ok(()) };
         let length = u16::try_from(bytes.len()).map_err(|_| io::ErrorKind::InvalidData)?;
-        timeout(
-            CONNECTION_IDLE,
-            stream.write_all(&[&length.to_be_bytes(), bytes.as_slice()].concat()),
-        )
-        .await??;
+        let framed = [&length.to_be_bytes(), bytes.as_slice()].concat();
+        timeout(CONNECTION_IDLE, stream.write_all(&framed)).await??;
     }
 }
 

@@ -40,9 +40,16 @@ pub(super) struct Upstream {
     rotation: AtomicUsize,
 }
 
-/// For one container: each server's last timeout and its number of consecutive timeouts.
+/// The servers that have timed out for one container.
 #[derive(Debug, Clone, Default)]
-pub(super) struct UpstreamFailures(Arc<Mutex<HashMap<SocketAddr, (Instant, u32)>>>);
+pub(super) struct UpstreamFailures(Arc<Mutex<HashMap<SocketAddr, Timeouts>>>);
+
+/// The consecutive timeouts of one server.
+#[derive(Debug)]
+struct Timeouts {
+    count: u32,
+    last_at: Instant,
+}
 
 /// The upstream servers to use for a container.
 #[derive(Debug)]
@@ -107,11 +114,11 @@ impl Upstream {
         };
         servers.truncate(UPSTREAMS);
         if options.rotate {
-            // Without any server, there is no response.
-            let first = self
-                .rotation
-                .fetch_add(1, Ordering::Relaxed)
-                .checked_rem(servers.len())?;
+            let query_number = self.rotation.fetch_add(1, Ordering::Relaxed);
+            if servers.is_empty() {
+                return None;
+            }
+            let first = query_number % servers.len();
             servers.rotate_left(first);
         }
         let exchange = |server: SocketAddr| Exchange {
@@ -127,8 +134,8 @@ impl Upstream {
             options,
             failures: failures.clone(),
         };
-        self.race(failures.ordered(servers).into_iter().map(exchange).collect(), options)
-            .await
+        let exchanges = failures.ordered(servers).into_iter().map(exchange).collect();
+        self.race(exchanges, options).await
     }
 
     /// Queries the servers in order, each a little after the previous one, and returns the first response that has the
@@ -214,7 +221,8 @@ impl Upstream {
 
     fn cached_nxdomain(&self, server: SocketAddr, query: &[u8]) -> Option<Vec<u8>> {
         let cache = self.negative_cache.lock().unwrap_or_else(PoisonError::into_inner);
-        let (at, answer) = cache.get(&(server, query.get(HEADER..)?.to_vec()))?;
+        let question = query.get(HEADER..)?;
+        let (at, answer) = cache.get(&(server, question.to_vec()))?;
         let mut answer = answer.clone();
         // The first two bytes are the query's ID.
         answer.get_mut(..2)?.copy_from_slice(query.get(..2)?);
@@ -238,7 +246,7 @@ impl UpstreamFailures {
     fn ordered(&self, mut servers: Vec<SocketAddr>) -> Vec<SocketAddr> {
         let timeouts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let is_dead = |(at, times): &(Instant, u32)| *times >= UPSTREAM_FAILURES_MAX && now - *at < UPSTREAM_DEMOTION;
+        let is_dead = |seen: &Timeouts| seen.count >= UPSTREAM_FAILURES_MAX && now - seen.last_at < UPSTREAM_DEMOTION;
         servers.sort_by_key(|server| timeouts.get(server).is_some_and(is_dead));
         servers
     }
@@ -246,9 +254,10 @@ impl UpstreamFailures {
     fn record_timeout(&self, server: SocketAddr) {
         tracing::debug!(%server, "a DNS server timed out");
         let mut timeouts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        timeouts.retain(|other, (at, _)| *other == server || at.elapsed() < UPSTREAM_DEMOTION);
-        let times = timeouts.get(&server).map_or(1, |(_, times)| times.saturating_add(1));
-        timeouts.insert(server, (Instant::now(), times));
+        timeouts.retain(|other, seen| *other == server || seen.last_at.elapsed() < UPSTREAM_DEMOTION);
+        let count = timeouts.get(&server).map_or(1, |seen| seen.count.saturating_add(1));
+        let last_at = Instant::now();
+        timeouts.insert(server, Timeouts { count, last_at });
     }
 
     fn clear(&self, server: SocketAddr) {
@@ -308,13 +317,10 @@ impl Exchange {
     }
 
     async fn over_tcp(&self) -> io::Result<Vec<u8>> {
-        let socket = self
-            .open(if self.server.is_ipv4() {
-                TcpSocket::new_v4
-            } else {
-                TcpSocket::new_v6
-            })
-            .await?;
+        let socket = match self.server {
+            SocketAddr::V4(_) => self.open(TcpSocket::new_v4).await?,
+            SocketAddr::V6(_) => self.open(TcpSocket::new_v6).await?,
+        };
         let mut stream = socket.connect(self.server).await?;
         let length = u16::try_from(self.query.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
         stream

@@ -188,31 +188,27 @@ impl Zones {
         name: &str,
     ) -> Option<&Addresses> {
         let name = name.trim_end_matches('.').to_lowercase();
-        on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
-            let unqualified = || {
-                if zone.name.is_empty() {
-                    return None;
-                }
-                name.strip_suffix(zone.name.as_str())?.strip_suffix('.')
-            };
-            names(zone).get(&name).or_else(|| names(zone).get(unqualified()?))
-        })
+        for zone in on.iter().filter_map(|id| self.zone(id)) {
+            if let Some(found) = names(zone).get(&name) {
+                return Some(found);
+            }
+            if let Some(short_name) = zone.strip_network_name(&name)
+                && let Some(found) = names(zone).get(short_name)
+            {
+                return Some(found);
+            }
+        }
+        None
     }
 
     /// Returns the backends of a virtual IP in its IP family. Empty if `address` is not a virtual IP.
     pub(crate) fn vip_backends(&self, on: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
-        let tasks = on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
-            // The reverse record of a virtual IP is its service's name, and `tasks.NAME` has the backends.
-            let name = zone.reverse.get(&address)?.to_lowercase();
-            zone.names
-                .get(&format!("tasks.{name}"))
-                .filter(|tasks| !tasks.addresses.contains(&address))
-        });
-        let tasks = tasks.into_iter().flat_map(|tasks| &tasks.addresses);
-        tasks
-            .filter(|task| task.is_ipv4() == address.is_ipv4())
-            .copied()
-            .collect()
+        let mut zones = on.iter().filter_map(|id| self.zone(id));
+        let Some(tasks) = zones.find_map(|zone| zone.tasks_behind(address)) else {
+            return Vec::new();
+        };
+        let backends = tasks.addresses.iter().copied();
+        backends.filter(|task| task.is_ipv4() == address.is_ipv4()).collect()
     }
 
     /// Returns the `NAME.NETWORK` that an address belongs to.
@@ -234,6 +230,23 @@ impl Zone {
             name: name.to_lowercase(),
             ..Self::default()
         }
+    }
+
+    /// Returns the `NAME` of `NAME.NETWORK`, if `NETWORK` is this zone's network.
+    fn strip_network_name<'a>(&self, name: &'a str) -> Option<&'a str> {
+        if self.name.is_empty() {
+            return None;
+        }
+        name.strip_suffix(self.name.as_str())?.strip_suffix('.')
+    }
+
+    /// Returns the tasks of the service whose virtual IP is `address`, if there is one.
+    fn tasks_behind(&self, address: IpAddr) -> Option<&Addresses> {
+        // The reverse record of a virtual IP is its service's name, and `tasks.NAME` has the backends.
+        let name = self.reverse.get(&address)?.to_lowercase();
+        let tasks = self.names.get(&format!("tasks.{name}"))?;
+        let is_task_address = tasks.addresses.contains(&address);
+        if is_task_address { None } else { Some(tasks) }
     }
 
     /// The first name is used for reverse lookups.

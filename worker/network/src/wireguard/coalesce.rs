@@ -6,7 +6,7 @@
 //! not check it again.
 //!
 //! A *frame* is the device's header followed by one packet, which may be merged from several. `frame` describes its
-//! format.
+//! format. A [`Layout`] has offsets into a packet, so `layout.payload` is also the total length of its headers.
 
 use super::frame::{
     GSO_TCP4, GSO_TCP6, GSO_TUNNEL_IPV6, HEADER, Header, Layout, NEEDS_CHECKSUM, PACKET_MAX, pseudo_header,
@@ -84,9 +84,10 @@ impl Coalescer {
         let header_bytes = self.flow.map_or(0, |flow| flow.layout.payload);
         let overlap = reservation.begin..reservation.begin + header_bytes;
         let packet = reservation.begin..reservation.begin + length;
-        if length == 0 || self.continues(packet.clone()) {
-            // The frame continues. Restoring the end of the previous payload erases the new packet's headers, so that
-            // the two payloads are adjacent.
+        let frame_continues = length == 0 || self.try_merge(packet.clone());
+        if frame_continues {
+            // Restoring the end of the previous payload erases the new packet's headers, so that the two payloads are
+            // adjacent.
             self.frame[overlap].copy_from_slice(&self.saved[..header_bytes]);
             self.length += length.saturating_sub(header_bytes);
             return;
@@ -139,8 +140,8 @@ impl Coalescer {
         }
     }
 
-    /// Returns whether the packet continues the buffered connection, and if so accounts for it.
-    fn continues(&mut self, range: std::ops::Range<usize>) -> bool {
+    /// Counts the packet at `range` as the frame's next segment, if it continues the connection. Returns whether it did.
+    fn try_merge(&mut self, range: std::ops::Range<usize>) -> bool {
         let Some(flow) = &mut self.flow else { return false };
         let layout = flow.layout;
         let packet = &self.frame[range];
@@ -181,11 +182,8 @@ impl Coalescer {
         // With `NEEDS_CHECKSUM`, the TCP checksum field holds only the sum of the pseudo-header.
         let at = layout.checksum();
         packet[at..at + 2].copy_from_slice(&sum.folded());
-        let kind = if packet[layout.network] >> 4 == 4 {
-            GSO_TCP4
-        } else {
-            GSO_TCP6
-        };
+        let ip_version = packet[layout.network] >> 4;
+        let kind = if ip_version == 4 { GSO_TCP4 } else { GSO_TCP6 };
         Header {
             flags: NEEDS_CHECKSUM,
             gso_type: kind | GSO_TUNNEL_IPV6,

@@ -77,6 +77,7 @@ impl Header {
         bytes[1] = self.gso_type;
         if self.flags & NEEDS_CHECKSUM != 0 {
             let offset = |at: u16| at + ETHERNET as u16;
+            // Each field with its position in the header, in bytes.
             let words = [
                 (2, offset(self.headers)),
                 (4, self.gso_size),
@@ -89,6 +90,7 @@ impl Header {
                 bytes[at..at + 2].copy_from_slice(&word.to_ne_bytes());
             }
         }
+        // The Ethernet header: destination, source and EtherType.
         bytes[OFFLOADS..OFFLOADS + 6].copy_from_slice(&DEVICE_MAC.0);
         bytes[OFFLOADS + 6..OFFLOADS + 12].copy_from_slice(&DEVICE_MAC.0);
         bytes[OFFLOADS + 12..].copy_from_slice(&IPV6_TYPE);
@@ -138,7 +140,8 @@ impl Checksum {
 
 /// Returns the pseudo-header checksum of addresses, protocol and length. `network` starts at the IP header.
 pub(super) fn pseudo_header(network: &[u8], length: usize) -> Option<Checksum> {
-    let (addresses, protocol) = match network.first()? >> 4 {
+    let ip_version = network.first()? >> 4;
+    let (addresses, protocol) = match ip_version {
         4 => (network.get(12..20)?, *network.get(9)?),
         6 => (network.get(8..40)?, *network.get(6)?),
         _ => return None,
@@ -154,14 +157,17 @@ pub(super) fn pseudo_header(network: &[u8], length: usize) -> Option<Checksum> {
 
 /// Sets the length in an IP header and, for IPv4, recomputes the header checksum.
 fn set_network_length(network: &mut [u8], length: usize) {
-    match network[0] >> 4 {
+    let ip_version = network[0] >> 4;
+    match ip_version {
         4 => {
+            // The total length is in bytes 2..4, and the checksum in bytes 10..12.
             network[2..4].copy_from_slice(&(length as u16).to_be_bytes());
             network[10..12].fill(0);
             let end = usize::from(network[0] & 0xf) * 4;
             let sum = Checksum::default().add(&network[..end]).complement();
             network[10..12].copy_from_slice(&sum);
         }
+        // IPv6's payload length excludes the header.
         _ => network[4..6].copy_from_slice(&((length - IPV6) as u16).to_be_bytes()),
     }
 }
@@ -189,10 +195,12 @@ impl Layout {
         const IPV4_TYPE: [u8; 2] = [0x08, 0x00];
         // The first byte of an IPv4 header of 20 bytes.
         const IPV4_WITHOUT_OPTIONS: u8 = 0x45;
-        let is_vxlan = packet.len() > NETWORK + 20
-            && packet[0] >> 4 == 6
-            && packet[6] == PROTOCOL_UDP
-            && packet[IPV6 + 2..IPV6 + 4] == vxlan_port.to_be_bytes();
+        // The packet must at least extend past an inner IPv4 header.
+        if packet.len() <= NETWORK + 20 {
+            return None;
+        }
+        let is_udp_over_ipv6 = packet[0] >> 4 == 6 && packet[6] == PROTOCOL_UDP;
+        let is_vxlan = is_udp_over_ipv6 && packet[IPV6 + 2..IPV6 + 4] == vxlan_port.to_be_bytes();
         if !is_vxlan {
             return None;
         }
@@ -211,8 +219,9 @@ impl Layout {
 
     /// Takes the layout of a GSO packet from its virtio-net header.
     pub(super) fn from_header(packet: &[u8], header: &Header) -> Option<Self> {
-        let [outer, network, transport] =
-            [header.outer_transport, header.inner_network, header.checksum_start].map(usize::from);
+        let outer = usize::from(header.outer_transport);
+        let network = usize::from(header.inner_network);
+        let transport = usize::from(header.checksum_start);
         // The container wrote the inner IP header, so its version and length may contradict the offsets.
         let network_bytes = match packet.get(network)? {
             // IPv4 has the header length, in words of 4 bytes, below the version.

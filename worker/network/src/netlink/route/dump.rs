@@ -123,29 +123,25 @@ impl RouteChannel {
         let found = self
             .channel
             .dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?;
-        let addressed: BTreeSet<u32> = found
-            .iter()
-            .filter_map(|message| match message {
-                RouteNetlinkMessage::NewAddress(message) if message.header.family == AddressFamily::Inet => {
-                    Some(message.header.index)
+        let mut indexes = BTreeSet::new();
+        for message in &found {
+            if let RouteNetlinkMessage::NewAddress(address) = message
+                && address.header.family == AddressFamily::Inet
+            {
+                indexes.insert(address.header.index);
+            }
+        }
+        let mut links = Vec::new();
+        for index in indexes {
+            for message in self.link_at(index)? {
+                if let RouteNetlinkMessage::NewLink(link) = &message
+                    && link.header.link_layer_type == LinkLayerType::Ether
+                {
+                    links.extend(found_link(&message));
                 }
-                _ => None,
-            })
-            .collect();
-        let links = addressed
-            .into_iter()
-            .map(|index| self.link_at(index))
-            .collect::<io::Result<Vec<_>>>()?;
-        let is_ethernet = |message: &&RouteNetlinkMessage| match message {
-            RouteNetlinkMessage::NewLink(link) => link.header.link_layer_type == LinkLayerType::Ether,
-            _ => false,
-        };
-        Ok(links
-            .iter()
-            .flatten()
-            .filter(is_ethernet)
-            .filter_map(found_link)
-            .collect())
+            }
+        }
+        Ok(links)
     }
 
     /// Destinations of all routes of one address family, except the default route.
@@ -290,6 +286,7 @@ pub(super) fn route_links(message: &RouteNetlinkMessage) -> Vec<u32> {
     links.filter(|index| *index != 0).collect()
 }
 
+/// Parses a unicast route through one of `links`. Returns `None` for any other route, and for the default route.
 fn host_route(message: &RouteNetlinkMessage, links: &BTreeSet<u32>) -> Option<HostRoute> {
     let subnet = route_destination(message)?;
     let uses_one_of_links = route_links(message).iter().any(|link| links.contains(link));
