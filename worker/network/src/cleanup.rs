@@ -109,51 +109,48 @@ fn remove_links(tag: Tag, files: &StateFiles, report: &mut CleanupReport) {
     for name in &other_links {
         detach_from_link(name, tag);
     }
-    let mut perform = |step: Step| {
-        let done = routes.queue(&step, 0, None).and_then(|()| routes.flush());
-        done.map_err(|failure| failure.error)
-    };
     // Deleting takes tens of milliseconds, whether for one interface or for a group. The containers' interfaces are
     // therefore retired into one group, and deleted together.
     for name in own_links.iter().filter(|name| tag.endpoint_number(name).is_some()) {
-        report.check(
-            &format!("disable interface {name}"),
-            perform(Step::PortRetired { name: name.clone() }),
-        );
+        let retired = perform(&mut routes, &Step::PortRetired { name: name.clone() });
+        report.check(&format!("disable interface {name}"), retired);
     }
     report.check("delete the containers' interfaces", routes.delete_retired());
     for name in own_links {
-        let removed = routes
-            .queue(&Step::LinkRemoved { name: name.clone() }, 0, None)
-            .and_then(|()| routes.flush());
-        report.record(format!("interface {name}"), removed.map_err(|failure| failure.error));
+        let removed = perform(&mut routes, &Step::LinkRemoved { name: name.clone() });
+        report.record(format!("interface {name}"), removed);
     }
+}
+
+/// Sends one step to the kernel at once.
+fn perform(routes: &mut RouteChannel, step: &Step) -> std::io::Result<()> {
+    let done = routes.queue(step, 0, None).and_then(|()| routes.flush());
+    done.map_err(|failure| failure.error)
 }
 
 fn remove_tables(tag: Tag, report: &mut CleanupReport) {
     let Some(mut channel) = report.check("open a netlink socket", Channel::open(NETLINK_NETFILTER)) else {
         return;
     };
-    for family in [
+    let families = [
         Family::Inet,
         Family::Ip(IpFamily::V4),
         Family::Ip(IpFamily::V6),
         Family::Netdev,
         Family::Bridge,
-    ] {
+    ];
+    for family in families {
         let found = report
             .check("list nftables tables", tables(&mut channel, family))
             .unwrap_or_default();
         for table in found.into_iter().filter(|table| table.starts_with(&tag.table())) {
             let object = format!("nftables table {table}");
-            let removed = commit(
-                &mut channel,
-                &Transaction {
-                    family,
-                    table,
-                    changes: vec![Change::TableRemoved],
-                },
-            );
+            let removal = Transaction {
+                family,
+                table,
+                changes: vec![Change::TableRemoved],
+            };
+            let removed = commit(&mut channel, &removal);
             report.record(object, removed.map_err(|failure| failure.error));
         }
     }
@@ -169,8 +166,7 @@ fn restore_forwarding(exec_root: &Path, family: IpFamily, report: &mut CleanupRe
     let Some(marker) = marker.filter(|marker| marker.exists()) else {
         return;
     };
-    // This channel retires no interfaces, so it needs no group for them.
-    let links = RouteChannel::open(0).and_then(|mut routes| routes.links());
+    let links = RouteChannel::open_without_retiring().and_then(|mut routes| routes.links());
     let Some(links) = report.check("list interfaces", links) else {
         return;
     };

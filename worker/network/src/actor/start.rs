@@ -1,4 +1,5 @@
-//! Starts the network thread, and opens and closes its scopes. Opening a scope adopts what an earlier run left.
+//! Starts the network thread, and opens and closes its scopes. The local *scope* has the networks of standalone
+//! containers, and the swarm scope those of tasks. Opening a scope adopts what an earlier run of the daemon left.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -79,7 +80,8 @@ impl Actor {
     }
 
     fn try_open_local(&mut self, reserved: &[Cidr]) -> Result<(), NetworkError> {
-        self.open(Local, reserved, watch::Sender::default())?;
+        let unwatched_conflicts = watch::Sender::default();
+        self.open(Local, reserved, unwatched_conflicts)?;
         // No service publishes ports in this scope, so the table's whole content is known already.
         self.data_path(Local)?.set_services(&[])?;
         self.apply_known_vips(Local)?;

@@ -1,7 +1,8 @@
 //! Describes the desired contents of the eBPF maps for published ports, and converts them to the `layout` types. Also
 //! interprets the entries that the programs write to the flow table.
 //!
-//! `backends` decides the order in which backend sets are updated. A field named `link` is an interface index.
+//! `backends` decides the order in which backend sets are updated. A field named `link` is an interface index, and one
+//! named `network` is the interface index of an overlay network's bridge.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -66,7 +67,8 @@ const THIS_HOST: [u8; 2] = [0xff; 2];
 impl MeshPort {
     /// Returns `None` for protocols that the programs do not support.
     pub(crate) fn new((family, (protocol, port)): FamilyPort) -> Option<Self> {
-        protocol_byte(protocol).map(|_| Self {
+        let is_supported = protocol_byte(protocol).is_some();
+        is_supported.then_some(Self {
             family,
             protocol,
             port,
@@ -164,6 +166,7 @@ pub(crate) enum PortHalf {
 }
 
 impl BridgeInfo {
+    /// Returns the map value. `closed_ports` are the VXLAN ports, to which containers must not send.
     pub(super) fn value(&self, closed_ports: [u16; 2]) -> layout::MeshBridge {
         let mtu = u16::try_from(self.mtu).unwrap_or(u16::MAX);
         let [subnet, mask] = network_and_mask(self.subnet);
@@ -334,9 +337,8 @@ pub(super) fn verdicts_value(verdicts: &[(Cidr, bool)]) -> layout::Verdicts {
 
 /// Returns the network and mask in network byte order. For IPv6, only ::/0 can be represented.
 fn network_and_mask(subnet: Cidr) -> [[u8; 4]; 2] {
-    let mask = u32::MAX
-        .checked_shl(32 - u32::from(subnet.prefix.min(32)))
-        .unwrap_or_default();
+    let host_bits = 32 - u32::from(subnet.prefix.min(32));
+    let mask = u32::MAX.checked_shl(host_bits).unwrap_or_default();
     match subnet.network().address {
         IpAddr::V4(address) => [address.octets(), mask.to_be_bytes()],
         IpAddr::V6(_) if subnet.prefix == 0 => [[0; 4]; 2],
@@ -427,7 +429,8 @@ impl MeshFlow {
         match (relayed, self.is_reply()) {
             // The other host did the DNAT, so only the client's port is translated here.
             (VIA_OTHER_HOST, true) => {
-                // Here the address is the MAC of the node that forwarded the connection, or zero.
+                // Here the address is the MAC of the node that forwarded the connection, or zero. `asked` identifies
+                // that node by the last two bytes of its MAC.
                 let asked = match address.0 {
                     [0, ..] => THIS_HOST,
                     [_, _, _, _, high, low, ..] => [high, low],

@@ -110,14 +110,13 @@ impl VipPrograms {
 
     fn change(&mut self, change: &TableChange) -> Result<(), MapError> {
         match change {
-            TableChange::Vip(SetChange::Slot { key, task }) => self.slots.insert(
-                key,
-                Slot {
+            TableChange::Vip(SetChange::Slot { key, task }) => {
+                let slot = Slot {
                     key: *key,
                     task: (*task).into(),
-                },
-                0,
-            ),
+                };
+                self.slots.insert(key, slot, 0)
+            }
             TableChange::Vip(SetChange::SlotRemoved(key)) => ignore_missing(self.slots.remove(key)),
             TableChange::Vip(SetChange::Set { key, entry }) => {
                 self.services.insert(Address::from(*key), entry.value(*key), 0)
@@ -272,33 +271,29 @@ fn attach_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
     let cgroup = File::open(cgroup_root()?).map_err(file("open the root of the cgroup tree"))?;
     pin_classifier(&mut object, RESPONDER_PROGRAM, directory)?;
     for name in HOOKS {
-        let failed = |what| move |source| EbpfError::Program { what, name, source };
         let hook: &mut CgroupSockAddr = program(&mut object, name)?;
-        hook.load().map_err(failed("load"))?;
+        hook.load().map_err(program_error("load", name))?;
         // `Single` only means that no flags are passed. BPF links always allow multiple programs, so those of other
         // software stay attached.
         let attached = hook
             .attach(&cgroup, CgroupAttachMode::Single)
-            .map_err(failed("attach"))?;
-        pin_link(hook.take_link(attached).map_err(failed("attach"))?, name, directory)?;
+            .map_err(program_error("attach", name))?;
+        let link = hook.take_link(attached).map_err(program_error("attach", name))?;
+        pin_link(link, name, directory)?;
     }
-    let failed = |what| {
-        move |source| EbpfError::Program {
-            what,
-            name: SOCKET_CREATE_PROGRAM,
-            source,
-        }
-    };
-    let hook: &mut CgroupSock = program(&mut object, SOCKET_CREATE_PROGRAM)?;
-    hook.load().map_err(failed("load"))?;
+    // The same steps for a program of another type.
+    let name = SOCKET_CREATE_PROGRAM;
+    let hook: &mut CgroupSock = program(&mut object, name)?;
+    hook.load().map_err(program_error("load", name))?;
     let attached = hook
         .attach(&cgroup, CgroupAttachMode::Single)
-        .map_err(failed("attach"))?;
-    pin_link(
-        hook.take_link(attached).map_err(failed("attach"))?,
-        SOCKET_CREATE_PROGRAM,
-        directory,
-    )
+        .map_err(program_error("attach", name))?;
+    let link = hook.take_link(attached).map_err(program_error("attach", name))?;
+    pin_link(link, name, directory)
+}
+
+fn program_error(what: &'static str, name: &'static str) -> impl FnOnce(ProgramError) -> EbpfError {
+    move |source| EbpfError::Program { what, name, source }
 }
 
 fn pin_link(link: impl TryInto<FdLink>, name: &str, directory: &Path) -> Result<(), EbpfError> {

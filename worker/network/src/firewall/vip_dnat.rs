@@ -69,14 +69,13 @@ impl VipSets {
 
 /// Returns a transaction that replaces any existing table of this name.
 pub(crate) fn vip_table(resolver: ResolverPorts, vips: &Vips) -> Transaction {
+    // Adding an existing table succeeds but deleting a missing one fails, so add the table before deleting it.
     let mut changes = vec![Change::Table, Change::TableRemoved, Change::Table];
     changes.extend(skeleton());
     changes.extend(resolver_rules(resolver));
-    changes.extend(
-        vip_changes(&Vips::new(), vips)
-            .into_iter()
-            .flat_map(|step| step.changes),
-    );
+    for step in vip_changes(&Vips::new(), vips) {
+        changes.extend(step.changes);
+    }
     transaction(changes)
 }
 
@@ -149,6 +148,7 @@ fn elements_only_in(
 ) {
     let family = IpFamily::of(vip);
     let sets = VipSets::of(family);
+    // The virtual IP's own element depends only on the number of its backends.
     if other_tasks.map(Vec::len) != Some(tasks.len()) {
         let element = Element::new(Key::Address(vip));
         if tasks.is_empty() {
@@ -190,17 +190,29 @@ fn chain_name(family: IpFamily, count: u32) -> String {
 }
 
 fn skeleton() -> Vec<Change> {
-    let base = |name: &str, hook: Hook, priority: i32, is_nat: bool| Change::Chain {
-        name: name.to_owned(),
-        hook: Some(ChainHook { hook, priority, is_nat }),
+    let filter_hook = ChainHook {
+        hook: Hook::Output,
+        priority: -150,
+        is_nat: false,
+    };
+    let nat_hook = ChainHook {
+        hook: Hook::Output,
+        priority: -100,
+        is_nat: true,
     };
     let mut changes = vec![
-        base("refusing", Hook::Output, -150, false),
+        Change::Chain {
+            name: "refusing".to_owned(),
+            hook: Some(filter_hook),
+        },
         Change::Chain {
             name: RESOLVING.to_owned(),
             hook: None,
         },
-        base("opening", Hook::Output, -100, true),
+        Change::Chain {
+            name: "opening".to_owned(),
+            hook: Some(nat_hook),
+        },
         rule(
             "opening",
             vec![Match::Ipv4, to_resolver()],

@@ -211,6 +211,7 @@ impl Channel {
         loop {
             // The kernel fills the datagrams of a dump up to the size of the largest buffer that it has been offered.
             let mut datagram = Vec::with_capacity(RECEIVE_BUFFER);
+            // Peek at the datagram's length first, in case it is larger still.
             let length = self.socket.recv(&mut datagram, MSG_PEEK | MSG_TRUNC)?;
             datagram.clear();
             datagram.reserve(length);
@@ -250,6 +251,7 @@ impl Channel {
         }
     }
 
+    /// Encodes a request at the end of `buffer`, and returns its sequence number.
     fn append<M: NetlinkSerializable>(&mut self, buffer: &mut Vec<u8>, payload: NetlinkPayload<M>, flags: u16) -> u32 {
         self.sequence = self.sequence.wrapping_add(1);
         let mut message = NetlinkMessage::new(Default::default(), payload);
@@ -276,9 +278,9 @@ fn error_codes(datagram: &[u8]) -> impl Iterator<Item = (u32, i32)> {
     const KIND_ERROR: u16 = 2;
     frames(datagram).filter_map(|frame| {
         // The type and the sequence number are in `struct nlmsghdr`. The error code follows that header.
-        let kind = u16::from_ne_bytes(frame.get(4..6)?.try_into().ok()?);
-        let sequence = u32::from_ne_bytes(frame.get(8..12)?.try_into().ok()?);
-        let code = i32::from_ne_bytes(frame.get(16..20)?.try_into().ok()?);
+        let kind = u16::from_ne_bytes(bytes_at(frame, 4)?);
+        let sequence = u32::from_ne_bytes(bytes_at(frame, 8)?);
+        let code = i32::from_ne_bytes(bytes_at(frame, 16)?);
         (kind == KIND_ERROR).then_some((sequence, code))
     })
 }
@@ -288,11 +290,15 @@ fn frames(datagram: &[u8]) -> impl Iterator<Item = &[u8]> {
     const HEADER: usize = 16;
     let mut rest = datagram;
     std::iter::from_fn(move || {
-        let length = u32::from_ne_bytes(rest.get(..4)?.try_into().ok()?) as usize;
+        let length = u32::from_ne_bytes(bytes_at(rest, 0)?) as usize;
         let frame = rest.get(..length).filter(|frame| frame.len() >= HEADER)?;
         rest = rest.get(aligned(length)..).unwrap_or_default();
         Some(frame)
     })
+}
+
+fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
+    bytes.get(offset..)?.first_chunk().copied()
 }
 
 fn aligned(length: usize) -> usize {

@@ -114,23 +114,20 @@ fn flush_family(
     select: impl Fn(Vec<ConntrackAttribute>) -> Option<Vec<Tuple>>,
 ) -> io::Result<usize> {
     let family = query.header.family;
-    let found = channel.dump(query)?;
-    let requests: Vec<NetlinkRequest<NetfilterMessage>> = found
-        .into_iter()
-        .filter_map(|found| match found.inner {
-            NetfilterMessageInner::Conntrack(ConntrackMessage::New(attributes)) => select(attributes),
-            _ => None,
-        })
-        .map(|tuple| NetlinkRequest {
-            message: message(
-                family,
-                ConntrackMessage::Delete(vec![ConntrackAttribute::CtaTupleOrig(tuple)]),
-            ),
+    let mut requests = Vec::new();
+    for entry in channel.dump(query)? {
+        let NetfilterMessageInner::Conntrack(ConntrackMessage::New(attributes)) = entry.inner else {
+            continue;
+        };
+        let Some(tuple) = select(attributes) else { continue };
+        let deletion = ConntrackMessage::Delete(vec![ConntrackAttribute::CtaTupleOrig(tuple)]);
+        requests.push(NetlinkRequest {
+            message: message(family, deletion),
             flags: 0,
-            // The entry has already expired.
+            // The entry may have expired meanwhile.
             tolerated: &[ENOENT],
-        })
-        .collect();
+        });
+    }
     let count = requests.len();
     channel.perform(requests).map_err(|rejection| rejection.error)?;
     Ok(count)

@@ -51,29 +51,9 @@ impl Namespace {
                 Some(namespace) => setns(namespace, CloneFlags::CLONE_NEWNET)?,
                 None => unshare(CloneFlags::CLONE_NEWNET)?,
             }
-            // Defaults for interfaces created later: no automatic IPv6 addresses, no router advertisements, and no
-            // reverse path filter, because routing mesh traffic carries client addresses.
-            for (path, value) in [
-                ("ipv6/conf/default/disable_ipv6", "0"),
-                ("ipv6/conf/default/addr_gen_mode", "1"),
-                ("ipv6/conf/default/accept_ra", "0"),
-                ("ipv4/conf/all/rp_filter", "0"),
-                ("ipv4/conf/default/rp_filter", "0"),
-                ("ipv4/ip_unprivileged_port_start", "0"),
-            ] {
-                match fs::write(settings.join(path), value) {
-                    // A kernel without IPv6 lacks the IPv6 sysctls.
-                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                    _ => {}
-                }
-            }
-            // As in Docker, so that users other than root can ping. A user namespace rejects groups that it does not
-            // map.
-            match fs::write(settings.join("ipv4/ping_group_range"), "0 2147483647") {
-                Err(error) if error.kind() != ErrorKind::InvalidInput => return Err(error),
-                _ => {}
-            }
-            let mut namespace = Self::current(true)?;
+            write_default_sysctls(&settings)?;
+            let mut namespace = Self::current()?;
+            namespace.fresh = true;
             namespace
                 .routes
                 .queue(&Step::LinkUp { name: "lo".to_owned() }, 0, None)
@@ -87,7 +67,7 @@ impl Namespace {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         on_temporary_thread(|| {
             setns(File::open(path)?, CloneFlags::CLONE_NEWNET)?;
-            Self::current(false)
+            Self::current()
         })
     }
 
@@ -104,14 +84,41 @@ impl Namespace {
         })
     }
 
-    /// Opens the calling thread's namespace. See the field `fresh`.
-    fn current(fresh: bool) -> io::Result<Self> {
+    /// Opens the calling thread's namespace.
+    fn current() -> io::Result<Self> {
         Ok(Self {
-            fresh,
+            fresh: false,
             handle: File::open("/proc/thread-self/ns/net")?.into(),
             routes: RouteChannel::open_without_retiring()?,
             firewall: Channel::open(NETLINK_NETFILTER)?,
         })
+    }
+}
+
+/// Sets the sysctls of the calling thread's new namespace. `settings` is the `sys/net` directory of a procfs.
+fn write_default_sysctls(settings: &Path) -> io::Result<()> {
+    // Defaults for interfaces created later: no automatic IPv6 addresses, no router advertisements, and no reverse path
+    // filter, because routing mesh traffic carries client addresses.
+    let defaults = [
+        ("ipv6/conf/default/disable_ipv6", "0"),
+        ("ipv6/conf/default/addr_gen_mode", "1"),
+        ("ipv6/conf/default/accept_ra", "0"),
+        ("ipv4/conf/all/rp_filter", "0"),
+        ("ipv4/conf/default/rp_filter", "0"),
+        ("ipv4/ip_unprivileged_port_start", "0"),
+    ];
+    for (path, value) in defaults {
+        match fs::write(settings.join(path), value) {
+            // A kernel without IPv6 lacks the IPv6 sysctls.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            outcome => outcome?,
+        }
+    }
+    // As in Docker, let users other than root ping.
+    match fs::write(settings.join("ipv4/ping_group_range"), "0 2147483647") {
+        // A user namespace rejects groups that it does not map.
+        Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
+        outcome => outcome,
     }
 }
 

@@ -68,6 +68,7 @@ pub(super) fn reconnect_waiting(namespace: &Path, vips: &BTreeSet<IpAddr>) -> io
     Ok(())
 }
 
+/// Reconnects UDP sockets, and returns the inodes of those that no longer point to an address in `gone`.
 fn reconnect_sockets(
     namespace: &Path,
     sockets: &[&SocketMessage],
@@ -162,7 +163,8 @@ impl SocketMessage {
     /// Builds a request to destroy the socket that this reply describes.
     fn destroy_request(&self, protocol: u8) -> Option<Self> {
         let mut bytes = vec![*self.bytes.first()?, protocol, 0, 0];
-        bytes.extend(u32::MAX.to_ne_bytes());
+        let all_states = u32::MAX;
+        bytes.extend(all_states.to_ne_bytes());
         bytes.extend(self.bytes.get(IDENTITY)?);
         Some(Self {
             kind: SOCK_DESTROY,

@@ -140,7 +140,7 @@ impl Coalescer {
         }
     }
 
-    /// Counts the packet at `range` as the frame's next segment, if it continues the connection. Returns whether it did.
+    /// Counts the packet at `range` as the frame's next segment if it continues the connection. Returns whether it did.
     fn try_merge(&mut self, range: std::ops::Range<usize>) -> bool {
         let Some(flow) = &mut self.flow else { return false };
         let layout = flow.layout;

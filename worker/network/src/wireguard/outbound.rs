@@ -1,4 +1,5 @@
-//! The path from the device to peers: reads, segments, encrypts and sends.
+//! Sends the WireGuard tunnel's outgoing traffic: reads packets from the TAP device, splits GSO packets into segments,
+//! encrypts them, and sends them to the peers.
 //!
 //! There is one thread per device queue. The kernel keeps a connection's packets in one queue, which preserves their
 //! order.
@@ -19,9 +20,9 @@ use crate::netlink::TunQueue;
 pub(super) fn run(context: &TunnelContext, queue: &TunQueue, socket: &TunnelSocket) {
     let mut frame = vec![0; HEADER + PACKET_MAX];
     let mut batch = Batch::new();
-    let wait = TUNNEL_STOP_WAIT.as_millis() as u16;
+    let wait_millis = TUNNEL_STOP_WAIT.as_millis() as u16;
     while !context.is_stopping() {
-        let Ok(is_ready) = queue.wait(wait) else { return };
+        let Ok(is_ready) = queue.wait(wait_millis) else { return };
         if !is_ready {
             continue;
         }

@@ -68,9 +68,10 @@ impl Layout {
     }
 
     /// Parses the entries. `hooks` has the offsets of the INPUT, FORWARD and OUTPUT chains.
-    fn filter(&self, entries: &[u8], hooks @ [input, forward, _]: [usize; 3]) -> Option<LegacyFilter> {
+    fn filter(&self, entries: &[u8], hooks: [usize; 3]) -> Option<LegacyFilter> {
+        let [input_at, forward_at, _] = hooks;
         let mut table = FoundTable {
-            input: vec![input.to_string()],
+            input: vec![input_at.to_string()],
             ..FoundTable::default()
         };
         let mut at = 0;
@@ -78,12 +79,13 @@ impl Layout {
         while at < entries.len() {
             let length = read_u16(entries, at + self.offsets_at + 2)?;
             let entry = entries.get(at..at + length)?;
-            let (head, target) = entry.split_at_checked(read_u16(entry, self.offsets_at)?)?;
+            let target_at = read_u16(entry, self.offsets_at)?;
+            let (head, target) = entry.split_at_checked(target_at)?;
             if hooks.contains(&at) {
                 chain = at;
             }
             at += length;
-            if text(target.get(2..DATA_AT)?) == "ERROR" {
+            if extension_name(target)? == "ERROR" {
                 // An ERROR entry is not a rule. It marks that a user-defined chain starts with the next entry.
                 chain = at;
                 continue;
@@ -95,7 +97,8 @@ impl Layout {
             table.chains.entry(chain.to_string()).or_default().push(rule);
         }
         // The last entry of a built-in chain is its policy.
-        let (policy, rules) = table.chains.get(&forward.to_string())?.split_last()?;
+        let forward_entries = table.chains.get(&forward_at.to_string())?;
+        let (policy, rules) = forward_entries.split_last()?;
         let forward = FoundChain {
             table: format!("{TABLE} of {}", self.module),
             name: "FORWARD".to_owned(),
@@ -109,7 +112,7 @@ impl Layout {
     }
 
     fn verdict(&self, head: &[u8], target: &[u8]) -> Option<FoundVerdict> {
-        Some(match text(target.get(2..DATA_AT)?) {
+        Some(match extension_name(target)? {
             "REJECT" => FoundVerdict::Deny,
             // The standard target has no name. Its data is a negative verdict, or the offset of a chain.
             "" => match i32::from_ne_bytes(array(target, DATA_AT)?) {
@@ -156,14 +159,16 @@ impl Layout {
         }
         let mut matches = head.get(self.matches_at..)?;
         while !matches.is_empty() {
-            let (entry, rest) = matches.split_at_checked(read_u16(matches, 0)?)?;
-            match parse_match(text(entry.get(2..DATA_AT)?), &entry[DATA_AT..]) {
+            let length = read_u16(matches, 0)?;
+            let (extension, later_matches) = matches.split_at_checked(length)?;
+            let name = extension_name(extension)?;
+            match parse_match(name, &extension[DATA_AT..]) {
                 Some(Matched::Always) => {}
                 Some(Matched::Never) => conditions.never = true,
                 Some(Matched::Ports(ports)) if conditions.ports.is_none() => conditions.ports = Some(ports),
                 _ => conditions.unsupported = true,
             }
-            matches = rest;
+            matches = later_matches;
         }
         Some(conditions)
     }
@@ -205,6 +210,11 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
 
 fn read_u16(bytes: &[u8], at: usize) -> Option<usize> {
     array(bytes, at).map(u16::from_ne_bytes).map(usize::from)
+}
+
+/// Returns the name of a match or a target, which follows its two-byte length.
+fn extension_name(extension: &[u8]) -> Option<&str> {
+    extension.get(2..DATA_AT).map(text)
 }
 
 fn text(bytes: &[u8]) -> &str {

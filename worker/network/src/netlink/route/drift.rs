@@ -46,10 +46,8 @@ impl RouteChannel {
     fn read_links(&mut self, snapshot: &mut LinkSnapshot) -> io::Result<BTreeMap<u32, String>> {
         let mut names = BTreeMap::new();
         let mut ports = Vec::new();
-        for message in self
-            .channel
-            .dump(RouteNetlinkMessage::GetLink(LinkMessage::default()))?
-        {
+        let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
+        for message in self.channel.dump(request)? {
             let RouteNetlinkMessage::NewLink(link) = message else {
                 continue;
             };
@@ -84,10 +82,8 @@ impl RouteChannel {
     }
 
     fn read_addresses(&mut self, snapshot: &mut LinkSnapshot, names: &BTreeMap<u32, String>) -> io::Result<()> {
-        for message in self
-            .channel
-            .dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?
-        {
+        let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+        for message in self.channel.dump(request)? {
             let RouteNetlinkMessage::NewAddress(message) = message else {
                 continue;
             };

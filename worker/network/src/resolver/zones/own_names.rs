@@ -102,19 +102,9 @@ impl Zones {
         let name = name.trim_end_matches('.').to_lowercase();
         let alias = name.strip_prefix("tasks.").unwrap_or(&name);
         let full_name = format!("{}{alias}", task.stack_prefix.as_deref().unwrap_or_default());
-        let candidates = on.iter().filter_map(|&network| {
-            let zone = self.swarm.get(&network)?;
-            let services = zone.services.get(alias)?;
-            if !services.iter().any(|service| task.owns(service)) {
-                return None;
-            }
-            Some(Candidate {
-                network,
-                zone,
-                is_service_name: services.contains(&full_name),
-                is_shared: !services.iter().all(|service| task.owns(service)),
-            })
-        });
+        let candidates = on
+            .iter()
+            .filter_map(|&network| self.candidate(network, task, alias, &full_name));
         // A service's name beats an alias, and then a name that is not shared wins.
         let best = candidates.min_by_key(|candidate| (!candidate.is_service_name, candidate.is_shared))?;
         let zone = best.zone;
@@ -134,6 +124,21 @@ impl Zones {
             return zone.find_self(task, *address, name);
         }
         Some(Found::records_only(zone.names.get(name)))
+    }
+
+    /// Returns `None` unless a service of the task's stack has the name `alias` on `network`.
+    fn candidate(&self, network: NetworkId, task: &AskingTask, alias: &str, full_name: &str) -> Option<Candidate<'_>> {
+        let zone = self.swarm.get(&network)?;
+        let services = zone.services.get(alias)?;
+        if !services.iter().any(|service| task.owns(service)) {
+            return None;
+        }
+        Some(Candidate {
+            network,
+            zone,
+            is_service_name: services.iter().any(|service| service == full_name),
+            is_shared: !services.iter().all(|service| task.owns(service)),
+        })
     }
 }
 
