@@ -72,9 +72,8 @@ impl Plugin {
         request: &impl Serialize,
         limit: Duration,
     ) -> Result<T, PluginError> {
-        let name = || self.name.clone();
         let failed = |source| PluginError::Http {
-            name: name(),
+            name: self.name.clone(),
             method,
             source,
         };
@@ -82,19 +81,20 @@ impl Plugin {
         let deadline = Instant::now() + limit;
         let connection = self.connect(deadline).await?;
         let response = timeout_at(deadline, post(connection, self.address.authority(), method, body)).await;
-        let (status, body) = response
-            .map_err(|_| PluginError::TimedOut {
-                name: name(),
-                method,
-                limit,
-            })?
-            .map_err(failed)?;
-        match rejection(status, &body) {
-            Some(reason) => Err(PluginError::Rejected { method, reason }),
-            // Some plugins send no body if they have nothing to say.
-            None => decode_reply(if body.trim_ascii().is_empty() { b"{}" } else { &body })
-                .map_err(|_| PluginError::InvalidResponse { name: name(), method }),
+        let Ok(response) = response else {
+            let name = self.name.clone();
+            return Err(PluginError::TimedOut { name, method, limit });
+        };
+        let (status, reply) = response.map_err(failed)?;
+        if let Some(reason) = rejection(status, &reply) {
+            return Err(PluginError::Rejected { method, reason });
         }
+        // Some plugins send no body if they have nothing to say.
+        let json: &[u8] = if reply.trim_ascii().is_empty() { b"{}" } else { &reply };
+        decode_reply(json).map_err(|_| PluginError::InvalidResponse {
+            name: self.name.clone(),
+            method,
+        })
     }
 
     /// Connects to the plugin. A managed plugin may be starting or restarting, so it is retried for a while. A socket
@@ -193,13 +193,8 @@ async fn post(
     let exchange = async {
         let response = sender.send_request(request).await?;
         let status = response.status().as_u16();
-        Ok((
-            status,
-            Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-                .collect()
-                .await?
-                .to_bytes(),
-        ))
+        let reply = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await?;
+        Ok((status, reply.to_bytes()))
     };
     tokio::pin!(exchange);
     // Drive the connection here, and drop it once the response has arrived.

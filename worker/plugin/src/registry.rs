@@ -122,6 +122,7 @@ impl Plugins {
         let mut state = self.state();
         state.references.retain(|_, counted| counted.strong_count() > 0);
         let known = state.references.entry(short_name(name).to_owned()).or_default();
+        // Share the pointer of the plugin's other users, or create one for its first user.
         let counted = known.upgrade().unwrap_or_default();
         *known = Arc::downgrade(&counted);
         Reference { _counted: counted }
@@ -293,15 +294,14 @@ impl Plugins {
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
-        let enabled = state.managed.values().filter(|plugin| plugin.enabled);
-        let managed = enabled.flat_map(|plugin| {
-            plugin
-                .capabilities
-                .iter()
-                .map(|capability| (*capability, plugin.name.clone()))
-        });
+        let mut drivers = Drivers::new();
+        for plugin in state.managed.values().filter(|plugin| plugin.enabled) {
+            for capability in &plugin.capabilities {
+                drivers.insert((*capability, plugin.name.clone()));
+            }
+        }
         let visible = state.scanned.iter().filter(|(_, name)| state.find(name).is_none());
-        let drivers: Drivers = managed.chain(visible.cloned()).collect();
+        drivers.extend(visible.cloned());
         self.0.drivers.send_if_modified(|known| {
             let has_changed = *known != drivers;
             *known = drivers;

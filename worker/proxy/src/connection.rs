@@ -70,7 +70,9 @@ pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<(
             } else {
                 tls.public
             };
-            let stream = timeout_at(deadline, tls.accept(stream)).await.ok()?.ok()?;
+            let Ok(Ok(stream)) = timeout_at(deadline, tls.accept(stream)).await else {
+                return None;
+            };
             let (_, session) = stream.get_ref();
             let is_http2 = session.alpn_protocol() == Some(b"h2");
             peer.activity.is_http2.store(is_http2, Relaxed);
@@ -91,7 +93,8 @@ pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<(
     Some(())
 }
 
-/// Serves requests until the connection ends. Its errors are not reported, because they concern only its client.
+/// Serves requests until the connection ends. Its errors are not reported, because they concern only its client. The
+/// result is an `Option` only so that `?` can end the connection.
 async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::Receiver<()>) -> Option<()> {
     if peer.activity.is_http2.load(Relaxed) || stream.has_http2_preface().await.ok()? {
         return Box::pin(serve_http2(stream, &peer, closing)).await.ok();

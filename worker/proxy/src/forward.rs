@@ -1,7 +1,11 @@
 //! Sends a request to a task, and passes the response back.
 //!
-//! A request is tried again only if none of it was sent, or if its method is idempotent and it has no body. One that was sent
-//! may have crashed its task, so it goes to another replica only if that task has been stopped or lost.
+//! A request is tried again only if none of it was sent, or if its method is idempotent and it has no body. One that
+//! was sent may have crashed its task, so it goes to another replica only if that task has been stopped or lost.
+//!
+//! During a canary release, a service has two *sides*: the stable version and the canary. The *comparison* assigns each
+//! request to a side, and the request's *observation* reports how it went. An *upstream* is one side's tasks, a *lease*
+//! is one request's use of a task, and a *session* is the value of the cookie that ties a client to a task or a side.
 
 use std::error::Error;
 use std::future::poll_fn;
@@ -111,12 +115,9 @@ impl<'a> Forward<'a> {
         headers::remove(response.headers_mut(), |_| false);
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let (client, offered_protocols) = self.upgrade.ok_or(StatusCode::BAD_GATEWAY)?;
-            lease.backend.drive(tunnel(
-                client,
-                hyper::upgrade::on(&mut response),
-                Arc::clone(&lease.backend),
-                measured.take(),
-            ));
+            let task = hyper::upgrade::on(&mut response);
+            let backend = Arc::clone(&lease.backend);
+            lease.backend.drive(tunnel(client, task, backend, measured.take()));
             headers::set_upgrade(response.headers_mut(), accepted_protocols.unwrap_or(offered_protocols));
         }
         // A session must not get stuck on a canary that fails.
@@ -153,12 +154,11 @@ impl<'a> Forward<'a> {
         }
         if self.rule.options.h2c && self.upgrade.is_none() {
             let host = request.headers_mut().remove(HOST).ok_or(StatusCode::BAD_REQUEST)?;
-            let uri = hyper::http::uri::Builder::from(std::mem::take::<Uri>(request.uri_mut()))
-                .scheme(if self.rule.upstream.trust.is_some() {
-                    "https"
-                } else {
-                    "http"
-                })
+            let uses_tls = self.rule.upstream.trust.is_some();
+            let scheme = if uses_tls { "https" } else { "http" };
+            let target: Uri = std::mem::take(request.uri_mut());
+            let uri = hyper::http::uri::Builder::from(target)
+                .scheme(scheme)
                 .authority(host.as_bytes());
             *request.uri_mut() = uri.build().map_err(|_| StatusCode::BAD_REQUEST)?;
             *request.version_mut() = Version::HTTP_2;
@@ -204,7 +204,8 @@ impl<'a> Forward<'a> {
     fn record_attempt(&mut self, backend: &Backend) {
         if let Some(failed) = self.record.task.replace(Arc::clone(&backend.counters)) {
             failed.add(StatusCode::BAD_GATEWAY, self.record.start.elapsed());
-            failed.add_recent(Instant::now(), true);
+            let is_error = true;
+            failed.add_recent(Instant::now(), is_error);
             self.record.failed.push(failed);
         }
     }
@@ -239,12 +240,14 @@ impl<'a> Forward<'a> {
         let mut unanswered_session: Option<String> = None;
         for attempt in 0..ATTEMPTS_MAX {
             let mut lease = loop {
-                if let Some(lease) = upstream.pick(unanswered_session.as_deref().or(session), &tried, self.thread) {
+                let preferred_session = unanswered_session.as_deref().or(session);
+                if let Some(lease) = upstream.pick(preferred_session, &tried, self.thread) {
                     break lease;
                 }
                 match fallback.take() {
                     Some(stable) => {
-                        Observation::abort(observation, false);
+                        let counts_against_canary = false;
+                        Observation::abort(observation, counts_against_canary);
                         upstream = stable;
                     }
                     None => Box::pin(self.wait_for_task(upstream))
@@ -285,7 +288,8 @@ impl<'a> Forward<'a> {
                         // hyper returns the request if it has sent none of it.
                         let unsent = error.take_message();
                         let status = status_of(error.error());
-                        if unsent.is_none() || !is_reused {
+                        let was_closed_while_idle = is_reused && unsent.is_some();
+                        if !was_closed_while_idle {
                             Observation::abort(observation, status.is_server_error());
                         }
                         if unsent.is_none() {

@@ -116,15 +116,7 @@ pub(crate) fn items(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIt
 
 /// Returns the protocols in `Upgrade`, without those that carry HTTP. Their requests would bypass the routes.
 pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
-    let is_allowed = |protocol: &&str| {
-        let name = protocol
-            .split(['/', ' ', '\t', ';'])
-            .next()
-            .unwrap_or_default()
-            .to_ascii_lowercase();
-        !matches!(name.as_str(), "" | "h2" | "http" | "tls") && !name.starts_with("h2c")
-    };
-    let protocols: Vec<&str> = items(headers, UPGRADE).filter(is_allowed).collect();
+    let protocols: Vec<&str> = items(headers, UPGRADE).filter(|item| may_upgrade_to(item)).collect();
     if protocols.is_empty() {
         None
     } else {
@@ -132,12 +124,19 @@ pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     }
 }
 
+fn may_upgrade_to(protocol: &str) -> bool {
+    let without_version = protocol.split(['/', ' ', '\t', ';']).next().unwrap_or_default();
+    let name = without_version.to_ascii_lowercase();
+    let carries_http = matches!(name.as_str(), "h2" | "http" | "tls") || name.starts_with("h2c");
+    !name.is_empty() && !carries_http
+}
+
 pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, protocols);
 }
 
-/// Removes the hop-by-hop headers, and those that match.
+/// Removes the hop-by-hop headers, and any other for whose lower-case name `matches` returns true.
 pub(crate) fn remove(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
     let is_hop = |name: &str| {
         matches!(
@@ -158,12 +157,9 @@ pub(crate) fn remove(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
         .cloned()
         .collect();
     if !names.is_empty() {
-        // `Connection` names further headers that belong to this hop.
-        names.extend(
-            items(headers, CONNECTION)
-                .filter(|name| *name != "keep-alive")
-                .filter_map(|name| name.parse().ok()),
-        );
+        // `Connection` names further headers that belong to this hop. If it is present, it is in `names` itself.
+        let further = items(headers, CONNECTION).filter(|name| *name != "keep-alive");
+        names.extend(further.filter_map(|name| name.parse::<HeaderName>().ok()));
     }
     for name in names {
         headers.remove(name);
@@ -176,7 +172,7 @@ fn is_separator(character: char) -> bool {
     !character.is_ascii_alphanumeric() && character != '-'
 }
 
-/// Returns whether a task could take this header for a statement by a proxy.
+/// Returns whether a task could trust this header because it assumes that a proxy has set it.
 fn is_forwarding(name: &str) -> bool {
     if name.contains(is_separator) {
         return is_forwarding(&name.replace(is_separator, "-"));

@@ -140,9 +140,8 @@ fn admit(
         && let Err(wait) = limiter.take(matched.origin.address)
     {
         let mut reply = pages.error(StatusCode::TOO_MANY_REQUESTS, None);
-        reply
-            .headers_mut()
-            .insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
+        let wait_seconds = wait.as_secs_f64().ceil() as u64;
+        reply.headers_mut().insert(RETRY_AFTER, wait_seconds.into());
         return Err(reply.into());
     }
     if let Some(target) = &chain.options.redirect_to {
@@ -162,7 +161,8 @@ fn redirect(matched: &Matched<'_>, target: &Redirect, method: &Method) -> Answer
     let (address, fragment) = target.location.split_at(fragment_start);
     let mut location = address.to_owned();
     if target.keeps_path {
-        location.push_str(&matched.normal[matched.rule.route.path.len()..]);
+        let rest_of_path = &matched.normal[matched.rule.route.path.len()..];
+        location.push_str(rest_of_path);
     }
     if location.is_empty() {
         location.push('/');

@@ -1,10 +1,8 @@
-//! Finds the route of a path, and the spelling that its task gets.
+//! Finds the route for a request's path, and decides how the path is spelled when it is forwarded to a task.
 //!
-//! Routes match the normal form, but servers read a path in many ways. No reading of what a task gets may belong to another
-//! route, whose subnets and password the request has not passed.
-//!
-//! The *normal form* is the result of `normalize_path`. The *lenient reading* is what the least strict servers make of
-//! a path.
+//! Routes match the *normal form* of a path, which is the result of `normalize_path`. Servers interpret paths in many
+//! other ways, and the *lenient reading* is what the least strict of them make of one. The task must not be able to
+//! take the path for that of another route, because the request has not passed that route's subnet and password checks.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -71,7 +69,8 @@ fn starts_loosely_with(segments: &[&str], prefix: &str) -> bool {
 /// asks for that.
 pub(crate) fn for_task<'a>(host: &VirtualHost, rule: &Rule, original: &'a str, normal: &'a str) -> Cow<'a, str> {
     let is_safe = original == normal || keeps_route(host, rule, original);
-    let rest = stripped(rule, if is_safe { original } else { normal });
+    let spelling = if is_safe { original } else { normal };
+    let rest = stripped(rule, spelling);
     match rule.new_prefix.as_deref() {
         None | Some("") if rest.is_empty() => "/".into(),
         None | Some("") => rest.into(),
@@ -104,7 +103,7 @@ fn stripped<'a>(rule: &Rule, path: &'a str) -> &'a str {
 /// backslashes, and drop what follows a semicolon in a segment. Segments that are `..` stay in the result.
 fn lenient_reading(path: &str) -> String {
     let mut decoded = path.replace('\\', "/");
-    for (escape, plain) in [
+    let escapes = [
         ("%2B", "+"),
         ("%2E", "."),
         ("%2F", "/"),
@@ -112,7 +111,8 @@ fn lenient_reading(path: &str) -> String {
         ("%3D", "="),
         ("%40", "@"),
         ("%5C", "/"),
-    ] {
+    ];
+    for (escape, plain) in escapes {
         decoded = decoded
             .replace(escape, plain)
             .replace(&escape.to_ascii_lowercase(), plain);

@@ -1,5 +1,8 @@
 //! Finds a request's route and applies its options, in this order: ACME challenges, a pause, allowed subnets, redirects,
 //! authentication, and the size limit. A route with middleware continues in `middleware`.
+//!
+//! A *rule* is a route in the form in which it is matched. While a host is *paused*, its requests are held until the
+//! pause ends. One that cannot be held gets the maintenance page.
 
 use std::borrow::Cow;
 use std::convert::Infallible;
@@ -191,6 +194,7 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     }
     if let Some(pause) = &host.pause {
         let rule = host.rule(&normal).map(|rule| &**rule);
+        // A client outside the allowed subnets is not held, but refused below.
         if rule.is_none_or(|rule| rule.allows(origin.address)) {
             // The request gets throwaway counters, which only name its service in the access log. The 503 responses of
             // a pause therefore raise no alert.
@@ -219,6 +223,7 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     if let Some(chain) = &rule.chain {
         return Exchange::begin(&matched, rule, chain, head).map(Routed::Through);
     }
+    // Apply the allowed subnets and the redirects.
     matched.screen()?;
     matched.rewrite(head)?;
     Ok(Routed::To(Arc::clone(rule)))

@@ -1,5 +1,9 @@
 //! Holds the routes in the form in which requests are matched. Each update builds a new table, which takes over the
 //! connections and counters of the previous one.
+//!
+//! A *record* is a service's or a host's configuration as the managers send it. A *backend* is one port of one task,
+//! and an *upstream* is the backends among which a route balances. A service has one upstream per port and *side*: the
+//! stable version or the canary. A *gauge* measures a service's open requests for autoscaling.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -357,16 +361,16 @@ impl Service {
             for (id, task) in backends {
                 let task_port = task.ports.get(&port).copied().unwrap_or(port);
                 let address = SocketAddr::new(task.address, task_port);
-                current.push(match known.binary_search_by_key(id, |backend| backend.task) {
-                    Ok(index) if known[index].address == address => Arc::clone(&known[index]),
-                    _ => {
-                        let counters = Arc::clone(&self.tasks[&task.name]);
-                        // A new task continues its slot's totals, but is not judged by its predecessor's recent
-                        // requests.
-                        counters.forget_recent();
-                        Backend::new(*id, address, counters)
-                    }
-                });
+                if let Ok(index) = known.binary_search_by_key(id, |backend| backend.task)
+                    && known[index].address == address
+                {
+                    current.push(Arc::clone(&known[index]));
+                    continue;
+                }
+                let counters = Arc::clone(&self.tasks[&task.name]);
+                // A new task continues its slot's totals, but is not judged by its predecessor's recent requests.
+                counters.forget_recent();
+                current.push(Backend::new(*id, address, counters));
             }
             removed.extend(upstream.set(current));
             self.upstreams.insert(key, upstream);
@@ -472,23 +476,22 @@ fn forward_auth(spec: &RouteSpec) -> Option<&ForwardAuth> {
 
 /// Returns the paths on a route's host at which its service has a restriction that the route lacks.
 fn guarded_paths(record: &ServiceRecord, route: &Route, spec: &RouteSpec) -> Vec<String> {
-    let rate_limit = |spec: &RouteSpec| spec.middleware.as_ref()?.rate_limit;
-    let is_stricter = |other: &&Arc<RouteSpec>| {
-        let has_own_subnets = !other.allow.is_empty() && other.allow != spec.allow;
-        let has_own_users = other.basic_auth.is_some() && other.basic_auth != spec.basic_auth;
-        let has_own_sign_in = forward_auth(other).is_some() && forward_auth(other) != forward_auth(spec);
-        let has_own_rate_limit = rate_limit(other).is_some() && rate_limit(other) != rate_limit(spec);
-        has_own_subnets || has_own_users || has_own_sign_in || has_own_rate_limit
-    };
-    let others = record
-        .overrides
-        .iter()
-        .filter(is_stricter)
-        .flat_map(|other| &other.routes);
-    others
-        .filter(|other| other.host == route.host)
-        .map(|other| other.path.clone())
+    let stricter_specs = record.overrides.iter().filter(|other| adds_restriction(other, spec));
+    stricter_specs
+        .flat_map(|stricter| &stricter.routes)
+        .filter(|guarded| guarded.host == route.host)
+        .map(|guarded| guarded.path.clone())
         .collect()
+}
+
+/// Returns whether `other` has a restriction that `base` lacks or sets differently.
+fn adds_restriction(other: &RouteSpec, base: &RouteSpec) -> bool {
+    let rate_limit = |spec: &RouteSpec| spec.middleware.as_ref()?.rate_limit;
+    let has_own_subnets = !other.allow.is_empty() && other.allow != base.allow;
+    let has_own_users = other.basic_auth.is_some() && other.basic_auth != base.basic_auth;
+    let has_own_sign_in = forward_auth(other).is_some() && forward_auth(other) != forward_auth(base);
+    let has_own_rate_limit = rate_limit(other).is_some() && rate_limit(other) != rate_limit(base);
+    has_own_subnets || has_own_users || has_own_sign_in || has_own_rate_limit
 }
 
 fn certified_key(pem: &[u8]) -> Option<Arc<CertifiedKey>> {

@@ -41,7 +41,7 @@ pub(crate) struct Upstream {
     pub(crate) trust: Option<Arc<Trust>>,
     /// Rotates the backend that wins a tie.
     turn: AtomicUsize,
-    /// The backends that were removed last, as long as there are no others.
+    /// While the upstream has no backends: those that it had last.
     leaving: Mutex<Vec<Arc<Backend>>>,
     pub(crate) changed: Notify,
 }
@@ -54,7 +54,7 @@ impl Upstream {
         })
     }
 
-    /// Replaces the backends, and returns those that were removed.
+    /// Replaces the backends, and returns those that were removed. `backends` must be sorted by task ID.
     pub(crate) fn set(&self, backends: Vec<Arc<Backend>>) -> Vec<Arc<Backend>> {
         let mut removed = Vec::clone(&self.backends.load());
         removed.retain(|old| {
@@ -295,6 +295,7 @@ impl Lease {
         None
     }
 
+    /// Opens a new connection, with TLS if `trust` is set. `limit` is the timeout of the TCP connect alone.
     pub(crate) async fn connect(
         &self,
         trust: Option<&Trust>,
@@ -307,8 +308,8 @@ impl Lease {
             return self.handshake(stream, is_http2).await;
         };
         let secured = Box::pin(trust.connect(stream, self.backend.address, is_http2));
-        self.handshake(timeout(TASK_HANDSHAKE_TIME, secured).await??, is_http2)
-            .await
+        let tls_stream = timeout(TASK_HANDSHAKE_TIME, secured).await??;
+        self.handshake(tls_stream, is_http2).await
     }
 
     async fn handshake(
