@@ -1,4 +1,5 @@
-//! Copies an image directory into an empty volume, preserving owners, modes, times, links and xattrs.
+//! Copies an image directory into an empty volume, preserving owners, modes, symlinks, xattrs and the times of regular
+//! files.
 //!
 //! The image is read through a detached overlay mount that no other process sees and that disappears when its
 //! descriptor is closed. Paths are resolved within that mount, so symlinks in the image cannot escape it.
@@ -139,8 +140,9 @@ fn copy_metadata(from: &Path, to: &Path, metadata: &fs::Metadata) -> io::Result<
         return Ok(());
     }
     fs::set_permissions(to, fs::Permissions::from_mode(metadata.mode() & 0o7777))?;
-    for name in xattr::list(from)?.filter(|name| !name.as_encoded_bytes().starts_with(b"trusted.overlay.")) {
-        if let Some(value) = xattr::get(from, &name)? {
+    for name in xattr::list(from)? {
+        let belongs_to_overlayfs = name.as_encoded_bytes().starts_with(b"trusted.overlay.");
+        if !belongs_to_overlayfs && let Some(value) = xattr::get(from, &name)? {
             match xattr::set(to, &name, &value) {
                 // Keep the file even if the filesystem does not support xattrs.
                 Err(error) if error.raw_os_error() == Some(Errno::OPNOTSUPP.raw_os_error()) => {}

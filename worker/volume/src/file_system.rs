@@ -68,16 +68,7 @@ impl FileSystem {
         let Some(host_of_device) = host_of_device else {
             return Ok((self.device.clone(), self.data.clone()));
         };
-        let resolve_option = |word: &str| match word.split_once('=') {
-            Some((name @ ("addr" | "ip"), host)) => Ok(format!("{name}={}", resolve_host(host)?)),
-            _ => Ok(word.to_owned()),
-        };
-        let data = self
-            .data
-            .split(',')
-            .map(resolve_option)
-            .collect::<io::Result<Vec<String>>>()?
-            .join(",");
+        let data = resolve_address_options(&self.data)?;
         // If the options have an address, the kernel uses that and needs none for the device's host.
         let is_address = |word: &str| word.starts_with("addr=") || word.starts_with("ip=");
         if host_of_device.is_empty() || self.data.split(',').any(is_address) {
@@ -90,6 +81,18 @@ impl FileSystem {
         }
         Ok((self.device.clone(), format!("addr={address},{data}")))
     }
+}
+
+/// Replaces the host names in the `addr` and `ip` options of comma-separated mount data with addresses.
+fn resolve_address_options(data: &str) -> io::Result<String> {
+    let mut options = Vec::new();
+    for option in data.split(',') {
+        match option.split_once('=') {
+            Some((name @ ("addr" | "ip"), host)) => options.push(format!("{name}={}", resolve_host(host)?)),
+            _ => options.push(option.to_owned()),
+        }
+    }
+    Ok(options.join(","))
 }
 
 /// Resolves a host name, preferring IPv4 as dockerd does.

@@ -66,14 +66,11 @@ impl Volumes {
             usage.containers.insert(container.clone());
             Arc::clone(&usage.lock)
         };
-        let mounted = timeout(limit, async {
-            self.mount_on_thread(spec, lock.lock_owned().await).await
-        });
-        let timed_out = |_| {
+        let mounting = async { self.mount_on_thread(spec, lock.lock_owned().await).await };
+        let outcome = timeout(limit, mounting).await.unwrap_or_else(|_elapsed| {
             let reason = format!("timed out after {limit:?}; check that its server is responding");
             Err(self.failed_mount(&volume, io::Error::new(io::ErrorKind::TimedOut, reason)))
-        };
-        let outcome = mounted.await.unwrap_or_else(timed_out);
+        });
         if outcome.is_err() {
             self.release(&container);
         }
@@ -243,22 +240,24 @@ pub(super) fn populate_mounted(data: &Path, spec: &MountSpec, read_only: bool) -
         return Ok(());
     };
     let destination = descriptor_path(&directory);
-    match &spec.content {
-        Some((layers, target)) if !read_only && check_empty(&destination)? => {
-            let populated = copy::populate_shared(&destination, layers, target);
-            populated.map_err(|error| VolumeError::Populate {
-                name: spec.volume.clone(),
-                source: Box::new(error),
-            })
-        }
-        _ => Ok(()),
+    let Some((layers, target)) = &spec.content else {
+        return Ok(());
+    };
+    if read_only || !check_empty(&destination)? {
+        return Ok(());
     }
+    copy::populate_shared(&destination, layers, target).map_err(|error| VolumeError::Populate {
+        name: spec.volume.clone(),
+        source: Box::new(error),
+    })
 }
 
 /// Returns the volumes under `root` that appear in the mount table.
 fn volumes_in(mounts: &[MountEntry], root: &Path) -> BTreeSet<String> {
     let volume = |mount: &MountEntry| {
-        let (name, rest) = mount.point.strip_prefix(root).ok()?.to_str()?.split_once('/')?;
+        // A volume is mounted at `ROOT/NAME/_data`.
+        let relative = mount.point.strip_prefix(root).ok()?;
+        let (name, rest) = relative.to_str()?.split_once('/')?;
         (rest == DATA).then(|| name.to_owned())
     };
     mounts.iter().filter_map(volume).collect()

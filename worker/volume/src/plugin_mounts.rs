@@ -1,11 +1,11 @@
 //! Mounts and unmounts the volumes of plugins. The mount ID that the plugin sees is the container's ID.
 //!
+//! Each mount of a volume for a container has a *link*: a symbolic link to the plugin's mount point (see
+//! `plugin_records`).
+//!
 //! A link is written before `Mount` is sent, and removed after `Unmount` was answered, so every mount is undone, even
 //! after a crash, a reboot or a timeout. Unmounting happens in the background: no container waits for it. A mount that
 //! has stopped responding blocks every access to it, so the daemon touches it only on threads of its own.
-//!
-//! The *link* is a symbolic link for one volume and one container, which points to the plugin's mount point (see
-//! `plugin_records`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -138,14 +138,9 @@ impl Volumes {
         // Write a dangling link first, so that the mount is undone even if the daemon dies during the call.
         set_link(&link, None).await?;
         let failed = |source| VolumeError::plugin("error while mounting volume", &volume.name, source);
-        match plugin
-            .call::<Mounted>(
-                MOUNT,
-                &json!({ "Name": key.volume, "ID": key.container }),
-                PLUGIN_ATTACH_TIMEOUT,
-            )
-            .await
-        {
+        let request = json!({ "Name": key.volume, "ID": key.container });
+        let response = plugin.call::<Mounted>(MOUNT, &request, PLUGIN_ATTACH_TIMEOUT).await;
+        match response {
             Ok(Mounted { mountpoint }) if mountpoint.is_absolute() => {
                 let target = checked_host_path(plugin, &mountpoint, &key.volume).await?;
                 set_link(&link, Some(target)).await?;
@@ -179,7 +174,8 @@ impl Volumes {
             let data = link.clone();
             let work = move || {
                 let _lock = lock;
-                populate_mounted(&data, &spec, false)
+                let read_only = false;
+                populate_mounted(&data, &spec, read_only)
             };
             on_thread(work)
                 .await
@@ -264,7 +260,8 @@ impl Volumes {
         if let Some(volume) = self.plugin_volume(&key.volume)?
             && link.is_symlink()
         {
-            unmount(&self.lookup(&volume.driver).await?, key, &link).await?;
+            let plugin = self.lookup(&volume.driver).await?;
+            unmount(&plugin, key, &link).await?;
         }
         Ok(true)
     }

@@ -89,21 +89,10 @@ impl Volumes {
         if name.is_empty() || self.is_local(name)? {
             return Ok(None);
         }
-        let ask = |driver: String| async move {
-            let asked = async { find(&self.lookup(&driver).await?, name).await };
-            match within(PLUGIN_SEARCH_TIMEOUT, &driver, GET, asked).await {
-                Ok(found) => Ok(found.map(|_| driver)),
-                Err(error) if is_no_volume_plugin(&error) => Ok(None),
-                Err(error) => Err(VolumeError::Undecided {
-                    name: name.to_owned(),
-                    driver,
-                    source: Box::new(error),
-                }),
-            }
-        };
         let drivers = self.shared.plugins.candidates(Capability::Volume);
+        let searches = drivers.into_iter().map(|driver| self.search_plugin(driver, name));
         let mut outcome = Ok(None);
-        for answer in join_all(drivers.into_iter().map(ask)).await {
+        for answer in join_all(searches).await {
             match answer {
                 Ok(None) => {}
                 Ok(Some(driver)) => return Ok(Some(driver)),
@@ -111,6 +100,21 @@ impl Volumes {
             }
         }
         outcome
+    }
+
+    /// Asks one plugin for a volume. Returns `driver` if the plugin has it.
+    async fn search_plugin(&self, driver: String, name: &str) -> Result<Option<String>, VolumeError> {
+        let asked = async { find(&self.lookup(&driver).await?, name).await };
+        let answer = within(PLUGIN_SEARCH_TIMEOUT, &driver, GET, asked).await;
+        match answer {
+            Ok(found) => Ok(found.map(|_| driver)),
+            Err(error) if is_no_volume_plugin(&error) => Ok(None),
+            Err(error) => Err(VolumeError::Undecided {
+                name: name.to_owned(),
+                driver,
+                source: Box::new(error),
+            }),
+        }
     }
 
     /// Creates a volume in a plugin, unless the plugin has it, and records it. An empty name is replaced by a random one.
@@ -188,12 +192,8 @@ impl Volumes {
             self.record(volume.clone()).await?;
             self.notify(name, "create");
         }
-        Ok(view(
-            &plugin,
-            volume,
-            reported.unwrap_or_default(),
-            self.is_global(&plugin).await,
-        ))
+        let is_global = self.is_global(&plugin).await;
+        Ok(view(&plugin, volume, reported.unwrap_or_default(), is_global))
     }
 
     /// Asks the plugin about a volume. Returns `None` if no plugin has it.
@@ -225,32 +225,37 @@ impl Volumes {
                 .or_default()
                 .push(volume);
         }
-        let ask = |(driver, recorded): (String, Vec<PluginVolume>)| async move {
-            let listed = within(
-                PLUGIN_SURVEY_TIMEOUT,
-                &driver,
-                LIST,
-                self.list_one(&driver, &recorded, used),
-            )
-            .await;
-            match listed {
-                Ok(views) => (views, None),
-                Err(error) if recorded.is_empty() && is_no_volume_plugin(&error) => (Vec::new(), None),
-                Err(error) => {
-                    let warning = format!("the volumes of plugin {driver} may be incomplete: {}", chain(&error));
-                    (recorded.into_iter().map(recorded_view).collect(), Some(warning))
-                }
-            }
-        };
+        let listings = drivers
+            .into_iter()
+            .map(|(driver, recorded)| self.list_or_warn(driver, recorded, used));
         let mut all_views = Vec::new();
         let mut warnings = Vec::new();
-        for (views, warning) in join_all(drivers.into_iter().map(ask)).await {
+        for (views, warning) in join_all(listings).await {
             all_views.extend(views);
             if let Some(warning) = warning {
                 warnings.push(warning);
             }
         }
         (all_views, warnings)
+    }
+
+    /// Lists one plugin's volumes within a time limit. If that fails, returns its `recorded` volumes and a warning.
+    async fn list_or_warn(
+        &self,
+        driver: String,
+        recorded: Vec<PluginVolume>,
+        used: &BTreeSet<String>,
+    ) -> (Vec<PluginVolumeView>, Option<String>) {
+        let listing = self.list_one(&driver, &recorded, used);
+        let answer = within(PLUGIN_SURVEY_TIMEOUT, &driver, LIST, listing).await;
+        match answer {
+            Ok(views) => (views, None),
+            Err(error) if recorded.is_empty() && is_no_volume_plugin(&error) => (Vec::new(), None),
+            Err(error) => {
+                let warning = format!("the volumes of plugin {driver} may be incomplete: {}", chain(&error));
+                (recorded.into_iter().map(recorded_view).collect(), Some(warning))
+            }
+        }
     }
 
     /// Lists one plugin's volumes. A recorded volume that the plugin omits is forgotten if it is unused and `Get` does
@@ -320,10 +325,8 @@ impl Volumes {
             }
         }
         let plugin = self.lookup(driver).await?;
-        let Err(error) = plugin
-            .call::<IgnoredAny>(REMOVE, &json!({ "Name": name }), PLUGIN_DETACH_TIMEOUT)
-            .await
-        else {
+        let request = json!({ "Name": name });
+        let Err(error) = plugin.call::<IgnoredAny>(REMOVE, &request, PLUGIN_DETACH_TIMEOUT).await else {
             return Ok(());
         };
         if matches!(error, PluginError::Rejected { .. }) {
@@ -346,7 +349,8 @@ impl Volumes {
         // Nothing is sent: the channel closes when the removal has ended.
         let (done, finished) = mpsc::sync_channel::<()>(0);
         runtime.spawn(boxed(async move {
-            if let Err(error) = volumes.remove_from_plugin(&volume.name, &volume.driver, false).await {
+            let force = false;
+            if let Err(error) = volumes.remove_from_plugin(&volume.name, &volume.driver, force).await {
                 tracing::warn!(
                     volume = volume.name,
                     error = chain(&error),
@@ -452,10 +456,8 @@ pub(super) async fn within<T>(
 /// Looks a volume up in its plugin. Returns `None` only if it is certain that the plugin lacks the volume. The protocol
 /// has no status for that, so an error from `Get` counts only if `List` succeeds and omits the volume.
 async fn find(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
-    let error = match plugin
-        .call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT)
-        .await
-    {
+    let request = json!({ "Name": name });
+    let error = match plugin.call::<Response>(GET, &request, PLUGIN_ATTACH_TIMEOUT).await {
         Ok(response) => return Ok(response.volume),
         Err(error) => error,
     };
@@ -489,10 +491,8 @@ fn is_no_volume_plugin(error: &VolumeError) -> bool {
 /// Like [`find`], but takes any error from the plugin for a missing volume. That is safe before `Create`, which the plugin
 /// can refuse, and after a `List` that omitted the volume.
 async fn get(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
-    match plugin
-        .call::<Response>(GET, &json!({ "Name": name }), PLUGIN_ATTACH_TIMEOUT)
-        .await
-    {
+    let request = json!({ "Name": name });
+    match plugin.call::<Response>(GET, &request, PLUGIN_ATTACH_TIMEOUT).await {
         Ok(response) => Ok(response.volume),
         Err(PluginError::Rejected { .. }) => Ok(None),
         Err(error) => Err(VolumeError::plugin("get", name, error)),

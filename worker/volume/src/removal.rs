@@ -82,11 +82,9 @@ impl Volumes {
 
     /// Deletes what interrupted removals have left.
     pub(super) fn finish_removals(&self) -> Result<(), VolumeError> {
-        for name in self
-            .names()?
-            .into_iter()
-            .filter(|name| name.starts_with(REMOVED_PREFIX))
-        {
+        let mut leftovers = self.names()?;
+        leftovers.retain(|name| name.starts_with(REMOVED_PREFIX));
+        for name in leftovers {
             let path = self.root().join(name);
             if let Err(error) = remove_tree(&path) {
                 tracing::warn!(path = %path.display(), %error, "failed to finish removing a volume");

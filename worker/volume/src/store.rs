@@ -1,4 +1,7 @@
 //! On-disk volume store: one directory per volume, with `volume.json` next to the data.
+//!
+//! To *populate* an empty volume is to copy into it what the container's image has at the mount's target, as Docker
+//! does. The copy is made in `_data.new` and then renamed or moved into `_data`.
 
 use std::fs::{self, DirBuilder};
 use std::os::fd::OwnedFd;
@@ -448,7 +451,8 @@ fn populate(directory: &Path, content: Option<ImageContent<'_>>, is_new: bool) -
         let staging = copy_to_staging(directory, &data, content)?;
         // A new volume's data directory is simply replaced by the copy, which is crash-safe. An existing one may
         // already be bind-mounted and must stay, so the copy is marked as ready and its entries are moved in below.
-        fs::rename(&staging, if is_new { &data } else { &ready }).map_err(failed)?;
+        let destination = if is_new { &data } else { &ready };
+        fs::rename(&staging, destination).map_err(failed)?;
     }
     if ready.exists() {
         move_staged_entries(&ready, &data).map_err(failed)?;
@@ -464,9 +468,11 @@ fn populate_subpath(directory: &Path, subpath: &str, content: ImageContent<'_>) 
     let failed = |error| VolumeError::file("populate", directory.join(DATA).join(subpath), error);
     let destination = descriptor_path(&opened);
     // The destination's inode number is in the name, so that an interrupted move resumes into the same subdirectory.
-    let ready = directory.join(format!("{READY}-{}", fs::metadata(&destination).map_err(failed)?.ino()));
+    let inode = fs::metadata(&destination).map_err(failed)?.ino();
+    let ready = directory.join(format!("{READY}-{inode}"));
     if !ready.exists() && is_empty(&destination).map_err(failed)? {
-        fs::rename(copy_to_staging(directory, &destination, content)?, &ready).map_err(failed)?;
+        let staging = copy_to_staging(directory, &destination, content)?;
+        fs::rename(staging, &ready).map_err(failed)?;
     }
     if ready.exists() {
         move_staged_entries(&ready, &destination).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Applies a request's edits to a volume.
+//! Applies a request's edits to the files of a volume. Paths are relative to the volume, and `""` is its root.
 //!
 //! Everything that can fail for lack of space, or because of what the volume holds, comes before the first change. The
 //! changes are made under the store's lock of names. A move takes that lock to block the volume's use, and a restore
@@ -43,7 +43,9 @@ impl EditTurns {
             .finished
             .wait_timeout_while(edited, EDIT_TURN_TIMEOUT, |edited| edited.contains(volume));
         let (mut edited, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        if !edited.insert(volume.to_owned()) {
+        // After a timeout, the volume is still in the set.
+        let is_free = edited.insert(volume.to_owned());
+        if !is_free {
             return Err(FilesError::Busy(volume.to_owned()));
         }
         Ok(Turn { turns: self, volume })
@@ -147,7 +149,8 @@ fn apply(volume: &Tree, staging: &Tree, step: &Step<'_>) -> Result<(), FilesErro
         Action::RemoveDirectory => rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR),
         Action::Overwrite { staged, new } => {
             let source = open_file(staging, &staged.to_string(), OFlags::RDONLY)?;
-            return overwrite(&open_file(volume, path, OFlags::WRONLY)?, &source, new).map_err(failed);
+            let target = open_file(volume, path, OFlags::WRONLY)?;
+            return overwrite(&target, &source, new).map_err(failed);
         }
         Action::SetAttributes { new } => {
             let directory = volume.open_directory(path).map_err(|error| failed(error.into()))?;

@@ -3,6 +3,8 @@
 //! The staging directory is normally beside the volumes, where no container sees it and the next daemon deletes it. A
 //! rename cannot cross file systems, so for a volume on a disk of its own, the staging directory is inside the volume.
 //! A service can change it there, so it is trusted no more than the rest of the volume.
+//!
+//! In errors, the path `""` stands for the volume's root.
 
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Read, Write};
@@ -33,19 +35,20 @@ impl Staging {
     /// Creates the staging directory: at `outside`, an unused path beside the volumes, or else inside the volume.
     /// `data` is the path of the volume's data. `volume` is that directory opened, and must outlive the result.
     pub(super) fn create(volume: &Tree, data: &Path, outside: PathBuf) -> Result<Self, FilesError> {
-        let create = || {
-            let path = if is_on_same_mount(data, &outside)? {
-                outside
-            } else {
-                descriptor_path(volume).join(INNER_NAME)
-            };
-            remove_tree(&path)?;
-            DirBuilder::new().mode(0o700).create(&path)?;
-            let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            let tree = Tree::from(rustix::fs::open(&path, flags, Mode::empty())?);
-            io::Result::Ok(Self { path, tree })
+        Self::try_create(volume, data, outside).map_err(|error| FilesError::file("prepare the edits of", "", error))
+    }
+
+    fn try_create(volume: &Tree, data: &Path, outside: PathBuf) -> io::Result<Self> {
+        let path = if is_on_same_mount(data, &outside)? {
+            outside
+        } else {
+            descriptor_path(volume).join(INNER_NAME)
         };
-        create().map_err(|error| FilesError::file("prepare the edits of", "", error))
+        remove_tree(&path)?;
+        DirBuilder::new().mode(0o700).create(&path)?;
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let tree = Tree::from(rustix::fs::open(&path, flags, Mode::empty())?);
+        Ok(Self { path, tree })
     }
 
     /// Stages the new entry of each edit under the edit's index, durably. `contents` must hold exactly the new files.
