@@ -4,6 +4,8 @@
 //! directories. A series is the backups of the same data: each has a `series-ID` tag for the identity of each volume.
 //! Retention applies only to the scheduled backups of one series and one swarm, so the backups of a new, empty database
 //! or of a restore drill never displace others.
+//!
+//! In `job.wait(…)??`, the first error is the job's cancellation, and the second is that of the awaited command.
 
 use std::fs::{self, File};
 use std::io::{Seek, Write};
@@ -88,8 +90,8 @@ pub(super) fn verify(job: &Job) -> Result<(), StepError> {
         )));
     }
     // The size is only for progress. `stats` fails for some damage, which the check then describes better.
-    job.progress
-        .restart(stats(job, &restic, "--mode=raw-data").unwrap_or_default().bytes);
+    let size = stats(job, &restic, "--mode=raw-data").unwrap_or_default();
+    job.progress.restart(size.bytes);
     // No lock is needed, because the managers run no backup meanwhile. With one, a stale lock of a dead host would be
     // reported as damage.
     let check = restic.command(&["check", "--read-data", "--no-lock"]);
@@ -105,11 +107,8 @@ fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError>
         #[serde(default)]
         total_file_count: u64,
     }
-    let output = job.wait(restic.run(
-        restic.command(&["stats", "--json", "--no-lock", selection]),
-        RESTIC_STALL,
-        drop,
-    ))??;
+    let command = restic.command(&["stats", "--json", "--no-lock", selection]);
+    let output = job.wait(restic.run(command, RESTIC_STALL, drop))??;
     let stats: Stats = serde_json::from_str(&output)?;
     Ok(Size {
         bytes: stats.total_size,
@@ -170,13 +169,9 @@ impl Destination for Vec<Receiver> {
 impl Backup<'_> {
     /// Backs up the state of the manager in this daemon.
     fn of_swarm(&self) -> Result<DataJobSuccess, StepError> {
-        let export = self
-            .job
-            .resources
-            .swarm_state
-            .0
-            .get()
-            .ok_or_else(|| StepError("the manager is starting".to_owned()))?;
+        let Some(export) = self.job.resources.swarm_state.0.get() else {
+            return Err(StepError("the manager is starting".to_owned()));
+        };
         let time = shoal_engine::events::now();
         let (cluster, state) = self.job.wait(export())?.map_err(StepError)?;
         let mut success = DataJobSuccess::default();
@@ -213,10 +208,8 @@ impl Backup<'_> {
             success.warn(&format!("a restore would be refused: {reason}"));
         }
         let mut trees = source.snapshotters(&workspace.path)?;
-        check_space(
-            &workspace.path,
-            trees.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?,
-        )?;
+        let needed: Size = trees.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?;
+        check_space(&workspace.path, needed)?;
         let directory = workspace.path.join("snapshot");
         let snapshot = Replica::open(directory.clone())?;
         let mut receivers = job
@@ -225,7 +218,9 @@ impl Backup<'_> {
             .map(|tree| Receiver::with_margin(snapshot.tree(tree.name())))
             .collect::<Result<Vec<_>, _>>()?;
         let (taken, time) = source.take(job, &mut trees, &mut receivers)?;
-        drop((trees, commands));
+        drop(trees);
+        // The data is captured, so the slot's other snapshots may now run their commands.
+        drop(commands);
         fs::write(
             directory.join(Replica::MANIFEST),
             serde_json::to_vec_pretty(&source.manifest)?,
@@ -297,16 +292,15 @@ impl Backup<'_> {
         // A leader of an earlier release names no swarm, and marks no backup as scheduled.
         if !swarm.is_empty() {
             tags.push(history::swarm_tag(swarm));
-            tags.push(if self.is_scheduled { SCHEDULED } else { MANUAL }.to_owned());
+            let origin = if self.is_scheduled { SCHEDULED } else { MANUAL };
+            tags.push(origin.to_owned());
         }
         let has_retention = self.is_scheduled && !keep.is_empty();
         // If the data has shrunk, exempt the previous backup from retention. This comes before the upload, so that a
         // crash in between cannot leave the larger backup unprotected.
         if has_retention && let Some(larger_backup) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
-            self.job.wait(
-                self.restic
-                    .query(&["tag", "--remove", SCHEDULED, "--add", KEPT, &larger_backup.id]),
-            )??;
+            let retag: &[&str] = &["tag", "--remove", SCHEDULED, "--add", KEPT, &larger_backup.id];
+            self.job.wait(self.restic.query(retag))??;
             success.warn("the data has shrunk to half or less, so retention keeps the backup before this one for good");
         }
         let time = upload.time;

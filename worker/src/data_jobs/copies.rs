@@ -34,10 +34,10 @@ pub(super) struct Manifest {
 impl Manifest {
     /// Returns `None` if the copy is incomplete.
     pub(super) fn of(replica: &Replica) -> io::Result<Option<Self>> {
-        Ok(replica
-            .manifest()?
-            .map(|bytes| serde_json::from_slice(&bytes))
-            .transpose()?)
+        let Some(bytes) = replica.manifest()? else {
+            return Ok(None);
+        };
+        Ok(Some(serde_json::from_slice(&bytes)?))
     }
 
     pub(super) fn volume(&self, name: &str) -> Option<&VolumeDefinition> {
@@ -75,7 +75,7 @@ impl Copies {
             let lock = File::open(&path)?;
             match lock.try_lock() {
                 // The previous holder may have deleted the directory, so the path must still lead to the locked inode.
-                Ok(()) if path.metadata().ok().map(|metadata| metadata.ino()) == Some(lock.metadata()?.ino()) => {
+                Ok(()) if leads_to(&path, &lock)? => {
                     return Ok(LockedDirectory { path, lock });
                 }
                 Ok(()) | Err(TryLockError::WouldBlock) => std::thread::sleep(DIRECTORY_LOCK_POLL),
@@ -98,17 +98,13 @@ impl Copies {
 
     /// Deletes the snapshots of an earlier daemon in the background.
     pub(super) fn remove_leftovers(&self) {
-        for name in self
-            .names()
-            .into_iter()
-            .filter(|name| name.starts_with(Self::WORKSPACE))
-        {
+        let mut workspaces = self.names();
+        workspaces.retain(|name| name.starts_with(Self::WORKSPACE));
+        for name in workspaces {
             let copies = self.clone();
             std::thread::spawn(move || {
-                if let Err(error) = copies
-                    .lock(&name, &CancellationToken::new())
-                    .and_then(LockedDirectory::remove)
-                {
+                let locked = copies.lock(&name, &CancellationToken::new());
+                if let Err(error) = locked.and_then(LockedDirectory::remove) {
                     tracing::warn!(name, %error, "failed to remove an old snapshot");
                 }
             });
@@ -193,7 +189,8 @@ impl LockedDirectory {
         self.lock.sync_all()?;
         if let Ok(links) = fs::read_dir(self.staged()) {
             for link in links {
-                remove_tree(&link?.path().read_link()?)?;
+                let staged_tree = link?.path().read_link()?;
+                remove_tree(&staged_tree)?;
             }
         }
 
@@ -204,6 +201,12 @@ impl LockedDirectory {
         self.clear()?;
         fs::remove_dir(&self.path)
     }
+}
+
+/// Returns whether `path` exists, and has the inode of the open `file`.
+fn leads_to(path: &Path, file: &File) -> io::Result<bool> {
+    let inode_at_path = path.metadata().ok().map(|metadata| metadata.ino());
+    Ok(inode_at_path == Some(file.metadata()?.ino()))
 }
 
 /// Adds a path to an error.

@@ -90,8 +90,8 @@ pub(super) fn prepare(job: &Job, copy: &LockedDirectory, trees: &[Tree]) -> Resu
 /// Ensures that a tree can be renamed to its destination. If an empty probe directory cannot be renamed there, the
 /// destination is on another file system. The tree is then copied next to it, and a symlink in the copy records where.
 fn stage(job: &Job, copy: &LockedDirectory, data: &Path, destination: &Path) -> Result<(), StepError> {
-    let staging =
-        destination.with_added_extension(format!("shoal-{}", copy.path.file_name().unwrap_or_default().display()));
+    let copy_name = copy.path.file_name().unwrap_or_default();
+    let staging = destination.with_added_extension(format!("shoal-{}", copy_name.display()));
     let link = copy.staged().join(data.file_name().unwrap_or_default());
     let probe = copy.path.join("probe");
     for directory in [destination.parent().unwrap_or(destination), &copy.staged(), &probe] {
@@ -102,6 +102,7 @@ fn stage(job: &Job, copy: &LockedDirectory, data: &Path, destination: &Path) -> 
     match fs::rename(&probe, &staging) {
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
             std::os::unix::fs::symlink(&staging, &link)?;
+            // Make both the symlink and its directory durable.
             link.ancestors().take(2).try_for_each(sync_parent)?;
             Ok(copy_tree(data, &staging, &job.progress)?)
         }
@@ -138,22 +139,27 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
                 job.volumes().replace(&volume, &data, suffix)?;
             }
             Tree::Directory { path, .. } => {
-                let path = resolve(Path::new(path));
-                // If the path is a symlink, a crash between the two renames below leaves it dangling. `resolve` cannot
-                // follow it then, so follow it here.
-                let path = match path.read_link() {
-                    Ok(target) => path.with_file_name("").join(target),
-                    Err(_) => path,
-                };
-                if path.exists() {
-                    rename_aside(&path, &path.with_added_extension(suffix)).map_err(at(&path))?;
-                }
-                fs::rename(&data, &path)
-                    .and_then(|()| sync_parent(&path))
-                    .map_err(at(&path))?;
+                replace_directory(Path::new(path), &data, suffix)?;
             }
         }
     }
+    Ok(())
+}
+
+/// Renames `data` to `destination`, and keeps what was there under a name with `suffix`.
+fn replace_directory(destination: &Path, data: &Path, suffix: &str) -> Result<(), StepError> {
+    let resolved = resolve(destination);
+    // If the destination is a symlink, a crash between the two renames below leaves it dangling. `resolve` cannot
+    // follow it then, so follow it here, relative to its directory.
+    let path = match resolved.read_link() {
+        Ok(target) => resolved.with_file_name("").join(target),
+        Err(_) => resolved,
+    };
+    if path.exists() {
+        rename_aside(&path, &path.with_added_extension(suffix)).map_err(at(&path))?;
+    }
+    fs::rename(data, &path).map_err(at(&path))?;
+    sync_parent(&path).map_err(at(&path))?;
     Ok(())
 }
 

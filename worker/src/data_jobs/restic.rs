@@ -119,18 +119,7 @@ impl Restic {
         stall: Duration,
         report: impl Fn(Transferred),
     ) -> Result<String, Failure> {
-        let mut child = command.spawn().map_err(|error| {
-            let is_missing = error.kind() == io::ErrorKind::NotFound;
-            let reason = if is_missing {
-                "restic is not installed: install it, such as with apt install restic".to_owned()
-            } else {
-                format!("failed to run restic: {error}")
-            };
-            Failure {
-                reason,
-                output: String::new(),
-            }
-        })?;
+        let mut child = command.spawn().map_err(spawn_failure)?;
         let mut output = VecDeque::new();
         let mut errors = VecDeque::new();
         let stdout = read_lines(child.stdout.take(), &mut output);
@@ -206,16 +195,29 @@ impl Restic {
         }
         let mut args = vec!["snapshots", "--json", "--no-lock", "--tag", TAG];
         args.extend(subjects.iter().flat_map(|subject| ["--host", subject]));
-        let listed: Vec<Listed> = serde_json::from_str(&self.query(&args).await?)?;
+        let output = self.query(&args).await?;
+        let snapshots: Vec<Listed> = serde_json::from_str(&output)?;
         let entry = |backup: Listed| BackupEntry {
             id: backup.short_id,
             time: Timestamp(backup.time.unix_timestamp_nanos() as i64),
             subject: backup.hostname,
             tags: backup.tags,
         };
-        let mut entries: Vec<BackupEntry> = listed.into_iter().map(entry).collect();
+        let mut entries: Vec<BackupEntry> = snapshots.into_iter().map(entry).collect();
         entries.sort_by_key(|entry| entry.time);
         Ok(entries)
+    }
+}
+
+fn spawn_failure(error: io::Error) -> Failure {
+    let reason = if error.kind() == io::ErrorKind::NotFound {
+        "restic is not installed: install it, such as with apt install restic".to_owned()
+    } else {
+        format!("failed to run restic: {error}")
+    };
+    Failure {
+        reason,
+        output: String::new(),
     }
 }
 

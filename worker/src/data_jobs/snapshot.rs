@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use shoal_engine::{ContainerRecord, MountPoint, Owner};
+use shoal_engine::{ContainerRecord, ContainerView, MountPoint, Owner};
 use shoal_proto::model::{DataIdentities, DataIdentity, DataJobSuccess, SnapshotOptions, Timestamp, Tree, VolumeFault};
 use shoal_transfer::{LIVE_PASSES_MAX, Sink, Size, Snapshotter, TransferError, check_space};
 use shoal_volume::Volumes;
@@ -89,9 +89,12 @@ impl Source {
     /// Creates a snapshotter for each tree, with its own directory in `workspace`.
     pub(super) fn snapshotters(&self, workspace: &Path) -> Result<Vec<Snapshotter>, StepError> {
         check_space(workspace, Size::default())?;
-        let create =
-            |(index, root): (usize, &PathBuf)| Ok(Snapshotter::new(root.clone(), workspace.join(index.to_string()))?);
-        self.roots.iter().enumerate().map(create).collect()
+        let mut snapshotters = Vec::new();
+        for (index, root) in self.roots.iter().enumerate() {
+            let directory = workspace.join(index.to_string());
+            snapshotters.push(Snapshotter::new(root.clone(), directory)?);
+        }
+        Ok(snapshotters)
     }
 
     /// Takes a snapshot and sends it to `to`. Returns the job's result, and the instant that the snapshot shows.
@@ -123,11 +126,9 @@ impl Source {
         // Unlike `job.wait`, this wait cannot be cancelled. The containers would then stay frozen for all of
         // `max_freeze`.
         let runtime = tokio::runtime::Handle::current();
-        let frozen = runtime.block_on(
-            job.resources
-                .engine
-                .freeze(move |record| record.mounts.iter().any(&writes_to_trees), max_freeze),
-        )?;
+        let engine = &job.resources.engine;
+        let freezing = engine.freeze(move |record| record.mounts.iter().any(&writes_to_trees), max_freeze);
+        let frozen = runtime.block_on(freezing)?;
         let time = shoal_engine::events::now();
         let captured = trees.iter_mut().try_for_each(|tree| tree.capture(&job.progress));
         // Thaw the containers even if the capture has failed.
@@ -154,14 +155,7 @@ impl Source {
 
     /// Returns a warning if the slot's newest container writes to a directory that the snapshot does not hold.
     fn left_out(&self, job: &Job) -> Option<String> {
-        let prefix = format!("{}.", job.assignment.subject);
-        let mut tasks = job
-            .resources
-            .engine
-            .list()
-            .into_iter()
-            .filter(|view| view.record.owner == Owner::Client);
-        let task = tasks.find(|view| view.record.name.starts_with(&prefix))?;
+        let task = slot_containers(job).into_iter().next()?;
         let is_held = |mount: &MountPoint| self.roots.iter().any(|root| is_inside(job.volumes(), mount, root));
         // A tmpfs has no source, and a bind mount may be of a socket.
         let has_data = |mount: &MountPoint| mount.writable && (mount.name.is_some() || mount.source.is_dir());
@@ -173,6 +167,14 @@ impl Source {
         let targets = mounts.map(|mount| mount.target.as_str()).collect();
         SnapshotOptions::left_out_warning(&job.assignment.snapshot.skipped, targets)
     }
+}
+
+/// Returns the containers of the slot's tasks, newest first. Their names are `SERVICE.SLOT.ID`.
+fn slot_containers(job: &Job) -> Vec<ContainerView> {
+    let prefix = format!("{}.", job.assignment.subject);
+    let mut containers = job.resources.engine.list();
+    containers.retain(|view| view.record.owner == Owner::Client && view.record.name.starts_with(&prefix));
+    containers
 }
 
 /// Fails unless this host has the data that the managers expect. That includes volumes that the job no longer copies.
@@ -232,17 +234,9 @@ pub(super) fn run_commands(job: &Job) -> Result<CommandsRun, StepError> {
     }
     let name = format!("{}commands-{}", Copies::WORKSPACE, job.assignment.subject);
     let lock = Arc::new(CommandLock(job.resources.copies.lock(&name, &job.cancel)?));
-    let prefix = format!("{}.", job.assignment.subject);
     for command in &job.assignment.snapshot.commands {
-        // Take the slot's oldest running task, because a newer one with the same prefix may be a one-off task. The
-        // engine lists the newest container first.
-        let mut tasks = job
-            .resources
-            .engine
-            .list()
-            .into_iter()
-            .filter(|view| view.record.owner == Owner::Client);
-        let Some(task) = tasks.rfind(|view| view.state.is_running() && view.record.name.starts_with(&prefix)) else {
+        // Take the slot's oldest running task, because a newer one may be a one-off task.
+        let Some(task) = slot_containers(job).into_iter().rfind(|view| view.state.is_running()) else {
             return Ok(CommandsRun::Skipped);
         };
         check_command_allowed(job, &task.record)?;
@@ -305,8 +299,9 @@ fn overlaps(volumes: &Volumes, mount: &MountPoint, root: &Path) -> bool {
         return false;
     };
     let copies = resolve(&volumes.copies_directory());
-    // The directory of the copies lies in that of the volumes.
-    let is_root_a_volume = root.starts_with(copies.with_file_name(""));
+    // The parent of the copies' directory holds all volumes.
+    let volumes_directory = copies.with_file_name("");
+    let is_root_a_volume = root.starts_with(volumes_directory);
     let contains_all_volumes = copies.starts_with(&source);
     let is_for_monitoring = source == Path::new("/") || (is_root_a_volume && contains_all_volumes);
     let contains_root = root.starts_with(&source) && !is_for_monitoring;

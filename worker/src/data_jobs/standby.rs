@@ -1,5 +1,8 @@
 //! Sends snapshots to a standby copy, and receives them as the peer service `standby`.
 //!
+//! A *standby copy* is a copy of a service slot's volumes and directories (its *trees*) on another node, kept for a
+//! failover. A snapshot is sent in *passes*, each with the changes since the previous one.
+//!
 //! The sender opens with an [`Offer`]. The receiver replies whether it will send its index: the listing and block
 //! hashes of its copy, which the sender needs unless it remembers the snapshot that the copy holds. The receiver then
 //! reads the passes, and replies again once they are on disk.
@@ -196,20 +199,22 @@ impl Handler for Receiver {
             stream,
             cancel: job.cancel.clone(),
         });
-        let _gone = spawn_blocking(move || {
-            let mut received = job.received.lock().unwrap_or_else(PoisonError::into_inner);
-            let result = match received.clone() {
-                Some(earlier) => Err(earlier),
-                None => receive(&job, &offer, &mut stream).map_err(|StepError(reason)| reason),
-            };
-            *received = Some(match &result {
-                Ok(()) => "the snapshot has been received before".to_owned(),
-                Err(reason) => reason.clone(),
-            });
-            stream.send(&result)
-        })
-        .await;
+        let _gone = spawn_blocking(move || receive_once(&job, &offer, &mut stream)).await;
     }
+}
+
+/// Receives the snapshot on the job's first connection, and replies with the outcome. Later connections are refused.
+fn receive_once(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> std::io::Result<()> {
+    let mut reason_to_refuse = job.received.lock().unwrap_or_else(PoisonError::into_inner);
+    let result = match reason_to_refuse.clone() {
+        Some(reason) => Err(reason),
+        None => receive(job, offer, stream).map_err(|StepError(reason)| reason),
+    };
+    *reason_to_refuse = Some(match &result {
+        Ok(()) => "the snapshot has been received before".to_owned(),
+        Err(reason) => reason.clone(),
+    });
+    stream.send(&result)
 }
 
 /// Checks an offer against the job and the existing copy, and then receives the snapshot into that copy.

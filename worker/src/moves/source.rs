@@ -1,6 +1,10 @@
-//! Implements the source's side of a move's transfer, and handles the requests of the peer service `move`. The parent
-//! module defines the terms.
+//! Implements the source's side of a move's transfer, and handles the requests of the peer service `move`.
+//!
+//! A *move* takes its *subject*, a standalone container or a set of volumes, from the source node to the target node.
+//! The data is a list of directory *trees*. *Live passes* copy them while the subject runs. The subject is then
+//! *fenced*, so that it can no longer run here, and the *final pass* copies the rest.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use shoal_boxed_async::boxed_async;
@@ -131,20 +135,10 @@ impl Mover {
         let manifest = engine.moves().describe_move(self.content(&assignment.subject)).await?;
         let trees = engine.moves().move_sources(id, &manifest).await?;
         let mut senders: Vec<Sender> = trees.iter().cloned().map(Sender::new).collect();
-        let sizes = blocking(move || {
-            let mut sizes = Vec::new();
-            for tree in &trees {
-                let size = measure(tree)?;
-                sizes.push(TreeSize {
-                    bytes: size.bytes,
-                    files: size.entries,
-                });
-            }
-            Ok(sizes)
-        });
+        let sizes = blocking(move || tree_sizes(&trees)).await?;
         let offer = Offer {
             manifest: manifest.clone(),
-            sizes: sizes.await?,
+            sizes,
             can_resume: true,
         };
         connection.send(&Reply::Ok(offer)).await?;
@@ -155,12 +149,13 @@ impl Mover {
                         .await?;
                     continue;
                 }
+                // The target has an older copy of the data, and sends an index of it.
                 Command::Resume => {
                     let read = connection.copy(move |stream| {
                         let mut input = std::io::BufReader::new(stream);
-                        senders
-                            .iter_mut()
-                            .try_for_each(|sender| sender.read_index(&mut input))?;
+                        for sender in &mut senders {
+                            sender.read_index(&mut input)?;
+                        }
                         Ok(senders)
                     });
                     (connection, senders) = read.await?;
@@ -185,9 +180,9 @@ impl Mover {
             connection.send(&Reply::Ok(())).await?;
             let copy = connection.copy(move |stream| {
                 let progress = Progress::default();
-                senders
-                    .iter_mut()
-                    .try_for_each(|sender| sender.send(stream, pass, &progress).map(drop))?;
+                for sender in &mut senders {
+                    sender.send(stream, pass, &progress)?;
+                }
                 Ok(senders)
             });
             (connection, senders) = copy.await?;
@@ -263,6 +258,18 @@ impl Transfer {
             .clone();
         outcome.unwrap_or(Ok(())).map_err(StepError)
     }
+}
+
+fn tree_sizes(trees: &[PathBuf]) -> Result<Vec<TreeSize>, StepError> {
+    let mut sizes = Vec::new();
+    for tree in trees {
+        let size = measure(tree)?;
+        sizes.push(TreeSize {
+            bytes: size.bytes,
+            files: size.entries,
+        });
+    }
+    Ok(sizes)
 }
 
 async fn refuse(stream: &mut Stream, reason: &str) -> std::io::Result<()> {

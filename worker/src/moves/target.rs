@@ -1,5 +1,9 @@
 //! Implements the target's side of a move's transfer: checks that the subject fits, fetches its images, and receives
-//! the passes. The parent module defines the terms.
+//! the passes.
+//!
+//! A *move* takes its *subject*, a standalone container or a set of volumes, from the source node to the target node.
+//! The data is a list of directory *trees*. *Live passes* copy them while the subject runs, and the *final pass* copies
+//! the rest after it has stopped. If this node has a standby copy of the volumes, it *seeds* the trees from that first.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -216,12 +220,8 @@ impl Mover {
         for name in configurations.filter(|name| !name.is_empty()) {
             self.parts.networks.find(name)?;
         }
-        Ok(self
-            .parts
-            .engine
-            .moves()
-            .check_requirements(host_requirements(&task.task.spec)?)
-            .await?)
+        let requirements = host_requirements(&task.task.spec)?;
+        Ok(self.parts.engine.moves().check_requirements(requirements).await?)
     }
 
     /// Asks the source for an image that is pinned by digest. If the image is still missing or is not pinned, pulls it

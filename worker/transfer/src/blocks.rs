@@ -57,7 +57,8 @@ pub(crate) fn split(file: &File, size: u64, block_size: u64) -> io::Result<Vec<B
     while offset < size {
         let hole_start = seek_within_size(SeekFrom::Hole(offset))?;
         while offset < hole_start {
-            let end = hole_start.min((offset / block_size + 1) * block_size);
+            let next_boundary = (offset / block_size + 1) * block_size;
+            let end = hole_start.min(next_boundary);
             blocks.push(Block {
                 offset,
                 length: (end - offset) as u32,
@@ -73,33 +74,35 @@ pub(crate) fn split(file: &File, size: u64, block_size: u64) -> io::Result<Vec<B
 /// Sets the hash of each block whose data equals that of the block at the same offset in `sent_blocks`, which the
 /// receiver already has. The other blocks keep `None`, and must be sent. A large file is hashed on several threads.
 pub(crate) fn mark_unchanged(file: &File, blocks: &mut [Block], sent_blocks: &[Block]) -> io::Result<()> {
-    let compare = |part: &mut [Block]| {
-        let mut buffer = Vec::new();
-        for block in part {
-            let Ok(index) = sent_blocks.binary_search_by_key(&block.offset, |old| old.offset) else {
-                continue;
-            };
-            block.read(file, &mut buffer)?;
-            block.hash = sent_blocks[index].hash.filter(|old| *old == hash(&buffer));
-        }
-        Ok(())
-    };
     if blocks.len().min(sent_blocks.len()) < 2 * BLOCKS_PER_THREAD_MIN {
-        return compare(blocks);
+        return compare_hashes(file, blocks, sent_blocks);
     }
-    let threads = std::thread::available_parallelism()
+    let thread_count = std::thread::available_parallelism()
         .map_or(1, NonZero::get)
         .min(HASH_THREADS_MAX);
-    let blocks_per_thread = blocks.len().div_ceil(threads).max(BLOCKS_PER_THREAD_MIN);
+    let blocks_per_thread = blocks.len().div_ceil(thread_count).max(BLOCKS_PER_THREAD_MIN);
     std::thread::scope(|scope| {
         let threads: Vec<_> = blocks
             .chunks_mut(blocks_per_thread)
-            .map(|part| scope.spawn(|| compare(part)))
+            .map(|part| scope.spawn(move || compare_hashes(file, part, sent_blocks)))
             .collect();
         threads
             .into_iter()
             .try_for_each(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
+}
+
+/// Does the work of [`mark_unchanged`] on the calling thread.
+fn compare_hashes(file: &File, blocks: &mut [Block], sent_blocks: &[Block]) -> io::Result<()> {
+    let mut buffer = Vec::new();
+    for block in blocks {
+        let Ok(index) = sent_blocks.binary_search_by_key(&block.offset, |old| old.offset) else {
+            continue;
+        };
+        block.read(file, &mut buffer)?;
+        block.hash = sent_blocks[index].hash.filter(|old| *old == hash(&buffer));
+    }
+    Ok(())
 }
 
 /// Returns the holes of a file in which the receiver still has data. `blocks` is the file as it is now, and
@@ -132,7 +135,9 @@ pub(crate) fn clone_file(file: &File, original: &File) -> io::Result<()> {
     if cloned != Err(Errno::INVAL) || fstat(file)?.st_blocks > 0 {
         return Ok(cloned?);
     }
-    let flags = (ioctl_getflags(file)? - IFlags::NOCOW) | (ioctl_getflags(original)? & IFlags::NOCOW);
+    let other_flags = ioctl_getflags(file)? - IFlags::NOCOW;
+    let nocow_flag = ioctl_getflags(original)? & IFlags::NOCOW;
+    let flags = other_flags | nocow_flag;
     let size = file.metadata()?.len();
     file.set_len(0)?;
     let cloned = ioctl_setflags(file, flags).and_then(|()| ioctl_ficlone(file, original));

@@ -88,7 +88,9 @@ impl std::iter::Sum for Size {
 /// # Errors
 /// Fails if the tree cannot be read, or has too many entries to be copied.
 pub fn measure(root: &Path) -> io::Result<Size> {
-    Ok(size(&list(&Root::open(root)?, Pass::Live, 0)?))
+    let root = Root::open(root)?;
+    let listing = list(&root, Pass::Live, 0)?;
+    Ok(size(&listing))
 }
 
 pub(crate) fn size(listing: &[Entry]) -> Size {
@@ -229,14 +231,14 @@ fn mark_hard_links(listing: &mut [Entry]) {
 /// precision of their times, so only whole seconds count.
 pub(crate) fn fingerprint(listing: &[Entry]) -> Hash {
     let mut hasher = blake3::Hasher::new();
-    for Entry {
-        path,
-        kind,
-        attributes,
-        size,
-        ..
-    } in listing
-    {
+    for entry in listing {
+        let Entry {
+            path,
+            kind,
+            attributes,
+            size,
+            ..
+        } = entry;
         let Attributes {
             uid,
             gid,

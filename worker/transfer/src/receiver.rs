@@ -1,4 +1,5 @@
-//! The receiving side: applies a sender's messages to a directory that nothing else uses.
+//! Receives a directory tree: applies a sender's messages to a directory that nothing else uses. The tree arrives in
+//! *passes*, each with the changes since the previous one. The *final* pass ends with a fingerprint to verify the copy.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{DirBuilder, File};
@@ -111,10 +112,8 @@ impl Receiver {
         };
         self.sync_all()?;
         let mut reply = Vec::new();
-        Message::Synced {
-            is_identical: received.is_some(),
-        }
-        .write(&mut reply)?;
+        let is_identical = received.is_some();
+        Message::Synced { is_identical }.write(&mut reply)?;
         stream
             .write_all(&reply)
             .and_then(|()| stream.flush())
@@ -152,10 +151,11 @@ impl Receiver {
             (Message::Data { offset, .. }, Some((path, file))) => file.write_all_at(data, offset).at(path)?,
             (Message::End { fingerprint }, _) => {
                 self.open = None;
-                if let Some(expected) = fingerprint
-                    && listing::fingerprint(&listing::list(&self.root, Pass::Final, self.entries)?) != expected
-                {
-                    return Err(TransferError::Mismatch);
+                if let Some(expected) = fingerprint {
+                    let received = listing::list(&self.root, Pass::Final, self.entries)?;
+                    if listing::fingerprint(&received) != expected {
+                        return Err(TransferError::Mismatch);
+                    }
                 }
             }
             (Message::Hole { .. } | Message::Data { .. } | Message::Index { .. } | Message::Synced { .. }, _) => {

@@ -1,11 +1,11 @@
-//! A copy of several trees that changes only from one complete snapshot to the next.
+//! Maintains a copy of several directory trees that changes only from one complete snapshot to the next.
 //!
-//! `data/TREE` holds the trees, and `manifest.json` marks them as complete. A further snapshot is written to
-//! `journal.new/ROUND/TREE`, and committed by renaming that directory to `journal`. Each pass is then applied, synced and
-//! deleted in turn, so that after a crash at most one is applied twice.
+//! A snapshot arrives in *rounds*. A round has one *pass* for every tree, with that tree's changes.
 //!
-//! A snapshot arrives in *rounds*, each with one pass for every tree. The first snapshot needs no journal, because
-//! there is no complete copy to protect yet.
+//! `data/TREE` holds the trees, and `manifest.json` marks them as complete. The first snapshot is written there
+//! directly, because there is no complete copy to protect yet. A later one is written to `journal.new/ROUND/TREE`, and
+//! committed by renaming `journal.new` to `journal`. Each pass is then applied, synced and deleted in turn, so that
+//! after a crash at most one is applied twice.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -166,12 +166,10 @@ impl Replica {
         }
         for round in children(&journal)?.iter().filter(|path| !path.ends_with(MANIFEST)) {
             for pass in children(round)? {
-                let mut receiver =
-                    Receiver::resume(&self.directory.join(DATA).join(pass.file_name().unwrap_or_default()))?;
-                let applied = apply(
-                    &mut BufReader::with_capacity(BUFFER_BYTES, File::open(&pass)?),
-                    &mut receiver,
-                );
+                let tree_name = pass.file_name().unwrap_or_default();
+                let mut receiver = Receiver::resume(&self.directory.join(DATA).join(tree_name))?;
+                let file = File::open(&pass)?;
+                let applied = apply(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut receiver);
                 if applied.as_ref().is_err_and(is_foreign_change) {
                     // Something else has changed the copy. It is incomplete until the next snapshot has repaired it.
                     remove_tree(&self.directory.join(MANIFEST))?;

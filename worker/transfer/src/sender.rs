@@ -1,4 +1,5 @@
-//! The sending side: compares the tree with what earlier passes sent, and sends the difference.
+//! Sends a directory tree in *passes*. Each pass compares the tree with what earlier passes sent, and sends the
+//! difference. The tree may change during a *live* pass, but not during the *final* one.
 //!
 //! A file is read again if its change time (ctime) differs. A write through a memory mapping updates that time only if
 //! the page was clean, so a live pass syncs the changed files after it has listed the tree and before it reads them. A
@@ -110,7 +111,8 @@ impl Sender {
     ) -> Result<Summary, TransferError> {
         let mut output = BufWriter::with_capacity(BUFFER_BYTES, &mut *stream);
         let reading = Reading::of(pass);
-        let summary = self.write_pass(self.scan(pass)?, reading, &mut Sink::Stream(&mut output), progress)?;
+        let scan = self.scan(pass)?;
+        let summary = self.write_pass(scan, reading, &mut Sink::Stream(&mut output), progress)?;
         output.flush().map_err(TransferError::Connection)?;
         drop(output);
         match Message::read(stream)? {
@@ -124,12 +126,12 @@ impl Sender {
     /// Learns what the receiver already has. The stream should be buffered.
     pub fn read_index(&mut self, stream: &mut impl Read) -> Result<(), TransferError> {
         let invalid = Err(TransferError::Protocol("expected the index of a tree"));
-        let Message::Index {
-            block_size: block_size @ BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX,
-        } = Message::read(stream)?
-        else {
+        let Message::Index { block_size } = Message::read(stream)? else {
             return invalid;
         };
+        if !(BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX).contains(&block_size) {
+            return invalid;
+        }
         *self = Self {
             block_size,
             ..Self::new(self.root.clone())
@@ -272,6 +274,7 @@ impl Sender {
             let old = self.find_sent(entry);
             let needs_data = self.needs_data(entry, old);
             touched[index] |= needs_data || old.is_none_or(|old| self.sent[old].attributes != entry.attributes);
+            // Only the root has no parent, and it always exists.
             if old.is_none()
                 && let Some(parent) = parent_of(entry)
             {
