@@ -58,6 +58,7 @@ pub fn check_container(
     confinement: &Confinement,
     container: &ContainerRecord,
 ) -> Result<(), String> {
+    // `covers` is false for the generated names of anonymous volumes.
     let mut named_volumes = container
         .mounts
         .iter()
@@ -69,10 +70,8 @@ pub fn check_container(
 /// Fails if a host path leads through a symlink. A task that once mounted the path's parent may have left one there, to
 /// reach a path that is not allowed. `/etc/localtime` is exempt, because it is normally a symlink.
 pub(crate) fn check_path(path: &str) -> Result<(), String> {
-    match Path::new(path)
-        .ancestors()
-        .find(|part| part.is_symlink() && *part != Path::new("/etc/localtime"))
-    {
+    let is_forbidden_link = |part: &&Path| part.is_symlink() && *part != Path::new("/etc/localtime");
+    match Path::new(path).ancestors().find(is_forbidden_link) {
         Some(link) => Err(format!(
             "{} is a symlink: a deployer's service must mount the real path",
             link.display()

@@ -156,6 +156,7 @@ impl HistorySampler {
         }
     }
 
+    /// Reads all counters. `elapsed` is the time since the previous reading.
     async fn read(&self, elapsed: Duration) -> Reading {
         let at = now();
         let memory = HostMemory::read().unwrap_or_default();
@@ -286,9 +287,10 @@ impl HistorySampler {
 
 /// Returns the time until the first multiple of the period that is more than [`SAMPLE_GAP`] away.
 fn time_until_next_sample() -> Duration {
-    let time = now().since(Timestamp(0));
-    let next = ((time + SAMPLE_GAP).as_secs() / SAMPLE_SECONDS + 1) * SAMPLE_SECONDS;
-    Duration::from_secs(next).saturating_sub(time)
+    let unix_time = now().since(Timestamp(0));
+    let earliest_seconds = (unix_time + SAMPLE_GAP).as_secs();
+    let next_period = earliest_seconds / SAMPLE_SECONDS + 1;
+    Duration::from_secs(next_period * SAMPLE_SECONDS).saturating_sub(unix_time)
 }
 
 fn lock(recorder: &Mutex<Recorder>) -> MutexGuard<'_, Recorder> {

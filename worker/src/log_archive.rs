@@ -81,10 +81,15 @@ impl LogArchive {
     /// Returns the name of the task of each archived file.
     pub(crate) async fn names(&self) -> Vec<String> {
         let files = self.blocking("list the kept logs", Self::files).await;
-        files
-            .iter()
-            .filter_map(|file| Some(file.file_name().to_str()?.rsplit_once(".log")?.0.to_owned()))
-            .collect()
+        let mut names = Vec::new();
+        for file in files {
+            if let Some(file_name) = file.file_name().to_str()
+                && let Some((task, _rotation)) = file_name.rsplit_once(".log")
+            {
+                names.push(task.to_owned());
+            }
+        }
+        names
     }
 
     /// Returns the stack of the task `name`. It is empty if there was none, or it was not recorded.
@@ -209,8 +214,10 @@ impl LogArchive {
         let Ok(disk) = rustix::fs::statvfs(&self.directory) else {
             return 0;
         };
-        let wanted = (disk.f_blocks * disk.f_frsize / 100 * LOG_ARCHIVE_FREE_PERCENT).min(LOG_ARCHIVE_FREE_BYTES);
-        wanted.saturating_sub(disk.f_bavail * disk.f_frsize)
+        let total_bytes = disk.f_blocks * disk.f_frsize;
+        let free_bytes = disk.f_bavail * disk.f_frsize;
+        let wanted_bytes = (total_bytes / 100 * LOG_ARCHIVE_FREE_PERCENT).min(LOG_ARCHIVE_FREE_BYTES);
+        wanted_bytes.saturating_sub(free_bytes)
     }
 
     /// Deletes the expired files, and then the oldest ones until the archive fits its size limit and at least
@@ -219,8 +226,8 @@ impl LogArchive {
         let mut files = Vec::new();
         for file in self.files()? {
             let metadata = file.metadata()?;
-            let expiry =
-                SystemTime::UNIX_EPOCH + Duration::from_secs(metadata.ctime().unsigned_abs()) + self.retention.age;
+            let archived_at = SystemTime::UNIX_EPOCH + Duration::from_secs(metadata.ctime().unsigned_abs());
+            let expiry = archived_at + self.retention.age;
             let bytes = metadata.len().next_multiple_of(DISK_BLOCK_BYTES);
             files.push(ArchivedFile {
                 can_fit: bytes <= self.retention.bytes,

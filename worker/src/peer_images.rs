@@ -64,11 +64,6 @@ impl PeerImages {
         peer: &ImagePeer,
         progress: mpsc::Sender<Progress>,
     ) -> Result<ImageId, FetchError> {
-        let failure = |message: String| Failure {
-            message,
-            kind: FailureKind::Temporary,
-        };
-        let failed = |message: String| FetchError::Failed(failure(message));
         let reference = Reference::parse(image).map_err(|error| failed(chain(&error)))?;
         let digest = reference
             .digest()
@@ -81,7 +76,7 @@ impl PeerImages {
             return Ok(id);
         }
         let connected = self.peers.connect(peer.node, &peer.address, SERVICE).await;
-        let mut stream = connected.map_err(|error| FetchError::Unreachable(failure(chain(&error))))?;
+        let mut stream = connected.map_err(|error| FetchError::Unreachable(temporary_failure(chain(&error))))?;
         let request = async {
             stream.send(digest.as_str()).await?;
             stream.receive::<Refusal>().await
@@ -106,6 +101,18 @@ impl PeerImages {
     }
 }
 
+fn temporary_failure(message: String) -> Failure {
+    Failure {
+        message,
+        kind: FailureKind::Temporary,
+    }
+}
+
+fn failed(message: String) -> FetchError {
+    FetchError::Failed(temporary_failure(message))
+}
+
+/// The side of the service that sends images.
 struct ImageService {
     store: ImageStore,
     grants: watch::Receiver<BTreeSet<ImageGrant>>,

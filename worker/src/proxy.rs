@@ -206,11 +206,16 @@ impl ProxySupervisor {
                     // Outside a call, the proxy only ever writes to ask for a sample.
                     tag = next_tag(&mut self.channel) => match tag {
                         Ok(_) => self.urgent.notify_one(),
-                        Err(_) => break self.abandon_proxy("it has exited"),
+                        Err(_) => {
+                            self.abandon_proxy("it has exited");
+                            break;
+                        }
                     },
                     Some((request, reply)) = self.queries.recv() => {
                         let was_open = self.channel.is_some();
-                        drop(reply.send(self.call(&request).await.map_err(|error| error.to_string())));
+                        let outcome = self.call(&request).await;
+                        drop(reply.send(outcome.map_err(|error| error.to_string())));
+                        // If the call has given the proxy up, start its replacement at once.
                         if was_open && self.channel.is_none() {
                             break;
                         }
@@ -282,10 +287,10 @@ impl ProxySupervisor {
         if let (Some(error), ProxyRequest::Stats | ProxyRequest::RouteStats) = (&self.error, request) {
             return Err(io::Error::other(error.clone()));
         }
-        let channel = self
-            .channel
-            .as_mut()
-            .ok_or_else(|| io::Error::other(self.error.as_deref().unwrap_or("it has not received any routes")))?;
+        let Some(channel) = &mut self.channel else {
+            let reason = self.error.as_deref().unwrap_or("it has not received any routes");
+            return Err(io::Error::other(reason));
+        };
         let outcome = timeout(HELPER_TIMEOUT, channel.call(request))
             .await
             .unwrap_or_else(|elapsed| Err(elapsed.into()));

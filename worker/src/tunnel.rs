@@ -69,6 +69,7 @@ impl TunnelSupervisor {
         // missing from the setup.
         let is_complete = |setup: &Option<Arc<TunnelSetup>>| setup.as_ref().is_none_or(|setup| setup.has_all_peers);
         drop(timeout(TUNNEL_PEERS_WAIT, wanted.wait_for(is_complete)).await);
+        // `has_changed` fails only once the channel is closed.
         while wanted.has_changed().is_ok() {
             let setup = wanted.borrow_and_update().clone();
             let status = self.reconcile(setup).await;
@@ -129,6 +130,7 @@ impl TunnelSupervisor {
     /// Adopts or starts a process of this program with this configuration, and connects to it. A new process gets the
     /// tunnel's descriptors: those of an earlier process if they are suitable, or else new ones.
     async fn open(&mut self, config: &TunnelConfig) -> io::Result<(ContainerId, Channel)> {
+        // The hash becomes part of the container's name, so only a process with the same configuration is adopted.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(config);
         let kind = self.helper.kind(&format!("{hash:x}"))?;
         let earlier_processes = if self.may_adopt {

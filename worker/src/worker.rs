@@ -1,4 +1,7 @@
 //! Assembles the worker from its parts, and joins or leaves a swarm at the node's request.
+//!
+//! The *engine* runs containers through the *keeper*, a supervisor process that outlives the daemon. In a swarm, the
+//! *core* decides what to do about the assigned tasks, and the *driver* performs its decisions.
 
 mod shutdown;
 
@@ -166,6 +169,7 @@ struct Membership {
     parts: Parts,
     events: mpsc::Sender<WorkerEvent>,
     swarm: Option<SwarmParts>,
+    /// The Tokio tasks of the driver and of the tunnel's supervisor.
     driver: JoinSet<()>,
     is_shutting_down: bool,
 }
@@ -281,9 +285,8 @@ impl Membership {
             events: self.events.clone(),
         };
         let (actor, driver) = Driver::new(parts, saved);
-        self.driver.spawn(boxed(
-            TunnelSupervisor::new(self.parts.tunnel.clone(), network_actor.clone()).run(),
-        ));
+        let tunnel_supervisor = TunnelSupervisor::new(self.parts.tunnel.clone(), network_actor.clone());
+        self.driver.spawn(boxed(tunnel_supervisor.run()));
         self.driver.spawn(boxed(actor.run()));
         if let Err(error) = driver.serve(session).await {
             // Close the swarm's networks again. This fails only if the network thread has exited, in which case they

@@ -78,24 +78,23 @@ impl VolumeDirectory {
     }
 
     /// Stages and publishes the volume, and returns the published path.
-    pub(super) async fn mount(&self, plugins: &CsiPlugins, volume: &VolumeAssignment) -> Result<PathBuf, CsiError> {
+    pub(super) async fn mount(&self, plugins: &CsiPlugins, assignment: &VolumeAssignment) -> Result<PathBuf, CsiError> {
+        let (volume, _) = assignment;
         let in_exec_root = self.mount_paths();
         let record = self.record.clone();
-        let managed = plugins.managed(&volume.0.spec.driver)?;
+        let managed = plugins.managed(&volume.spec.driver)?;
         let (in_plugin, on_host) = self.plugin_paths(managed.as_ref());
         check_confined(managed.as_ref(), &on_host).await?;
-        for directory in [
-            self.path.as_path(),
-            on_host.staged.as_path(),
-            on_host.published.parent().unwrap_or(&self.path),
-        ] {
+        // In CSI, the plugin creates the target path itself, so only its parent is created here.
+        let published_parent = on_host.published.parent().unwrap_or(&self.path);
+        for directory in [self.path.as_path(), on_host.staged.as_path(), published_parent] {
             DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         }
-        let owner = format!("{}={}", volume.0.spec.driver, volume.0.info.handle);
+        let owner = format!("{}={}", volume.spec.driver, volume.info.handle);
         spawn_blocking(move || write_record(&record, &owner))
             .await
             .map_err(io::Error::from)??;
-        plugins.mount(volume, &in_plugin).await?;
+        plugins.mount(assignment, &in_plugin).await?;
         // The check runs on a thread, because it blocks while the server of a network file system does not answer.
         let target = on_host.published.clone();
         let is_visible = spawn_blocking(move || is_published(&target))
@@ -127,9 +126,8 @@ impl VolumeDirectory {
         if let Some((driver, handle)) = owner.to_string_lossy().split_once('=') {
             let (in_plugin, on_host) = self.plugin_paths(plugins.managed(driver)?.as_ref());
             plugins.unmount(driver, handle, &in_plugin).await?;
-            [&on_host.published, &on_host.staged]
-                .into_iter()
-                .try_for_each(|path| remove_entry(path))?;
+            remove_entry(&on_host.published)?;
+            remove_entry(&on_host.staged)?;
         }
         let remaining_paths = [
             &in_exec_root.published,
@@ -175,14 +173,12 @@ async fn check_confined(managed: Option<&Registration>, on_host: &MountPaths) ->
 /// point would be the volume's data.
 fn remove_entry(path: &Path) -> io::Result<()> {
     let is_directory = fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir());
-    ignore_kind(
-        ErrorKind::NotFound,
-        if is_directory {
-            fs::remove_dir(path)
-        } else {
-            fs::remove_file(path)
-        },
-    )
+    let removed = if is_directory {
+        fs::remove_dir(path)
+    } else {
+        fs::remove_file(path)
+    };
+    ignore_kind(ErrorKind::NotFound, removed)
 }
 
 /// Returns a record's `PLUGIN=HANDLE`, or `None` if there is no record. An unreadable record is an error: skipping its

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::directories::VolumeDirectories;
+use super::directories::{VolumeDirectories, VolumeDirectory};
 use super::node_plugins::{self, NodePlugins};
 use super::plugins::{CsiError, CsiPlugins};
 use crate::WorkerConfig;
@@ -228,7 +228,8 @@ impl Mounter {
         let serving = async {
             self.adopt().await;
             loop {
-                if self.advance_shutdown(Shutdown::Requested, Shutdown::InProgress) {
+                let begins_shutdown = self.advance_shutdown(Shutdown::Requested, Shutdown::InProgress);
+                if begins_shutdown {
                     // Cancel the backoffs, so that each volume gets one immediate attempt to unmount.
                     for state in self.present.values_mut() {
                         state.retry_at = None;
@@ -358,18 +359,7 @@ impl Mounter {
         let plugins = self.plugins.clone();
         self.calls.spawn(boxed(async move {
             let outcome = match wanted {
-                Some(assignment) => {
-                    let (volume, publication) = &*assignment;
-                    let plugin = plugins.registry().acquire(&volume.spec.driver);
-                    match directory.mount(&plugins, &assignment).await {
-                        Ok(path) => CallOutcome::Mounted(MountedVolume {
-                            path,
-                            since: publication.since,
-                            _plugin: plugin,
-                        }),
-                        Err(error) => CallOutcome::Failed(error),
-                    }
-                }
+                Some(assignment) => mount_volume(&directory, &plugins, &assignment).await,
                 None => match directory.unmount(&plugins).await {
                     Ok(()) => CallOutcome::Unmounted,
                     Err(error) => CallOutcome::Failed(error),
@@ -404,6 +394,19 @@ impl Mounter {
         self.volumes
             .mounted
             .send_modify(|mounts| drop(mounts.insert(id, mount)));
+    }
+}
+
+async fn mount_volume(directory: &VolumeDirectory, plugins: &CsiPlugins, assignment: &VolumeAssignment) -> CallOutcome {
+    let (volume, publication) = assignment;
+    let plugin = plugins.registry().acquire(&volume.spec.driver);
+    match directory.mount(plugins, assignment).await {
+        Ok(path) => CallOutcome::Mounted(MountedVolume {
+            path,
+            since: publication.since,
+            _plugin: plugin,
+        }),
+        Err(error) => CallOutcome::Failed(error),
     }
 }
 

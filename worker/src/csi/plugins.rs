@@ -91,7 +91,8 @@ impl CsiPlugins {
         }
     }
 
-    /// Calls the controller service of the volume's plugin.
+    /// Calls the controller service of the volume's plugin. After an error, the outcome is `Failed` if the call may
+    /// have taken effect, and otherwise `Rejected`.
     pub async fn control(&self, volume: &CsiVolume, operation: VolumeOperation) -> VolumeOutcome {
         match self.try_control(volume, operation.clone()).await {
             Ok(outcome) => outcome,
@@ -117,22 +118,18 @@ impl CsiPlugins {
         let plugin = self.plugin(&volume.spec.driver, Capability::CsiController)?;
         let mut client =
             ControllerClient::new(plugin.connect().await?).max_decoding_message_size(CSI_RESPONSE_BYTES_MAX);
-        let capabilities = plugin
-            .call(
-                "ControllerGetCapabilities",
-                client.controller_get_capabilities(Nothing {}),
-            )
-            .await?;
+        let get_capabilities = client.controller_get_capabilities(Nothing {});
+        let capabilities = plugin.call("ControllerGetCapabilities", get_capabilities).await?;
         let needs_controller_publish = has_capability(&capabilities, PUBLISH_UNPUBLISH_VOLUME);
         let volume_id = volume.info.handle.clone();
         let secrets = secrets(volume);
         Ok(match operation {
             VolumeOperation::Create => {
-                let created = plugin
-                    .call("CreateVolume", client.create_volume(create_request(volume)))
-                    .await?
-                    .volume;
-                let created = created.ok_or_else(|| Status::internal("the response contains no volume"))?;
+                let request = create_request(volume);
+                let response = plugin.call("CreateVolume", client.create_volume(request)).await?;
+                let created = response
+                    .volume
+                    .ok_or_else(|| Status::internal("the response contains no volume"))?;
                 VolumeOutcome::Created(VolumeInfo {
                     handle: created.volume_id,
                     capacity_bytes: created.capacity_bytes,

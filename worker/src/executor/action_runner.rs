@@ -1,4 +1,5 @@
-//! Performs the core's actions and returns their results as inputs. It makes no decisions, and limits concurrency.
+//! Performs the actions of the *core*, the agent's state machine, and returns their results as inputs for it. This
+//! module makes no decisions. It limits how many image pulls and container removals run at once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -86,13 +87,11 @@ impl ActionRunner {
         // Only containers that have a process keep their endpoints.
         let alive = found
             .iter()
-            .filter(|found| matches!(found.state, AdoptedState::Running { .. } | AdoptedState::Created));
-        let mut endpoints: HashMap<String, TaskEndpoint> = self
-            .endpoints
-            .adopt(alive.map(|found| found.container.clone()).collect())
-            .await?
-            .into_iter()
+            .filter(|existing| matches!(existing.state, AdoptedState::Running { .. } | AdoptedState::Created))
+            .map(|existing| existing.container.clone())
             .collect();
+        let kept = self.endpoints.adopt(alive).await?;
+        let mut endpoints: HashMap<String, TaskEndpoint> = kept.into_iter().collect();
         let mut known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
         let mut adopted = Vec::new();
         for existing in found {
@@ -122,7 +121,8 @@ impl ActionRunner {
         ])
     }
 
-    /// Extends the lease in the keeper.
+    /// Moves the time at which the keeper, the containers' supervisor process, ends the containers that need a lease.
+    /// `until` is measured from the host's boot.
     pub(super) async fn extend_lease(self, until: Duration) -> Vec<Input> {
         if let Err(failure) = self.containers.hold_lease(until).await {
             // The previous deadline still applies, so leased containers never run too long.
@@ -159,8 +159,8 @@ impl ActionRunner {
             PullSource::Peer(peer) => self.images.fetch(&image, peer, &report).await,
         };
         drop(permit);
-        if let (PullSource::Peer(peer), Err(FetchError::Failed(failure) | FetchError::Unreachable(failure))) =
-            (&source, &outcome)
+        if let PullSource::Peer(peer) = &source
+            && let Err(FetchError::Failed(failure) | FetchError::Unreachable(failure)) = &outcome
         {
             tracing::warn!(image, node = peer.name, reason = %failure.message, "failed to fetch an image from another node");
         }
@@ -298,18 +298,7 @@ impl ActionRunner {
             // The driver handles all other actions itself.
             _ => return None,
         };
-        Some(outcome.unwrap_or_else(|failure| {
-            // An early failure means that a prerequisite is still in progress. It is not logged, because the attempt is
-            // repeated every second and the task's status has the reason.
-            if failure.kind != FailureKind::Early {
-                tracing::warn!(%task, reason = %failure.message, "failed to {}", describe(operation));
-            }
-            Input::OperationFailed {
-                task,
-                operation,
-                failure,
-            }
-        }))
+        Some(outcome.unwrap_or_else(|failure| operation_failed(task, operation, failure)))
     }
 
     async fn create(&self, mut request: CreateRequest) -> Result<Input, Failure> {
@@ -400,6 +389,20 @@ fn network_result(outcome: Result<(), Failure>, network: NetworkId, done: Input)
             tracing::warn!(%network, reason = %failure.message, "failed to update a network");
             Input::NetworkFailed { network, failure }
         }
+    }
+}
+
+/// Logs the failure of an operation on a task, and returns the input for it.
+fn operation_failed(task: TaskId, operation: Operation, failure: Failure) -> Input {
+    // An early failure means that a prerequisite is still in progress. It is not logged, because the attempt is
+    // repeated every second and the task's status has the reason.
+    if failure.kind != FailureKind::Early {
+        tracing::warn!(%task, reason = %failure.message, "failed to {}", describe(operation));
+    }
+    Input::OperationFailed {
+        task,
+        operation,
+        failure,
     }
 }
 

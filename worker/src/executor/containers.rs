@@ -94,7 +94,8 @@ impl Containers for TaskContainers {
     }
 
     async fn existing(&self) -> Result<Vec<ExistingContainer>, Failure> {
-        let found = self.engine.owned().into_iter().filter_map(|(container, key, state)| {
+        let mut found = Vec::new();
+        for (container, key, state) in self.engine.owned() {
             let state = match state {
                 RunState::Created { .. } => AdoptedState::Created,
                 RunState::Running { pid, started_at } => {
@@ -110,20 +111,20 @@ impl Containers for TaskContainers {
                 }
                 RunState::Exited(exit) => AdoptedState::Exited(container_exit(&exit)),
                 RunState::Lost => AdoptedState::Lost,
-                RunState::Removed { .. } => return None,
+                RunState::Removed { .. } => continue,
             };
             let joined = self
                 .engine
                 .inspect(&container)
                 .map(|view| joined_tasks(&view.record.config.labels));
-            Some(ExistingContainer {
+            found.push(ExistingContainer {
                 container,
                 task: task_of(key),
                 state,
                 joined: joined.unwrap_or_default(),
-            })
-        });
-        Ok(found.collect())
+            });
+        }
+        Ok(found)
     }
 
     async fn create(&self, request: CreateRequest) -> Result<(), Failure> {
@@ -189,20 +190,22 @@ impl Containers for TaskContainers {
         self.engine.hold_lease(until).await.map_err(failure)
     }
 
-    async fn remove(&self, container: &str, last: bool) -> Result<(), Failure> {
+    async fn remove(&self, container: &str, is_last_of_task: bool) -> Result<(), Failure> {
         let record = self.engine.inspect(container).ok().map(|view| view.record);
-        if last
+        if is_last_of_task
             && let Some(record) = &record
             && let Some(log) = record.log.path.clone()
         {
             self.archive.add(record.name.clone(), stack_of(record), log).await;
         }
-        match self.engine.remove(container, true, last).await {
+        let force = true;
+        let removes_volumes = is_last_of_task;
+        match self.engine.remove(container, force, removes_volumes).await {
             // Only the user may delete an unreadable container, so the agent treats it as removed.
             Ok(()) | Err(ContainerError::NotFound(_) | ContainerError::Unreadable(_)) => {}
             Err(error) => return Err(failure(error)),
         }
-        if last && record.is_some_and(|record| record.config.labels.contains_key(COMPOSE_CONTAINER)) {
+        if is_last_of_task && record.is_some_and(|record| record.config.labels.contains_key(COMPOSE_CONTAINER)) {
             self.remove_unused_layers().await?;
         }
         Ok(())

@@ -1,4 +1,9 @@
-//! The actor that owns the core: feeds it inputs in batches, runs its actions and persists its state.
+//! Drives the *core*, the agent's state machine, which does no I/O: feeds it inputs in batches, runs its actions and
+//! persists its state.
+//!
+//! The state is written twice: at once to the exec root, where it survives a crash of the daemon, and then by a *synced
+//! save* in the background, which survives a power loss. The *session* is the connection to the leader, and a
+//! *revision* numbers the assignments that it has sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -466,8 +471,8 @@ impl Driver {
             Action::ReportVerification(verification) => self.outgoing.verified(verification),
             Action::RenewLease { number } => self.outgoing.renew(number),
             Action::HoldLease { until } => {
-                self.performing
-                    .spawn(boxed(self.runner.clone().extend_lease(self.clock.boot_time(until))));
+                let extension = self.runner.clone().extend_lease(self.clock.boot_time(until));
+                self.performing.spawn(boxed(extension));
             }
             Action::AnnounceShutdown => self.announcer.announce(Departure::Shutdown),
             Action::Resync => self.outgoing.resync(),
@@ -589,7 +594,8 @@ impl TaskShutdown {
 
 /// Returns how long to let results accumulate while this many operations are in progress.
 fn batch_pause(operations: usize) -> Option<Duration> {
-    let excess = u32::try_from(operations.checked_sub(UNBATCHED_OPERATIONS_MAX)?).unwrap_or(u32::MAX);
+    let excess = operations.checked_sub(UNBATCHED_OPERATIONS_MAX)?;
+    let excess = u32::try_from(excess).unwrap_or(u32::MAX);
     Some(BATCH_PAUSE_PER_OPERATION.saturating_mul(excess).min(BATCH_PAUSE_MAX))
 }
 

@@ -89,8 +89,9 @@ impl MountContent<'_> {
         let volumes = self.volumes.clone();
         let create = move |data: FirstData<'_>| volumes.create_with(&name, &options.labels, data);
         let created = if let Some(image) = mount.image() {
+            let image_id = self.find_image(image)?;
             // `chain` keeps the image's layers from being deleted during the copy.
-            let opened = self.images.open_image(&self.find_image(image)?).await;
+            let opened = self.images.open_image(&image_id).await;
             let (chain, _) = opened.map_err(|error| temporary(&error))?;
             spawn_blocking(move || create(FirstData::Image(&chain.lower_dirs()))).await
         } else if let Some(previous) = self.previous_volume(task, &mount.target) {
@@ -103,9 +104,8 @@ impl MountContent<'_> {
             .map_err(|error| temporary(&error))
     }
 
-    /// Finds the task that ran last in the same slot as `task`, and returns the name of its anonymous volume at
-    /// `target`.
-    fn previous_volume(&self, task: &str, target: &str) -> Option<String> {
+    /// Returns the container of the task that ran last in the same slot as `task`.
+    fn previous_task(&self, task: &str) -> Option<ContainerView> {
         let slot = slot_of(task);
         let is_in_slot =
             |view: &ContainerView| view.record.owner == Owner::Client && slot_of(&view.record.name) == slot;
@@ -116,15 +116,19 @@ impl MountContent<'_> {
             .list()
             .into_iter()
             .filter(|view| is_in_slot(view) && !is_one_off(view));
-        let (_, previous_task) = earlier
-            .filter_map(|view| Some((ran_until(&view)?, view)))
-            .max_by_key(|(until, _)| *until)?;
+        earlier.filter(|view| ran_until(view).is_some()).max_by_key(ran_until)
+    }
+
+    /// Returns the name of the anonymous volume that the slot's previous task had at `target`.
+    fn previous_volume(&self, task: &str, target: &str) -> Option<String> {
+        let previous_task = self.previous_task(task)?;
         let mount = previous_task
             .record
             .mounts
             .iter()
             .find(|mount| Path::new(&mount.target) == Path::new(target))?;
-        let volume = self.volumes.inspect(mount.volume()?).ok()?;
+        let volume_name = mount.volume()?;
+        let volume = self.volumes.inspect(volume_name).ok()?;
         let can_take_over = mount.is_anonymous_volume_of(previous_task.record.key) && volume.options.is_empty();
         can_take_over.then_some(volume.name)
     }

@@ -175,18 +175,18 @@ pub(crate) fn host_requirements(task: &model::TaskSpec) -> Result<ContainerSpec,
 pub(crate) fn common_fields(mut spec: model::ContainerSpec) -> ContainerSpec {
     let mut image_mounts = Vec::new();
     // The engine's spec lists image mounts separately. Their IDs are resolved just before the container is created.
-    spec.mounts.retain(|mount| {
-        let model::MountKind::Image { source, subpath } = mount.kind.clone() else {
-            return true;
-        };
-        image_mounts.push(ImageMount {
-            source,
-            image_id: String::new(),
-            target: mount.target.clone(),
-            subpath,
-        });
-        false
-    });
+    for mount in &spec.mounts {
+        if let model::MountKind::Image { source, subpath } = mount.kind.clone() {
+            image_mounts.push(ImageMount {
+                source,
+                image_id: String::new(),
+                target: mount.target.clone(),
+                subpath,
+            });
+        }
+    }
+    spec.mounts
+        .retain(|mount| !matches!(mount.kind, model::MountKind::Image { .. }));
     // A command of one empty string is how a service says `entrypoint: []`. As in Compose, the image's command then
     // still applies.
     let clear_entrypoint = spec.command == [""] && spec.args.is_empty();

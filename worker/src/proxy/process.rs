@@ -1,6 +1,7 @@
 //! Starts, adopts and stops the proxy's containers on the keeper, and owns their listening sockets.
 //!
-//! The keeper holds the sockets for the next daemon, and the daemon holds them for the next proxy.
+//! The *keeper* is the process that supervises all containers and outlives the daemon. It holds copies of the sockets
+//! for the next daemon, and the daemon holds them for the next proxy, so the ports stay open when either is replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -99,10 +100,10 @@ impl Processes {
         }
         self.listeners.extend(bound?);
         // The settings are part of the container's name, so only a proxy with the same settings is adopted.
-        let bytes = log.max_size.unwrap_or_default();
-        let kind = self
-            .helper
-            .kind(&format!("{}-{}-{bytes:x}-{}", ports[0], ports[1], log.max_files))?;
+        let [http_port, https_port] = ports;
+        let log_bytes = log.max_size.unwrap_or_default();
+        let settings_key = format!("{http_port}-{https_port}-{log_bytes:x}-{}", log.max_files);
+        let kind = self.helper.kind(&settings_key)?;
         running.retain(|id| !self.retired.contains_key(id));
         let (id, channel) = match self.helper.adopt(&running, &kind).await {
             Some(found) => found,

@@ -1,4 +1,5 @@
-//! Actor that maintains the session: tries each manager in turn and reconnects with backoff.
+//! Maintains the *session*, this node's gRPC stream to the swarm's leader: tries each manager in turn, follows
+//! redirects to the leader, and reconnects with backoff.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -3,6 +3,8 @@
 //!
 //! A leader ends the session if it gets a kind of frame that it does not know. Newer kinds are therefore sent only if
 //! the leader's format version has them.
+//!
+//! An *announcement* tells the leader that this node is about to go away, as in a host shutdown. Heartbeats carry it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -108,6 +110,7 @@ pub(super) struct Stream {
     last_report: Option<u64>,
     /// The last revision that was reported as applied, or zero before the first.
     applied: u64,
+    /// The tasks that have left the HTTP routes and still have open requests.
     open_requests: watch::Receiver<BTreeSet<TaskId>>,
     announcer: SessionAnnouncer,
     /// The departure that heartbeats carry, if one has been announced.
@@ -199,16 +202,14 @@ impl Stream {
             local_volumes: parts.local_volumes.clone(),
         };
         stream.local_volumes.mark_changed();
-        match stream.next().await? {
-            FromManager::Welcome(welcome) => {
-                parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
-                // A leader that is too old to send its format version leaves the field at zero.
-                stream.leader_version = FormatVersion(welcome.format_version).max(FormatVersion::V1);
-                stream.leader = welcome.leader_id.parse().ok();
-                stream.set_period(welcome.heartbeat_ms);
-            }
-            _ => return Err(SessionEnd::Protocol("the first frame is not a welcome")),
-        }
+        let FromManager::Welcome(welcome) = stream.next().await? else {
+            return Err(SessionEnd::Protocol("the first frame is not a welcome"));
+        };
+        parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
+        // A leader that is too old to send its format version leaves the field at zero.
+        stream.leader_version = FormatVersion(welcome.format_version).max(FormatVersion::V1);
+        stream.leader = welcome.leader_id.parse().ok();
+        stream.set_period(welcome.heartbeat_ms);
         Ok(stream)
     }
 

@@ -1,4 +1,5 @@
-//! Merges the log lines of all containers in a request into batches.
+//! Answers a manager's request for the logs of a service or a task: reads the logs of its containers on this node, and
+//! merges their lines into batches. An *archived* log is that of a task whose container has been removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -274,13 +275,13 @@ async fn open(source: &dyn LogSource, container: &str, task: TaskId, query: LogQ
             .boxed(),
         // The container and its log were removed after it was listed.
         Err(ContainerError::NotFound(_)) => empty().boxed(),
-        Err(error) => once(async move {
-            Item {
+        Err(error) => {
+            let failure = Item {
                 task,
                 record: Err(error),
-            }
-        })
-        .boxed(),
+            };
+            once(std::future::ready(failure)).boxed()
+        }
     }
 }
 
