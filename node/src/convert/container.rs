@@ -1,4 +1,5 @@
-//! Converts a task's container spec.
+//! Converts a task's container spec between the Docker API's types and the model. The `api_*` functions convert to the
+//! API's types, and the others validate them and convert them to the model.
 
 use shoal_api::types;
 use shoal_proto::model::{
@@ -172,29 +173,18 @@ fn reject_options_of_other_types(field: &str, mount: &types::Mount) -> Result<()
         options.is_some_and(|options| *options != T::default())
     }
     let kind = mount.kind.unwrap_or(types::MountType::Volume);
-    for (name, required_kind, is_set) in [
-        (
-            "BindOptions",
-            types::MountType::Bind,
-            is_set(mount.bind_options.as_ref()),
-        ),
-        (
-            "VolumeOptions",
-            types::MountType::Volume,
-            is_set(mount.volume_options.as_ref()),
-        ),
-        (
-            "TmpfsOptions",
-            types::MountType::Tmpfs,
-            is_set(mount.tmpfs_options.as_ref()),
-        ),
-        (
-            "ImageOptions",
-            types::MountType::Image,
-            is_set(mount.image_options.as_ref()),
-        ),
-    ] {
-        if is_set && kind != required_kind {
+    let has_bind_options = is_set(mount.bind_options.as_ref());
+    let has_volume_options = is_set(mount.volume_options.as_ref());
+    let has_tmpfs_options = is_set(mount.tmpfs_options.as_ref());
+    let has_image_options = is_set(mount.image_options.as_ref());
+    let option_fields = [
+        ("BindOptions", types::MountType::Bind, has_bind_options),
+        ("VolumeOptions", types::MountType::Volume, has_volume_options),
+        ("TmpfsOptions", types::MountType::Tmpfs, has_tmpfs_options),
+        ("ImageOptions", types::MountType::Image, has_image_options),
+    ];
+    for (name, required_kind, is_given) in option_fields {
+        if is_given && kind != required_kind {
             let remedy = format!("this type of mount does not take {name}; change the type or leave them out");
             return Err(ValidationError::new(
                 &format!("{field}.Type"),
@@ -258,7 +248,8 @@ fn tmpfs_options(field: &str, options: types::TmpfsOptions) -> Result<TmpfsOptio
         let remedy = "expected exec, noexec, uid=NUMBER or gid=NUMBER";
         let invalid = || ValidationError::new(&format!("{field}.TmpfsOptions.Options"), &option, remedy);
         match option.split_once('=') {
-            None if matches!(option.as_str(), "exec" | "noexec") => exec = option == "exec",
+            None if option == "exec" => exec = true,
+            None if option == "noexec" => exec = false,
             Some(("uid", number)) => uid = Some(number.parse().map_err(|_| invalid())?),
             Some(("gid", number)) => gid = Some(number.parse().map_err(|_| invalid())?),
             _ => return Err(invalid()),

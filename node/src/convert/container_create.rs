@@ -116,7 +116,9 @@ fn warnings(spec: &ContainerSpec, host: &HostConfig, settings: &ContainerSetting
     if !spec.ports.is_empty() && matches!(mode, "host" | "none") {
         warnings.push(format!("Published ports are discarded when using {mode} network mode"));
     }
-    if spec.shm_size.is_none() && host.shm_size != default_shm_size(settings) {
+    let has_own_shm = spec.shm_size.is_some();
+    let requests_shm_size = host.shm_size != default_shm_size(settings);
+    if requests_shm_size && !has_own_shm {
         warnings.push(
             "ShmSize has no effect, because in this IPC mode the container has no /dev/shm of its own".to_owned(),
         );
@@ -293,18 +295,15 @@ pub fn normalize_networking(request: &mut ContainerCreateRequest) -> Result<(), 
         }
         endpoint.mac_address = mac;
     }
-    match endpoints.get(mode.as_str()) {
-        Some(settings) if !has_interfaces(mode) && configures_interface(settings) => {
-            let remedy =
-                "this network mode has no interface to configure; leave out its aliases, addresses and options";
-            Err(ValidationError::new(
-                "NetworkingConfig.EndpointsConfig",
-                mode.escape_debug(),
-                remedy,
-            ))
-        }
-        _ => Ok(()),
+    if !has_interfaces(mode) && endpoints.get(mode.as_str()).is_some_and(configures_interface) {
+        let remedy = "this network mode has no interface to configure; leave out its aliases, addresses and options";
+        return Err(ValidationError::new(
+            "NetworkingConfig.EndpointsConfig",
+            mode.escape_debug(),
+            remedy,
+        ));
     }
+    Ok(())
 }
 
 fn configures_interface(settings: &EndpointSettings) -> bool {

@@ -171,6 +171,7 @@ fn network_settings(view: &ContainerView, networks: BTreeMap<String, EndpointSet
 
 fn config(record: &ContainerRecord) -> types::ContainerConfig {
     let keys = |names: &[String]| names.iter().map(|name| (name.clone(), Empty {})).collect();
+    // The image's configuration, with the container's own settings applied.
     let merged = &record.config;
     types::ContainerConfig {
         hostname: record.hostname.clone(),
@@ -311,10 +312,16 @@ fn mount_mode(target: &str, is_volume: bool, record: &ContainerRecord, spec: Opt
         .volumes
         .iter()
         .chain(spec.iter().flat_map(|spec| &spec.volumes));
-    match binds.find(|(_, path, _)| clean_path(path) == target) {
-        Some((_, _, mode)) if !mode.is_empty() => mode.to_owned(),
-        None if declared_volumes.any(|path| clean_path(path) == target) => String::new(),
-        _ if is_volume => "z".to_owned(),
-        _ => String::new(),
+    let bind = binds.find(|(_source, path, _options)| clean_path(path) == target);
+    if let Some((_source, _target, options)) = bind
+        && !options.is_empty()
+    {
+        return options.to_owned();
+    }
+    let is_only_declared = bind.is_none() && declared_volumes.any(|path| clean_path(path) == target);
+    if is_volume && !is_only_declared {
+        "z".to_owned()
+    } else {
+        String::new()
     }
 }

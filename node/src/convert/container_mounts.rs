@@ -43,7 +43,8 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
     let mut taken: Vec<String> = explicit_targets.map(|target| clean_path(target)).collect();
     for target in config.volumes.iter().flatten().map(|(target, _)| clean_path(target)) {
         if !taken.contains(&target) {
-            all.push(Mount::new(bind_kind(""), &target));
+            let anonymous_volume = bind_kind("");
+            all.push(Mount::new(anonymous_volume, &target));
             taken.push(target);
         }
     }
@@ -126,12 +127,13 @@ fn check_with_docker_messages(mount: &types::Mount) -> Result<(), ValidationErro
         is_set(mount.volume_options.as_ref()) || (kind == MountType::Bind && mount.volume_options.is_some());
     let name = format!("{kind:?}").to_lowercase();
     let invalid = |problem: String| ValidationError::text(format!("invalid mount config for type {name:?}: {problem}"));
-    for (options, required_kind, is_set) in [
+    let option_fields = [
         ("BindOptions", MountType::Bind, is_set(mount.bind_options.as_ref())),
         ("VolumeOptions", MountType::Volume, has_volume_options),
         ("TmpfsOptions", MountType::Tmpfs, is_set(mount.tmpfs_options.as_ref())),
-    ] {
-        if is_set && kind != required_kind {
+    ];
+    for (options, required_kind, is_given) in option_fields {
+        if is_given && kind != required_kind {
             return Err(ValidationError::text(format!(
                 "{options} must not be specified on mount type {name:?}"
             )));
@@ -145,24 +147,34 @@ fn check_with_docker_messages(mount: &types::Mount) -> Result<(), ValidationErro
         .image_options
         .as_ref()
         .map_or(volume_subpath, |options| &options.subpath);
-    let problem = match kind {
-        MountType::Bind | MountType::Image if source.is_empty() => "field Source must not be empty".to_owned(),
-        MountType::Tmpfs if !source.is_empty() => "field Source must not be specified".to_owned(),
-        MountType::Bind if !source.starts_with('/') => not_absolute(source),
-        MountType::Bind if !propagation_name.is_empty() && propagation(propagation_name).is_none() => format!(
+    let needs_source = matches!(kind, MountType::Bind | MountType::Image);
+    if needs_source && source.is_empty() {
+        return Err(invalid("field Source must not be empty".to_owned()));
+    }
+    if kind == MountType::Tmpfs && !source.is_empty() {
+        return Err(invalid("field Source must not be specified".to_owned()));
+    }
+    if kind == MountType::Bind && !source.starts_with('/') {
+        return Err(invalid(not_absolute(source)));
+    }
+    if kind == MountType::Bind && !propagation_name.is_empty() && propagation(propagation_name).is_none() {
+        return Err(invalid(format!(
             "invalid propagation mode: {}: use rprivate, private, rshared, shared, rslave or slave",
             propagation_name.escape_debug()
-        ),
-        MountType::Volume if source.is_empty() && !volume_subpath.is_empty() => {
-            "must not set Subpath when using anonymous volumes".to_owned()
-        }
-        _ if kind != MountType::Image && is_set(mount.image_options.as_ref()) => {
-            "field ImageOptions must not be specified".to_owned()
-        }
-        _ if !stays_within_root(subpath) => format!("subpath must be a relative path within the volume: {subpath:?}"),
-        _ => return Ok(()),
-    };
-    Err(invalid(problem))
+        )));
+    }
+    if kind == MountType::Volume && source.is_empty() && !volume_subpath.is_empty() {
+        return Err(invalid("must not set Subpath when using anonymous volumes".to_owned()));
+    }
+    if kind != MountType::Image && is_set(mount.image_options.as_ref()) {
+        return Err(invalid("field ImageOptions must not be specified".to_owned()));
+    }
+    if !stays_within_root(subpath) {
+        return Err(invalid(format!(
+            "subpath must be a relative path within the volume: {subpath:?}"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns whether a path is relative, and never leads above its starting point.
@@ -284,19 +296,20 @@ fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
     const FIELD: &str = "HostConfig.Tmpfs";
     const FLAGS: &str = "ro rw suid nosuid dev nodev atime noatime diratime nodiratime relatime norelatime strictatime \
                          nostrictatime sync async dirsync nomand noswap unbindable runbindable defaults";
+    let is_mount_flag = |word: &str| propagation(word).is_some() || FLAGS.split(' ').any(|flag| flag == word);
+    let is_percentage = |size: &str| size.strip_suffix('%').is_some_and(|share| share.parse::<u16>().is_ok());
     let mut options = TmpfsOptions::default();
     for option in text.split(',') {
         let remedy =
             "use size=BYTES, mode=OCTAL, uid=N, gid=N, nr_inodes=N, or a mount flag such as ro, exec or noatime";
         let invalid = || ValidationError::new(FIELD, option, remedy);
         match option.split_once('=') {
-            None if option.is_empty()
-                || propagation(option).is_some()
-                || FLAGS.split(' ').any(|flag| flag == option) => {}
-            None if matches!(option, "exec" | "noexec") => options.exec = option == "exec",
+            None if option.is_empty() || is_mount_flag(option) => {}
+            None if option == "exec" => options.exec = true,
+            None if option == "noexec" => options.exec = false,
             Some(("uid" | "gid" | "nr_inodes", number)) if number.parse::<u32>().is_ok() => {}
             Some(("mode", mode)) => options.mode = Some(u32::from_str_radix(mode, 8).map_err(|_| invalid())?),
-            Some(("size", size)) if size.strip_suffix('%').is_some_and(|share| share.parse::<u16>().is_ok()) => {}
+            Some(("size", size)) if is_percentage(size) => {}
             Some(("size", size)) => options.size_bytes = tmpfs_size(size).ok_or_else(invalid)?,
             _ => return Err(invalid()),
         }

@@ -220,6 +220,7 @@ pub(super) fn show_updatable(host: &mut HostConfig, spec: &ContainerSpec) {
 /// # Errors
 /// Fails if a value is invalid, or conflicts with a setting that the request leaves unchanged.
 pub fn updated_spec(spec: &ContainerSpec, update: &HostConfig) -> Result<(ContainerSpec, Vec<String>), UpdateError> {
+    // Convert the current settings to the API's form, apply the update there, and convert the result back.
     let mut host = HostConfig::default();
     show_updatable(&mut host, spec);
     if let Some(conflict) = conflict(&host, update, spec.auto_remove) {
@@ -276,7 +277,7 @@ fn replace_if_set<T: Clone + Default + PartialEq>(current: &mut T, new: &T) {
 fn conflict(current: &HostConfig, update: &HostConfig, auto_remove: bool) -> Option<&'static str> {
     // `MemorySwap` includes the memory limit, so the memory limit may not exceed it. A negative one is unlimited.
     let outgrows_swap_limit = (0..update.memory).contains(&current.memory_swap);
-    Some(if update.nano_cpus > 0 && current.cpu_period > 0 {
+    let message = if update.nano_cpus > 0 && current.cpu_period > 0 {
         "Conflicting options: Nano CPUs cannot be updated as CPU Period has already been set"
     } else if update.nano_cpus > 0 && current.cpu_quota > 0 {
         "Conflicting options: Nano CPUs cannot be updated as CPU Quota has already been set"
@@ -290,7 +291,8 @@ fn conflict(current: &HostConfig, update: &HostConfig, auto_remove: bool) -> Opt
         "Restart policy cannot be updated because AutoRemove is enabled for the container"
     } else {
         return None;
-    })
+    };
+    Some(message)
 }
 
 /// Returns the fields that an update request sets although they cannot change. Docker ignores them.

@@ -9,9 +9,13 @@ use super::validation::timestamp;
 /// Returns Docker's status for a container: created, running, paused, restarting, removing, exited or dead.
 #[must_use]
 pub fn container_status(view: &ContainerView) -> &'static str {
+    if view.removing {
+        return "removing";
+    }
+    if view.restarting.is_some() {
+        return "restarting";
+    }
     match &view.state {
-        _ if view.removing => "removing",
-        _ if view.restarting.is_some() => "restarting",
         RunState::Created { .. } => "created",
         RunState::Running { .. } if view.paused => "paused",
         RunState::Running { .. } => "running",
@@ -96,22 +100,26 @@ fn api_health(health: Health) -> Option<ContainerHealth> {
 
 /// Returns Docker's status text, such as `Up 5 minutes (healthy)` or `Exited (0) 2 hours ago`.
 pub(super) fn status_text(view: &ContainerView, health: &Health, now: Timestamp) -> String {
+    if view.removing {
+        return "Removal In Progress".to_owned();
+    }
     let code_and_age = |exit: &ExitInfo| format!("({}) {} ago", exit.code, human_duration(now, exit.finished_at));
-    let suffix = match health.status {
-        _ if view.paused => " (Paused)",
+    if let Some(exit) = &view.restarting {
+        return format!("Restarting {}", code_and_age(exit));
+    }
+    let health_suffix = match health.status {
         HealthStatus::None => "",
         HealthStatus::Starting => " (health: starting)",
         HealthStatus::Healthy => " (healthy)",
         HealthStatus::Unhealthy => " (unhealthy)",
     };
-    match (&view.restarting, &view.state) {
-        _ if view.removing => "Removal In Progress".to_owned(),
-        (Some(exit), _) => format!("Restarting {}", code_and_age(exit)),
-        (None, RunState::Created { .. }) => "Created".to_owned(),
-        (None, RunState::Running { started_at, .. }) => format!("Up {}{suffix}", human_duration(now, *started_at)),
-        (None, RunState::Exited(exit)) if failed_to_start(exit) => "Created".to_owned(),
-        (None, RunState::Exited(exit)) => format!("Exited {}", code_and_age(exit)),
-        (None, RunState::Lost | RunState::Removed { .. }) => "Dead".to_owned(),
+    let suffix = if view.paused { " (Paused)" } else { health_suffix };
+    match &view.state {
+        RunState::Created { .. } => "Created".to_owned(),
+        RunState::Running { started_at, .. } => format!("Up {}{suffix}", human_duration(now, *started_at)),
+        RunState::Exited(exit) if failed_to_start(exit) => "Created".to_owned(),
+        RunState::Exited(exit) => format!("Exited {}", code_and_age(exit)),
+        RunState::Lost | RunState::Removed { .. } => "Dead".to_owned(),
     }
 }
 

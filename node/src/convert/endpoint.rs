@@ -96,22 +96,26 @@ pub(super) fn api_endpoints(
     let Some(spec) = spec else {
         return task_endpoints(record);
     };
-    let endpoint = |config: &EndpointConfig| {
-        let settings = requested_settings(config);
+    let mut endpoints = BTreeMap::new();
+    for config in &spec.networks {
+        let mut settings = requested_settings(config);
         // The record keeps the interfaces of the latest run.
         let interface = record
             .network
             .interfaces
             .iter()
             .find(|interface| interface.network == settings.network_id);
-        let name = network_name(config.network).or_else(|| interface.map(|interface| interface.name.clone()));
-        let name = name.unwrap_or_else(|| settings.network_id.clone());
-        match interface {
-            Some(interface) if view.state.is_running() => (name, with_addresses(settings, interface, record)),
-            Some(_) | None => (name, settings),
+        let name = network_name(config.network)
+            .or_else(|| interface.map(|interface| interface.name.clone()))
+            .unwrap_or_else(|| settings.network_id.clone());
+        if let Some(interface) = interface
+            && view.state.is_running()
+        {
+            settings = with_addresses(settings, interface, record);
         }
-    };
-    spec.networks.iter().map(endpoint).collect()
+        endpoints.insert(name, settings);
+    }
+    endpoints
 }
 
 /// Returns the endpoints of a task's container. The bridge is listed only if it is the task's sole network, because

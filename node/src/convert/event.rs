@@ -1,5 +1,6 @@
 //! Converts changes to swarm objects into events, with Docker's types, actions and attributes. The events of tasks and
-//! of left-behind volumes are Shoal extensions.
+//! of left-behind volumes are Shoal extensions. A volume is left behind if its slot (a service's replica) was started
+//! without it.
 //!
 //! As for containers, an object's labels are included in the attributes, so that clients can filter by them.
 
@@ -203,10 +204,12 @@ fn backups_ended_event(difference: &Difference<BackupRecord>, now: Timestamp) ->
 
 /// Returns an event if a failover, a restore or a backup has ended.
 fn backup_event(difference: &Difference<BackupRecord>) -> Option<EventMessage> {
-    let (before, after) = difference.before.as_ref().zip(difference.after.as_ref())?;
+    let before = difference.before.as_ref()?;
+    let after = difference.after.as_ref()?;
     let (activity, outcome) = after.outcomes.iter().rfind(|(activity, outcome)| {
-        matches!(activity, Activity::Backup | Activity::Restore | Activity::Failover)
-            && before.outcomes.get(activity) != Some(outcome)
+        let is_reported = matches!(activity, Activity::Backup | Activity::Restore | Activity::Failover);
+        let is_new = before.outcomes.get(activity) != Some(outcome);
+        is_reported && is_new
     })?;
     let mut attributes = Attributes(StringMap::new());
     attributes.set("name", after.subject());

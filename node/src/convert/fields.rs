@@ -100,17 +100,21 @@ fn service_examples() -> Vec<Value> {
 
 /// Returns the leaves of a schema, by dotted path. `*` stands for a map key.
 fn rows(schema: Schema) -> Vec<(String, Handling)> {
-    let nested_rows = |prefix: String, schema| {
-        rows(schema)
-            .into_iter()
-            .map(move |(path, handling)| (prefix.clone() + &path, handling))
-    };
-    let expand = |&(name, handling): &(&str, Handling)| match handling {
-        Handling::Object(schema) => nested_rows(format!("{name}."), schema).collect(),
-        Handling::Map(schema) => nested_rows(format!("{name}.*."), schema).collect(),
-        _ => vec![(name.to_owned(), handling)],
-    };
-    schema.iter().flat_map(expand).collect()
+    let mut leaves = Vec::new();
+    for &(name, handling) in schema {
+        let (prefix, nested) = match handling {
+            Handling::Object(nested) => (format!("{name}."), nested),
+            Handling::Map(nested) => (format!("{name}.*."), nested),
+            _ => {
+                leaves.push((name.to_owned(), handling));
+                continue;
+            }
+        };
+        for (path, handling) in rows(nested) {
+            leaves.push((format!("{prefix}{path}"), handling));
+        }
+    }
+    leaves
 }
 
 /// Removes every occurrence of the field at `path`.
@@ -164,7 +168,6 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
                 .iter()
                 .any(|request| convert(request).err().is_some_and(names_field))
         };
-        let listed = |values: &[&str]| values.iter().map(|value| json!(value)).collect::<Vec<_>>();
         let changes_the_model = |example: &Value| {
             let mut without = example.clone();
             remove(&mut without, &path);
@@ -179,7 +182,8 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
         match handling {
             Handling::Refused => assert!(is_refused(&non_zero), "{path}"),
             Handling::AppliedOnly(values) | Handling::RefusedExcept(values) => {
-                assert!(is_refused(&non_zero) && !is_refused(&listed(values)), "{path}");
+                let allowed: Vec<Value> = values.iter().map(|value| json!(value)).collect();
+                assert!(is_refused(&non_zero) && !is_refused(&allowed), "{path}");
             }
             _ => assert!(!is_refused(&non_zero), "{path}"),
         }
@@ -417,6 +421,7 @@ fn settings_without_effect_cause_a_warning() {
 
 #[test]
 fn defaults_come_from_the_api_version_and_the_daemon() {
+    // Returns whether IPC is shareable, whether the cgroup namespace is the host's, and the size of /dev/shm.
     let resolved = |host: Value, settings: &ContainerSettings, legacy| {
         let (spec, _) = create(&json!({ "HostConfig": host }), settings, legacy).unwrap();
         (
@@ -444,8 +449,8 @@ fn defaults_come_from_the_api_version_and_the_daemon() {
     );
     assert_eq!(resolved(json!({}), &plain, old), (true, true, Some(64 << 20)));
     assert_eq!(resolved(json!({}), &custom, current), (true, true, Some(7)));
-    let own = json!({ "IpcMode": "private", "CgroupnsMode": "private", "ShmSize": 9 });
-    assert_eq!(resolved(own, &custom, old), (false, false, Some(9)));
+    let explicit = json!({ "IpcMode": "private", "CgroupnsMode": "private", "ShmSize": 9 });
+    assert_eq!(resolved(explicit, &custom, old), (false, false, Some(9)));
 }
 
 #[test]

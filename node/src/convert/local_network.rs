@@ -72,30 +72,14 @@ pub fn local_network_spec(request: types::NetworkCreateRequest) -> Result<LocalN
 #[must_use]
 pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> types::NetworkResource {
     let LocalNetworkView { record, members } = view;
-    let reserved_in = |subnet: Cidr| {
-        let in_subnet = record
-            .spec
-            .reserved
-            .iter()
-            .filter(move |(_, address)| subnet.contains(**address));
-        in_subnet
-            .map(|(name, address)| (name.clone(), address.to_string()))
-            .collect()
-    };
-    let ipam_entry = |subnet: Cidr, range: Option<Cidr>, gateway: Option<IpAddr>| types::IpamConfig {
-        subnet: subnet.to_string(),
-        ip_range: range.map(|range| range.to_string()).unwrap_or_default(),
-        gateway: gateway.map(|gateway| gateway.to_string()).unwrap_or_default(),
-        auxiliary_addresses: reserved_in(subnet),
-    };
     let mut config: Vec<_> = record
         .subnets()
-        .map(|part| ipam_entry(part.subnet, part.range, Some(part.gateway)))
+        .map(|part| ipam_entry(&record.spec, part.subnet, part.range, Some(part.gateway)))
         .collect();
     // A config-only network has only the subnets that its spec names.
     if record.spec.config_only {
         for part in record.spec.specified_subnets() {
-            config.push(ipam_entry(part.subnet, part.range, part.gateway));
+            config.push(ipam_entry(&record.spec, part.subnet, part.range, part.gateway));
         }
     }
     let driver = if record.spec.config_only {
@@ -126,6 +110,24 @@ pub fn local_network_resource(view: LocalNetworkView, with_containers: bool) -> 
         options: record.spec.options.into_iter().collect(),
         labels: record.spec.labels.into_iter().collect(),
         ..types::NetworkResource::default()
+    }
+}
+
+/// Describes one subnet, with the spec's reserved addresses that lie in it.
+fn ipam_entry(
+    spec: &LocalNetworkSpec,
+    subnet: Cidr,
+    range: Option<Cidr>,
+    gateway: Option<IpAddr>,
+) -> types::IpamConfig {
+    let reserved = spec.reserved.iter().filter(|(_, address)| subnet.contains(**address));
+    types::IpamConfig {
+        subnet: subnet.to_string(),
+        ip_range: range.map(|range| range.to_string()).unwrap_or_default(),
+        gateway: gateway.map(|gateway| gateway.to_string()).unwrap_or_default(),
+        auxiliary_addresses: reserved
+            .map(|(name, address)| (name.clone(), address.to_string()))
+            .collect(),
     }
 }
 

@@ -127,11 +127,10 @@ pub fn network_resource(network: Network) -> types::NetworkResource {
         .subnets()
         .map(|subnet| api_ipam_config(&network, subnet))
         .collect();
-    let has_family = |ipv4: bool| network.subnets().any(|subnet| subnet.address.is_ipv4() == ipv4);
     let is_swarm_scoped = network.is_user_defined() || network.spec.ingress;
     let driver = network.spec.driver_name().to_owned();
-    let enable_ipv4 = has_family(true) || network.subnet.is_none();
-    let enable_ipv6 = has_family(false);
+    let enable_ipv4 = network.subnets().any(|subnet| subnet.address.is_ipv4()) || network.subnet.is_none();
+    let enable_ipv6 = network.subnets().any(|subnet| subnet.address.is_ipv6());
     let configuration = network
         .spec
         .per_host

@@ -211,6 +211,7 @@ fn task_address(task: &Task, network: NetworkId) -> Option<Cidr> {
         .map(|attachment| attachment.address)
 }
 
+/// Returns `None` unless the task is starting or running on a known node, with an address on the network.
 fn network_task(
     view: &ServiceView,
     task: &Task,
@@ -221,8 +222,10 @@ fn network_task(
         return None;
     }
     let address = task_address(task, network)?;
-    let host = &hosts.get(&task.node?)?.status;
-    let state = EndpointState::for_task(task, Some(&view.service), host.state != NodeState::Down)
+    let node_id = task.node?;
+    let host = &hosts.get(&node_id)?.status;
+    let is_node_up = host.state != NodeState::Down;
+    let state = EndpointState::for_task(task, Some(&view.service), is_node_up)
         .as_str()
         .to_owned();
     Some(types::NetworkServiceTask {

@@ -46,7 +46,7 @@ struct Column {
 const FULL_FORMAT: &str = "uid,pid,ppid,c,stime,tty,time,cmd";
 const AUX: &str = "user,pid,%cpu,%mem,vsz,rss,tty,stat,start,time,command";
 
-/// Parses the `ps` arguments. `format` is the predefined list of columns, which applies only if `-o` selects none.
+/// Returns the columns that the `ps` arguments select.
 fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
     let invalid = |value: &str| {
         let known: Vec<&str> = COLUMNS.iter().flat_map(|column| column.names).copied().collect();
@@ -56,6 +56,7 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
             format!("expected -ef, aux, or -o with any of {}", known.join(", ")),
         )
     };
+    // The predefined list of columns, which applies only if `-o` selects none.
     let mut format = FULL_FORMAT;
     let mut selected = Vec::new();
     let mut words = arguments.split_whitespace();
@@ -84,7 +85,7 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
             None => {}
         }
     }
-    let selected = if selected.is_empty() {
+    let names = if selected.is_empty() {
         format.to_owned()
     } else {
         selected.join(",")
@@ -95,11 +96,7 @@ fn columns(arguments: &str) -> Result<Vec<&'static Column>, ValidationError> {
             .find(|column| column.names.contains(&name))
             .ok_or_else(|| invalid(name))
     };
-    selected
-        .split(',')
-        .filter(|name| !name.is_empty())
-        .map(column)
-        .collect()
+    names.split(',').filter(|name| !name.is_empty()).map(column).collect()
 }
 
 const COLUMNS: &[Column] = &[

@@ -1,4 +1,7 @@
 //! Converts stack revisions, and compares the specs in them field by field.
+//!
+//! A release deploys the services of a stack together. Its stored record is a revision, which has an entry with the old
+//! and the new spec for each service that it changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -164,31 +167,29 @@ fn changes(before: Option<&ServiceSpec>, after: &ServiceSpec, networks: &BTreeMa
     if before.is_some() {
         names.extend(old.keys());
     }
-    let change = |field: &String| {
-        // Environment variables and the options of log and volume drivers can hold tokens and passwords.
-        let is_hidden = field.starts_with("Env.") || field.contains(".Options.") || field == CREDENTIALS;
-        let show = |value: &String| {
-            if is_hidden {
-                "(hidden)".to_owned()
-            } else {
-                value.clone()
-            }
-        };
-        FieldChange {
-            field: field.clone(),
-            before: if before.is_some() {
-                old.get(field).map(show)
-            } else {
-                None
-            },
-            after: new.get(field).map(show),
+    let mut changes = Vec::new();
+    for field in names {
+        if old.get(field) == new.get(field) {
+            continue;
         }
-    };
-    names
-        .into_iter()
-        .filter(|name| old.get(*name) != new.get(*name))
-        .map(change)
-        .collect()
+        let old_value = if before.is_some() { old.get(field) } else { None };
+        changes.push(FieldChange {
+            field: field.clone(),
+            before: old_value.map(|value| hide_if_sensitive(field, value)),
+            after: new.get(field).map(|value| hide_if_sensitive(field, value)),
+        });
+    }
+    changes
+}
+
+fn hide_if_sensitive(field: &str, value: &str) -> String {
+    // Environment variables and the options of log and volume drivers can hold tokens and passwords.
+    let is_sensitive = field.starts_with("Env.") || field.contains(".Options.") || field == CREDENTIALS;
+    if is_sensitive {
+        "(hidden)".to_owned()
+    } else {
+        value.to_owned()
+    }
 }
 
 /// Returns the names of the fields in which two specs differ.
@@ -250,7 +251,8 @@ fn fields(mut spec: ServiceSpec, networks: &BTreeMap<String, String>) -> BTreeMa
     fields
 }
 
-/// Names each value by its path in the API's spec, without the levels that only group fields.
+/// Adds each leaf of `value` to `fields` under its dotted path, without the levels `TaskTemplate` and `ContainerSpec`.
+/// `path` is the path of `value` itself, which is empty for a whole spec.
 fn flatten(path: &str, value: Value, fields: &mut BTreeMap<String, String>) {
     let is_duration = ["Delay", "Monitor", "Window", "Period", "Interval", "Timeout"]
         .iter()

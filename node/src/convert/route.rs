@@ -62,6 +62,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         latency_bounds: LATENCY_BOUNDS_MS.into(),
         ..RouteList::default()
     };
+    let lists_all = host.is_empty();
     let selected = matching_route(tables, host, path);
     let mut certificates = Certificates {
         tables,
@@ -74,7 +75,7 @@ pub(crate) fn route_list(tables: &Tables, rights: &Rights, host: &str, path: &st
         let routes: Vec<&Route> = spec
             .routes
             .iter()
-            .filter(|route| host.is_empty() || selected == Some(route))
+            .filter(|route| lists_all || selected == Some(route))
             .collect();
         if routes.is_empty() || !rights.has(Right::View, service.spec.stack()) {
             continue;
@@ -195,6 +196,7 @@ impl Certificates<'_> {
     }
 }
 
+/// Indexes the counters of this node's proxy by service, and then by the route's URL or the task's name.
 pub(crate) fn node_traffic(reply: Reply) -> NodeTraffic {
     let mut all = NodeTraffic::new();
     for counters in reply.routes.into_iter().chain(reply.tasks) {

@@ -8,7 +8,7 @@ use shoal_api::{fields, types};
 use shoal_proto::model::{
     Cidr, CronStatus, Endpoint, EndpointMode, EndpointSpec, FailureAction, HostBinding, Network, NetworkId, PortConfig,
     PortProtocol, PublishMode, Service, ServiceMode, ServiceSpec, ServiceView, UpdateConfig, UpdateOrder, UpdateState,
-    UpdateStatus, VirtualIp,
+    UpdateStatus,
 };
 
 pub use super::given_parts::Defaults;
@@ -155,6 +155,7 @@ pub fn keep_bindings(spec: &mut types::ServiceSpec, current: &EndpointSpec) {
     }
 }
 
+/// Parses a port's `HostIP`, which is an address or an interface name. `None` means all addresses.
 fn host_binding(config: &types::PortConfig) -> Result<Option<HostBinding>, ValidationError> {
     /// IFNAMSIZ, minus the terminating NUL.
     const NAME_BYTES: usize = 15;
@@ -162,12 +163,17 @@ fn host_binding(config: &types::PortConfig) -> Result<Option<HostBinding>, Valid
     let invalid = |remedy| Err(ValidationError::new("EndpointSpec.Ports.HostIP", text, remedy));
     let is_interface_name =
         text.len() <= NAME_BYTES && text.starts_with(char::is_alphabetic) && !text.contains([':', '/', ' ']);
-    match text.parse::<IpAddr>() {
-        _ if text.is_empty() => Ok(None),
-        Ok(address) if address.is_unspecified() => Ok(None),
-        _ if config.publish_mode != types::PublishMode::Host => {
-            invalid("ingress ports are published on all addresses of every node: use mode=host, or omit this field")
-        }
+    let parsed = text.parse::<IpAddr>();
+    let binds_all_addresses = text.is_empty() || parsed.as_ref().is_ok_and(IpAddr::is_unspecified);
+    if binds_all_addresses {
+        return Ok(None);
+    }
+    if config.publish_mode != types::PublishMode::Host {
+        return invalid(
+            "ingress ports are published on all addresses of every node: use mode=host, or omit this field",
+        );
+    }
+    match parsed {
         Ok(address) => Ok(Some(HostBinding::Address(address))),
         Err(_) if is_interface_name => Ok(Some(HostBinding::Interface(text.to_owned()))),
         Err(_) => invalid("expected an IP address or an interface name"),
@@ -354,20 +360,22 @@ fn api_endpoint_spec(spec: EndpointSpec) -> types::EndpointSpec {
 
 fn api_endpoint(endpoint: Endpoint, networks: &BTreeMap<NetworkId, Network>) -> types::Endpoint {
     // On a dual-stack network, each virtual IP is listed along with the IPv6 address that is derived from it.
-    let api_ips = |ip: VirtualIp| {
+    let mut virtual_ips = Vec::new();
+    for ip in endpoint.virtual_ips {
         let ipv6 = networks
             .get(&ip.network)
             .and_then(|network| Cidr::paired_ipv6(ip.address.address, network.subnets()));
-        let api_ip = move |address: Cidr| types::EndpointVirtualIp {
-            network_id: ip.network.to_string(),
-            addr: address.to_string(),
-        };
-        std::iter::once(ip.address).chain(ipv6).map(api_ip)
-    };
+        for address in std::iter::once(ip.address).chain(ipv6) {
+            virtual_ips.push(types::EndpointVirtualIp {
+                network_id: ip.network.to_string(),
+                addr: address.to_string(),
+            });
+        }
+    }
     types::Endpoint {
         spec: api_endpoint_spec(endpoint.spec),
         ports: endpoint.ports.into_iter().map(api_port).collect(),
-        virtual_ips: endpoint.virtual_ips.into_iter().flat_map(api_ips).collect(),
+        virtual_ips,
     }
 }
 

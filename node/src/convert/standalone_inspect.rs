@@ -136,12 +136,13 @@ fn reconstruct_host_config(host: &mut HostConfig, spec: &ContainerSpec) {
     host.shm_size = spec.shm_size.map_or(host.shm_size, u64::cast_signed);
     host.cgroup_parent = spec.cgroup_parent.clone().unwrap_or_default();
     let shared = spec.host_namespaces;
-    for (mode, is_shared) in [
+    let namespace_modes = [
         (&mut host.pid_mode, shared.pid),
         (&mut host.ipc_mode, shared.ipc),
         (&mut host.uts_mode, shared.uts),
         (&mut host.cgroup_ns_mode, shared.cgroup),
-    ] {
+    ];
+    for (mode, is_shared) in namespace_modes {
         if is_shared {
             "host".clone_into(mode);
         }
