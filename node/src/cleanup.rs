@@ -1,4 +1,4 @@
-//! `shoald cleanup`: stops the containers and the keeper, and undoes Shoal's changes to the kernel.
+//! `shoald cleanup`: stops the containers and their supervisor, the keeper, and undoes Shoal's changes to the kernel.
 //!
 //! The host ends up as after a reboot without Shoal. Nothing in the data root is deleted. Every step is idempotent, so
 //! an interrupted cleanup can be repeated.

@@ -286,7 +286,8 @@ impl SwarmEventFeed {
 }
 
 /// Gives an event a timestamp from which `--since` can resume: strictly after the previous event's, and not far ahead
-/// of the local clock even if the leader's clock was. All times are nanoseconds since the Unix epoch.
+/// of the local clock even if the leader's clock was. Returns that timestamp. All times are nanoseconds since the Unix
+/// epoch.
 fn stamp(event: &mut EventMessage, previous: i64, now: i64) -> i64 {
     let now_if_far_ahead = |time: i64| if time > now + EVENT_AHEAD_NANOS_MAX { now } else { time };
     let earliest = now_if_far_ahead(previous) + 1;
@@ -313,7 +314,7 @@ async fn manager_events(manager: &ManagerHandle, before: &LocalStatus, after: &L
 
 /// Labels the events about a service's volumes with its stack, so that the stack's users receive them.
 async fn add_stack_labels(manager: &ManagerHandle, events: &mut [EventMessage]) {
-    // These three actions belong to cluster volumes, whose attributes are their own labels.
+    // Skip create, update and remove. They are the events of cluster volumes, which carry the volume's own labels.
     let is_about_service = |event: &EventMessage| {
         event.kind == "volume" && !matches!(event.action.as_str(), "create" | "update" | "remove")
     };

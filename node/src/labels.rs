@@ -1,7 +1,7 @@
 //! The warnings about `shoal.*` labels that are misspelled or in the wrong place.
 //!
 //! Such a label has no effect, but earlier releases accepted it, so it is not refused. The managers validate the values
-//! of the labels that do have an effect.
+//! of the labels that do have an effect. A `row` is a label's entry in the table of [`shoal_syntax::label`].
 
 use shoal_proto::model::{AutoscaleSettings, Cluster, Labels, ServiceSpec};
 use shoal_syntax::label::{self, AUTOSCALE_IDLE, Label, Object, PREFIX, ROUTE, RouteOption, SetBy};
@@ -118,31 +118,34 @@ fn warning(key: &str, target: Object) -> Option<String> {
     })
 }
 
-/// Returns the label that `key` most likely stands for, by edit distance and ignoring case. For a key with the `shoal.`
-/// prefix, up to half of the characters after the prefix may differ. A key without the prefix probably belongs to
-/// another tool, so it may differ by only one edit.
+/// Returns the label that `key` most likely stands for, by edit distance and ignoring case.
 fn nearest(key: &str) -> Option<&'static Label> {
     let key = key
         .split_once('@')
         .map_or(key, |(name, _selector)| name)
         .to_ascii_lowercase();
-    let candidates = label::all().filter_map(|row| {
-        let name = row.key;
-        let edits_max = if key.starts_with(PREFIX) {
-            (name.len() - PREFIX.len()) / 2
-        } else {
-            1
-        };
-        // The distance is at least the difference in length. Checking that first also bounds the work for a long key.
-        if key.len().abs_diff(name.len()) > edits_max {
-            return None;
-        }
-        let edits = strsim::osa_distance(&key, name);
-        (edits <= edits_max).then_some((edits, row))
-    });
-    candidates
+    label::all()
+        .filter_map(|row| edits_if_close(&key, row.key).map(|edits| (edits, row)))
         .min_by_key(|(edits, row)| (*edits, row.key))
         .map(|(_, row)| row)
+}
+
+/// Returns the edit distance from `key` to the label `name`, if it is small enough for a misspelling.
+///
+/// For a key with the `shoal.` prefix, up to half of the characters after the prefix may differ. A key without the
+/// prefix probably belongs to another tool, so it may differ by only one edit.
+fn edits_if_close(key: &str, name: &str) -> Option<usize> {
+    let edits_max = if key.starts_with(PREFIX) {
+        (name.len() - PREFIX.len()) / 2
+    } else {
+        1
+    };
+    // The distance is at least the difference in length. Checking that first also bounds the work for a long key.
+    if key.len().abs_diff(name.len()) > edits_max {
+        return None;
+    }
+    let edits = strsim::osa_distance(key, name);
+    (edits <= edits_max).then_some(edits)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Obtains the API's listening sockets: from the service manager, from the keeper, or by binding them.
+//! Obtains the API's listening sockets: from the service manager, from the keeper (the container supervisor, which
+//! outlives the daemon), or by binding them.
 //!
 //! A bind mount of a socket refers to the file, not to its path. The keeper therefore holds a socket that a container
 //! mounts, and the next daemon serves that socket instead of binding a new one. A socket that systemd passes is called
@@ -136,10 +137,8 @@ impl Activation {
 /// Opens the read-only socket for tasks. Any user of a container may connect. The directory keeps the host's users out.
 async fn listen_for_tasks(settings: &Settings, sockets: &mut ApiSockets) -> Result<(), Box<dyn std::error::Error>> {
     let path = shoal_worker::task_socket(&settings.exec_root);
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(path.with_file_name(""))?;
+    let directory = path.with_file_name("");
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     let host = ListenAddress::Unix(path.clone());
     let access = ListenAccess { tls: None, group: None };
     let listener = match held_socket(settings, &host) {

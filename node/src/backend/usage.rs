@@ -65,14 +65,11 @@ impl UsageBackend for Usage {
         let mut usage = DiskUsage::default();
         if query.images {
             usage.layers_size = bytes(self.worker.images().layers_size());
-            usage.images = Some(
-                self.images
-                    .list_images(ImageListQuery {
-                        shared_size: true,
-                        ..Default::default()
-                    })
-                    .await?,
-            );
+            let with_shared_size = ImageListQuery {
+                shared_size: true,
+                ..Default::default()
+            };
+            usage.images = Some(self.images.list_images(with_shared_size).await?);
         }
         if query.containers {
             let all = ContainerListQuery {
@@ -101,19 +98,21 @@ impl UsageBackend for Usage {
     async fn prune_containers(&self, query: PruneQuery) -> Result<ContainersPruneResponse, ApiError> {
         let mut deleted = Vec::new();
         let mut space_reclaimed = 0;
-        let views = self.worker.containers().list().into_iter();
-        // Task containers are removed by their service's rules, not by prune.
-        for view in views.filter(|view| view.record.owner != Owner::Client && !view.is_active()) {
+        for view in self.worker.containers().list() {
             let record = &view.record;
-            if !matches_prune_query(
-                record.created_at,
-                record.config.labels.clone().into_iter().collect(),
-                &query,
-            ) {
+            // Task containers are removed by their service's rules, not by prune.
+            let is_task = record.owner == Owner::Client;
+            if is_task || view.is_active() {
+                continue;
+            }
+            let labels = record.config.labels.clone().into_iter().collect();
+            if !matches_prune_query(record.created_at, labels, &query) {
                 continue;
             }
             let written = self.containers.writable_layer_size(&record.id).await;
-            match self.worker.containers().remove(&record.id, false, false).await {
+            let force = false;
+            let with_volumes = false;
+            match self.worker.containers().remove(&record.id, force, with_volumes).await {
                 Ok(()) => {
                     deleted.push(record.id.clone());
                     space_reclaimed += written;
@@ -176,31 +175,7 @@ impl UsageBackend for Usage {
                 matches_prune_query(volume.created_at, volume.labels.clone().into_iter().collect(), &query)
             })
             .collect();
-        let remove = move || {
-            // Check all volumes first, so that a mount inside one of them fails the prune before anything is deleted.
-            for volume in &selected {
-                volumes.check_no_mounts(&volume.name).map_err(volume_error)?;
-            }
-            let mut deleted = Vec::new();
-            let mut space_reclaimed = 0;
-            for volume in selected {
-                let size = volumes.size(&volume);
-                match volumes.remove(&volume.name) {
-                    Ok(()) => {
-                        deleted.push(volume.name);
-                        space_reclaimed += size.unwrap_or_default();
-                    }
-                    // A container started using the volume since it was listed.
-                    Err(VolumeError::InUse(_)) => {}
-                    Err(error) => return Err(volume_error(error)),
-                }
-            }
-            Ok(VolumesPruneResponse {
-                volumes_deleted: Some(deleted),
-                space_reclaimed,
-            })
-        };
-        let pruned = spawn_blocking(remove)
+        let pruned = spawn_blocking(move || remove_volumes(&volumes, selected))
             .await
             .map_err(|error| ApiError::from_source(&error))??;
         self.publish_prune(LocalEventKind::Volume, pruned.space_reclaimed);
@@ -273,6 +248,35 @@ impl Usage {
         logs.sort_by_key(|log| std::cmp::Reverse(log.size));
         Ok(logs)
     }
+}
+
+/// Removes the selected volumes, except those that have come into use. Blocks on file I/O.
+fn remove_volumes(
+    volumes: &shoal_volume::Volumes,
+    selected: Vec<shoal_volume::Volume>,
+) -> Result<VolumesPruneResponse, ApiError> {
+    // Check all volumes first, so that a mount inside one of them fails the prune before anything is deleted.
+    for volume in &selected {
+        volumes.check_no_mounts(&volume.name).map_err(volume_error)?;
+    }
+    let mut deleted = Vec::new();
+    let mut space_reclaimed = 0;
+    for volume in selected {
+        let size = volumes.size(&volume);
+        match volumes.remove(&volume.name) {
+            Ok(()) => {
+                deleted.push(volume.name);
+                space_reclaimed += size.unwrap_or_default();
+            }
+            // A container started using the volume since it was listed.
+            Err(VolumeError::InUse(_)) => {}
+            Err(error) => return Err(volume_error(error)),
+        }
+    }
+    Ok(VolumesPruneResponse {
+        volumes_deleted: Some(deleted),
+        space_reclaimed,
+    })
 }
 
 fn build_cache_record(entry: CacheEntry) -> BuildCacheRecord {

@@ -111,6 +111,7 @@ async fn follow_store(daemon: &Daemon, manager: &ManagerHandle) {
             };
             serving = Some((settings, guard));
         }
+        // Wait for the next change that may affect the users or the port.
         let affects_users = |change: &Change| matches!(change, Change::User(_) | Change::Cluster(_));
         loop {
             match changes.recv().await {

@@ -1,4 +1,7 @@
 //! API backend for users, their certificates and the allowances of stacks.
+//!
+//! A user connects with a client certificate to a TCP port that the managers open for users (`--user-port`). A stack's
+//! allowances are the exceptions, such as host access, that an administrator has granted to it.
 
 use std::time::Duration;
 
@@ -35,14 +38,15 @@ pub(super) fn user_addresses(tables: &Tables) -> Vec<String> {
     let Some(UserPort { port, names }) = port_settings(tables) else {
         return Vec::new();
     };
-    let advertised = tables
-        .managers()
-        .filter_map(|node| node.manager.as_ref()?.address.rsplit_once(':'));
-    let hosts = names
-        .iter()
-        .map(String::as_str)
-        .chain(advertised.map(|(host, _)| host.trim_matches(['[', ']'])));
-    hosts.map(|host| tcp_address(host, port)).collect()
+    let mut addresses: Vec<String> = names.iter().map(|name| tcp_address(name, port)).collect();
+    for node in tables.managers() {
+        if let Some(manager) = &node.manager
+            && let Some((host, _node_port)) = manager.address.rsplit_once(':')
+        {
+            addresses.push(tcp_address(host.trim_matches(['[', ']']), port));
+        }
+    }
+    addresses
 }
 
 fn tcp_address(host: &str, port: u16) -> String {
@@ -165,6 +169,7 @@ impl UserBackend for Users {
     async fn list_users(&self) -> Result<Vec<types::User>, ApiError> {
         let caller = Caller::current();
         let describe = |user: &User| {
+            // The caller sees only the roles in scopes where it may grant roles.
             let mut rights = user.rights.clone();
             rights
                 .roles
@@ -224,12 +229,12 @@ impl UserBackend for Users {
     }
 
     async fn change_user(&self, name: String, change: UserChange) -> Result<(), ApiError> {
-        self.execute(match change {
+        let request = match change {
             UserChange::Remove => AccessRequest::RemoveUser { name },
             UserChange::Grant(rights) => AccessRequest::Grant { name, rights },
             UserChange::Revoke { scopes, build } => AccessRequest::Revoke { name, scopes, build },
-        })
-        .await
+        };
+        self.execute(request).await
     }
 
     async fn sign_in(&self, LoginRequest { user: name, token }: LoginRequest) -> Result<UserCredentials, ApiError> {
@@ -264,6 +269,7 @@ impl UserBackend for Users {
 
     async fn allowances(&self, stack: &str) -> Result<Allowances, ApiError> {
         let caller = Caller::current();
+        // A caller without the right on this stack needs it on the whole swarm.
         if !caller.rights.has(Right::View, Some(stack)) {
             caller.require(Right::View, &format!("stack {stack:?}"))?;
         }
@@ -276,11 +282,11 @@ impl UserBackend for Users {
     }
 
     async fn change_allowances(&self, stack: String, allowances: Allowances, adds: bool) -> Result<(), ApiError> {
-        self.execute(if adds {
+        let request = if adds {
             AccessRequest::Allow { stack, allowances }
         } else {
             AccessRequest::Disallow { stack, allowances }
-        })
-        .await
+        };
+        self.execute(request).await
     }
 }

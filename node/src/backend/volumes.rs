@@ -77,7 +77,7 @@ impl VolumeBackend for Volumes {
     /// Lists local volumes, those of plugins and, on a manager, cluster volumes. If a plugin or the leader is
     /// unavailable, the response has a warning instead.
     async fn list_volumes(&self, filters: Filters) -> Result<VolumeListResponse, ApiError> {
-        let volumes = self
+        let local_volumes = self
             .worker
             .volumes()
             .list()
@@ -104,11 +104,11 @@ impl VolumeBackend for Volumes {
             .filter(|volume| !volume.users.is_empty())
             .map(|volume| volume.spec.name.clone());
         used.extend(used_cluster_volumes);
-        let all = volumes
+        let all = local_volumes
             .into_iter()
             .map(api_volume)
-            .chain(plugin_volumes.into_iter().map(api_plugin_volume));
-        let all = all.chain(cluster_volumes.into_iter().map(convert::cluster_volume));
+            .chain(plugin_volumes.into_iter().map(api_plugin_volume))
+            .chain(cluster_volumes.into_iter().map(convert::cluster_volume));
         let is_match = |volume: &Volume| {
             filters.matches_name("name", &volume.name)
                 && filters.matches("driver", |driver| short_name(driver) == short_name(&volume.driver))
@@ -131,23 +131,19 @@ impl Volumes {
     pub(super) async fn measured_volumes(&self) -> Result<Vec<Volume>, ApiError> {
         let used: Vec<String> = self.used_volumes().map(|(name, _)| name).collect();
         let volumes = self.worker.volumes().clone();
-        let measure = move || {
-            let measured = |volume: volumes::Volume| {
+        let measure = move || -> Result<Vec<Volume>, ApiError> {
+            let mut measured = Vec::new();
+            for volume in volumes.list().map_err(volume_error)? {
                 let ref_count = used.iter().filter(|name| **name == volume.name).count();
                 let ref_count = i64::try_from(ref_count).unwrap_or(i64::MAX);
                 // As in Docker, -1 means that the size is unknown.
                 let size = volumes.size(&volume).map_or(-1, bytes);
-                Volume {
+                measured.push(Volume {
                     usage_data: Some(VolumeUsage { ref_count, size }),
                     ..api_volume(volume)
-                }
-            };
-            Ok(volumes
-                .list()
-                .map_err(volume_error)?
-                .into_iter()
-                .map(measured)
-                .collect())
+                });
+            }
+            Ok(measured)
         };
         spawn_blocking(measure)
             .await
@@ -187,8 +183,8 @@ impl Volumes {
         self.check_volume_users_are_known()?;
         let users: Vec<String> = self
             .used_volumes()
-            .filter(|(used, _)| used == name)
-            .map(|(_, user)| user)
+            .filter(|(volume_name, _)| volume_name == name)
+            .map(|(_, container_id)| container_id)
             .collect();
         if !users.is_empty() {
             let message = format!("remove {name}: volume is in use - [{}]", users.join(", "));

@@ -194,19 +194,22 @@ fn enrolled(reply: IssueReply, key: Sensitive) -> Result<Enrolled, EnrollError> 
 }
 
 fn enroll_error(remote: &str, status: tonic::Status) -> EnrollError {
-    match status.code() {
-        _ if is_expired_certificate(&status) => EnrollError::Expired(remote.to_owned()),
-        // A status that the manager sent has a message and no source error. Any other comes from the transport.
-        tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled
-            if status.message().is_empty() || std::error::Error::source(&status).is_some() =>
-        {
-            EnrollError::Unreachable {
-                address: remote.to_owned(),
-                source: TransportError(Box::new(status)),
-            }
-        }
-        _ => EnrollError::Rejected(status.message().to_owned()),
+    if is_expired_certificate(&status) {
+        return EnrollError::Expired(remote.to_owned());
     }
+    let has_transport_code = matches!(
+        status.code(),
+        tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled
+    );
+    // A status that the manager sent has a message and no source error. Any other comes from the transport.
+    let is_from_manager = !status.message().is_empty() && std::error::Error::source(&status).is_none();
+    if has_transport_code && !is_from_manager {
+        return EnrollError::Unreachable {
+            address: remote.to_owned(),
+            source: TransportError(Box::new(status)),
+        };
+    }
+    EnrollError::Rejected(status.message().to_owned())
 }
 
 /// Returns whether the handshake failed because the manager's certificate has expired.

@@ -100,10 +100,11 @@ impl CertificateFiles {
         let [certificate_path, key_path, root_path] = [CERTIFICATE, KEY, ROOT].map(|name| self.directory.join(name));
         let key = read(&key_path)?;
         let root = read(&root_path)?;
-        let key = match keys {
-            _ if !is_encrypted_pem(&key) => Sensitive(key),
-            Some(keys) => keys.decrypt_pem(&key).map_err(invalid(&key_path))?,
-            None => return Err(KeyError::Locked.into()),
+        let key = if is_encrypted_pem(&key) {
+            let data_keys = keys.ok_or(KeyError::Locked)?;
+            data_keys.decrypt_pem(&key).map_err(invalid(&key_path))?
+        } else {
+            Sensitive(key)
         };
         // The root and the key are parsed here only to report an unusable file by its path.
         roots(&root).map_err(invalid(&root_path))?;

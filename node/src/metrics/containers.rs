@@ -38,18 +38,18 @@ impl ContainerMetrics {
             Some(usage) => ok_or_log(usage).unwrap_or_default(),
             None => Vec::new(),
         };
-        let read = now();
+        let sampled_at = now();
         let services = self
             .0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .update(&samples, read);
+            .update(&samples, sampled_at);
         let host = spawn_blocking(HostSample::read).await.ok().and_then(ok_or_log);
         ContainerSeries {
             samples,
             services,
             host,
-            read,
+            read: sampled_at,
         }
     }
 }
@@ -84,6 +84,7 @@ pub(super) struct ContainerSeries {
     samples: Vec<ContainerUsage>,
     services: Vec<ServiceTotals>,
     host: Option<HostSample>,
+    /// When the containers were sampled.
     read: Timestamp,
 }
 
@@ -98,11 +99,9 @@ impl Collector for ContainerSeries {
         // series, for each container that has it.
         let containers = || labels.iter().map(ContainerLabels::as_one_label).zip(&self.samples);
         let values = |value: Value| containers().filter_map(move |(labels, sample)| Some(([labels], value(sample)?)));
-        for (family, nanos) in TIMES {
-            family.counter(
-                &mut out,
-                values(nanos).map(|(labels, nanos)| (labels, nanos as f64 / 1e9)),
-            )?;
+        for (family, value) in TIMES {
+            let seconds = values(value).map(|(labels, nanos)| (labels, nanos as f64 / 1e9));
+            family.counter(&mut out, seconds)?;
         }
         for (family, value) in COUNTERS {
             family.counter(&mut out, values(value))?;
@@ -125,9 +124,11 @@ impl Collector for ContainerSeries {
                 interfaces.map(move |(name, counters)| ([labels, ("interface", name.as_str())], bytes(counters)))
             });
             // cAdvisor reports the host's interfaces as those of the root cgroup.
-            let of_host = self.host.iter().flat_map(|host| &host.interfaces);
-            let of_host =
-                of_host.map(|(name, counters)| ([("id", "/"), ("interface", name.as_str())], bytes(counters)));
+            let of_host = self
+                .host
+                .iter()
+                .flat_map(|host| &host.interfaces)
+                .map(|(name, counters)| ([("id", "/"), ("interface", name.as_str())], bytes(counters)));
             family.counter(&mut out, of_containers.chain(of_host))?;
         }
         CPU_CORES.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.cpus)))?;

@@ -1,5 +1,5 @@
 //! Runs the lifecycle of the installed plugins: the requests that change them, and the threads that keep the enabled
-//! ones running.
+//! ones running. A plugin runs as a container of the keeper, the supervisor process that outlives the daemon.
 //!
 //! Each plugin has a lock, which is held while the plugin changes. The methods that only look plugins up never take
 //! that lock, and do not block. All other methods block.
@@ -84,21 +84,20 @@ impl LoadedPlugins {
             registry,
             plugins,
         } = self;
-        let slot = |plugin: &Installed| Slot {
-            plugin: plugin.clone(),
-            lock: Arc::new(Mutex::new(true)),
-        };
-        let slots = Mutex::new(
-            plugins
-                .iter()
-                .map(|plugin| (plugin.id().to_owned(), slot(plugin)))
-                .collect(),
-        );
+        let mut slots = BTreeMap::new();
+        for plugin in &plugins {
+            let is_supervised = true;
+            let slot = Slot {
+                plugin: plugin.clone(),
+                lock: Arc::new(Mutex::new(is_supervised)),
+            };
+            slots.insert(plugin.id().to_owned(), slot);
+        }
         let inner = Inner {
             store,
             registry,
             keeper,
-            slots,
+            slots: Mutex::new(slots),
             adding: Mutex::new(()),
             is_shutting_down: false.into(),
         };
@@ -134,6 +133,7 @@ impl ManagedPlugins {
         plugins.pop().ok_or_else(|| Error::NotFound(key.to_owned()))
     }
 
+    /// Fails if a plugin already has this name.
     pub(crate) fn check_unused(&self, name: &str) -> Result<(), Error> {
         let is_used = lock(&self.0.slots).values().any(|slot| slot.plugin.name() == name);
         if is_used {
@@ -193,7 +193,7 @@ impl ManagedPlugins {
         })
     }
 
-    /// Applies all assignments or none.
+    /// Changes the settings of a disabled plugin, for `docker plugin set`. Applies all assignments or none.
     pub(crate) fn set(&self, key: &str, assignments: &[String]) -> Result<(), Error> {
         self.change(key, |plugin, _| {
             require_disabled(plugin, Error::SetEnabled)?;

@@ -19,6 +19,10 @@ use super::error::ManagedPluginError as Error;
 use super::store::Installed;
 use crate::limits::PLUGIN_LOG_BYTES;
 
+// The values of the `read_only` argument of `BindMount::new`.
+const READ_ONLY: bool = true;
+const WRITABLE: bool = false;
+
 pub(super) fn container_spec(plugin: &Installed) -> Result<ContainerSpec, Error> {
     let config = &plugin.config;
     let settings = plugin.settings();
@@ -78,8 +82,7 @@ fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Er
     if !plugin.config.network.kind.is_empty() {
         for file in ["/etc/hosts", "/etc/resolv.conf"] {
             if Path::new(file).exists() {
-                let read_only = true;
-                all.insert(file.into(), MountKind::Bind(BindMount::new(file, read_only)));
+                all.insert(file.into(), MountKind::Bind(BindMount::new(file, READ_ONLY)));
             }
         }
     }
@@ -88,7 +91,7 @@ fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Er
             target,
             MountKind::Bind(BindMount {
                 propagation: Propagation::Rshared,
-                ..BindMount::new(source, false)
+                ..BindMount::new(source, WRITABLE)
             }),
         );
     }
@@ -107,7 +110,7 @@ fn mounts(plugin: &Installed, declared: &[PluginMount]) -> Result<Vec<Mount>, Er
     }
     all.insert(
         "/run/docker/plugins".into(),
-        MountKind::Bind(BindMount::new(&plugin.socket_directory, false)),
+        MountKind::Bind(BindMount::new(&plugin.socket_directory, WRITABLE)),
     );
     Ok(all.into_iter().map(|(target, kind)| Mount { target, kind }).collect())
 }
@@ -123,7 +126,7 @@ pub(super) fn mount_kind(mount: &PluginMount) -> Result<MountKind, Error> {
     if mount.kind != "bind" && !mount.options.iter().any(|option| option == "bind" || option == "rbind") {
         return Err(Error::config("mounts.type", &mount.kind, "use bind or tmpfs"));
     }
-    let mut bind = BindMount::new(mount.source.clone().unwrap_or_default(), false);
+    let mut bind = BindMount::new(mount.source.clone().unwrap_or_default(), WRITABLE);
     bind.recursive = false;
     bind.propagation = Propagation::Rslave;
     for option in &mount.options {

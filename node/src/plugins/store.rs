@@ -236,17 +236,18 @@ impl Store {
 
     fn load_one(&self, directory: &Path) -> Result<Installed, Error> {
         let unreadable = |reason: String| state_file::unreadable(reason, "install the plugin again");
-        let path = directory.join(RECORD);
-        let record = fs::read(&path).and_then(|bytes| match serde_json::from_slice::<Record>(&bytes) {
+        let record_path = directory.join(RECORD);
+        let record = fs::read(&record_path).and_then(|bytes| match serde_json::from_slice::<Record>(&bytes) {
             Ok(record) if self.data.join(&record.id) == directory => Ok(record),
             Ok(record) => Err(unreadable(format!("it describes plugin {}", record.id))),
             Err(error) => Err(unreadable(error.to_string())),
         });
-        let record = record.map_err(Error::file("read", &path))?;
-        let path = directory.join(&record.content).join(PLUGIN_CONFIG);
-        let config =
-            fs::read(&path).and_then(|bytes| decode(&bytes).map_err(|error| unreadable(shoal_fs::chain(&error))));
-        self.locate(record, config.map_err(Error::file("read", &path))?)
+        let record = record.map_err(Error::file("read", &record_path))?;
+        let config_path = directory.join(&record.content).join(PLUGIN_CONFIG);
+        let config: PluginConfig = fs::read(&config_path)
+            .and_then(|bytes| decode(&bytes).map_err(|error| unreadable(shoal_fs::chain(&error))))
+            .map_err(Error::file("read", &config_path))?;
+        self.locate(record, config)
     }
 
     /// Combines a record and its configuration with the paths that the plugin has in this store.

@@ -50,12 +50,8 @@ impl ApiSettings {
         // `fd://` counts as TCP, because a socket from systemd may be a TCP socket.
         let serves_tcp = hosts.iter().any(|host| !matches!(host, ListenAddress::Unix(_)));
         let is_plain_by_default = tls.is_none() && !values.is_set("tls");
-        let given_file = FILE_FLAGS.iter().find_map(|flag| Some((flag, values.text(flag)?)));
-        // Someone who names a TLS file expects TLS, so refuse to serve plain HTTP on TCP unless that was asked for.
-        let serves_plain_tcp_by_default = serves_tcp && is_plain_by_default;
-        if serves_plain_tcp_by_default && let Some((flag, path)) = given_file {
-            let remedy = "TLS is off, so the file would not be used; add --tlsverify, or --tls=false for plain HTTP";
-            return Err(SettingsError::invalid(flag, path, remedy));
+        if serves_tcp && is_plain_by_default {
+            reject_unused_tls_files(values)?;
         }
         Ok(Self {
             hosts,
@@ -82,6 +78,17 @@ impl ApiSettings {
         };
         self.hosts.iter().filter_map(warning).collect()
     }
+}
+
+/// Fails if a flag names a TLS file. Someone who names one expects TLS, and must not get plain HTTP without asking.
+fn reject_unused_tls_files(values: &Values) -> Result<(), SettingsError> {
+    for flag in FILE_FLAGS {
+        if let Some(path) = values.text(flag) {
+            let remedy = "TLS is off, so the file would not be used; add --tlsverify, or --tls=false for plain HTTP";
+            return Err(SettingsError::invalid(flag, path, remedy));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the TLS files, or `None` if TLS is off. As in dockerd, `--tls` alone also verifies clients; only an explicit

@@ -58,7 +58,7 @@ pub(super) fn read(path: &Path, is_explicit: bool) -> Result<Contents, FileError
     Ok(document.contents)
 }
 
-/// The file as strict JSON. Raw values are slices of `text`, which gives their lines.
+/// The file as strict JSON. Each `RawValue` is a slice of `text`, so its line number can be found from its address.
 struct Document<'a> {
     path: &'a Path,
     text: &'a str,
@@ -102,6 +102,7 @@ impl<'a> Document<'a> {
         Ok(())
     }
 
+    /// Records the value of a key under the name of the corresponding flag.
     fn add(&mut self, key: &str, raw: &'a RawValue) -> Result<(), FileError> {
         let Some(flag) = FLAGS.iter().find(|flag| flag.key == key && !key.is_empty()) else {
             // If the key is a flag's name on the command line, suggest the key that the file uses for that flag.
@@ -140,7 +141,8 @@ impl<'a> Document<'a> {
         } else if raw.get().starts_with('{') {
             let mut seen = BTreeMap::new();
             for (key, value) in self.parse::<Members<'_>>(raw.get())?.0 {
-                if let Some(earlier) = seen.insert(key.clone(), value)
+                let replaced = seen.insert(key.clone(), value);
+                if let Some(earlier) = replaced
                     && self.contents.warnings.len() < VALIDATION_ERRORS_MAX
                 {
                     self.warn_replaced(&key, self.line(earlier), self.line(value));

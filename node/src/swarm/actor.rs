@@ -66,7 +66,7 @@ pub struct SwarmNodeConfig {
     pub advertise_default: Option<String>,
     /// The description that this node reports to the managers.
     pub description: NodeDescription,
-    /// Gets the credentials and the address while this node is in a swarm.
+    /// The direct streams to other nodes. They get this node's credentials and address while it is in a swarm.
     pub peers: Peers,
 }
 
@@ -163,7 +163,8 @@ impl SwarmNode {
                 Some(found) = self.discovery_task.join_next() => self.use_discovered(found.unwrap_or_default()).await,
             }
             if let Some(member) = &mut self.member {
-                member.update_peer_port(!self.manager_failure.is_empty()).await;
+                let has_manager_failed = !self.manager_failure.is_empty();
+                member.update_peer_port(has_manager_failed).await;
             }
             renewal
                 .as_mut()
@@ -251,7 +252,8 @@ impl SwarmNode {
     /// Starts the worker's session with the swarm's managers.
     pub(super) async fn connect_worker(&mut self) -> Result<(), SwarmError> {
         let Some(member) = &mut self.member else { return Ok(()) };
-        member.update_peer_port(!self.manager_failure.is_empty()).await;
+        let has_manager_failed = !self.manager_failure.is_empty();
+        member.update_peer_port(has_manager_failed).await;
         let holder = member.identity.current().holder;
         let validity = member.identity.current().validity;
         // The largest jitter gives the end of the renewal window. After that time, the renewal is overdue.
@@ -397,45 +399,54 @@ impl SwarmNode {
     }
 
     fn publish_view(&self) {
-        let view = match &self.member {
-            None if let Some(locked) = &self.locked => SwarmView {
+        self.view.send_replace(Arc::new(self.current_view()));
+    }
+
+    fn current_view(&self) -> SwarmView {
+        if let Some(member) = &self.member {
+            return self.member_view(member);
+        }
+        if let Some(locked) = &self.locked {
+            return SwarmView {
                 membership: Membership::Locked,
                 node: Some(locked.node),
                 role: Role::Manager,
                 address: locked.state.advertise.ip().to_string(),
                 error: LOCKED.to_owned(),
                 ..SwarmView::default()
-            },
-            None if self.error.is_empty() => SwarmView {
-                membership: Membership::Inactive,
-                ..SwarmView::default()
-            },
-            None => SwarmView {
+            };
+        }
+        if !self.error.is_empty() {
+            return SwarmView {
                 membership: Membership::Error,
                 error: self.error.clone(),
                 ..SwarmView::default()
+            };
+        }
+        SwarmView {
+            membership: Membership::Inactive,
+            ..SwarmView::default()
+        }
+    }
+
+    fn member_view(&self, member: &Member) -> SwarmView {
+        let holder = member.identity.current().holder;
+        let error = if self.removed { REMOVED } else { &self.manager_failure };
+        SwarmView {
+            membership: if error.is_empty() {
+                Membership::Active
+            } else {
+                Membership::Error
             },
-            Some(member) => {
-                let holder = member.identity.current().holder;
-                let error = if self.removed { REMOVED } else { &self.manager_failure };
-                SwarmView {
-                    membership: if error.is_empty() {
-                        Membership::Active
-                    } else {
-                        Membership::Error
-                    },
-                    node: Some(holder.node),
-                    role: holder.role,
-                    address: member.state.advertise.ip().to_string(),
-                    managers: member.state.managers.clone(),
-                    registered: self.registered,
-                    manager: member.manager.as_ref().map(shoal_manager::Manager::handle),
-                    unlock_key: member.keystore.unlock_key().cloned(),
-                    error: error.to_owned(),
-                }
-            }
-        };
-        self.view.send_replace(Arc::new(view));
+            node: Some(holder.node),
+            role: holder.role,
+            address: member.state.advertise.ip().to_string(),
+            managers: member.state.managers.clone(),
+            registered: self.registered,
+            manager: member.manager.as_ref().map(shoal_manager::Manager::handle),
+            unlock_key: member.keystore.unlock_key().cloned(),
+            error: error.to_owned(),
+        }
     }
 }
 

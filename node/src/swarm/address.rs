@@ -93,29 +93,29 @@ pub struct InterfaceAddress {
     pub usable: bool,
 }
 
-/// Returns this host's addresses without the floating ones, or an empty list if the kernel call fails.
+/// Returns this host's addresses, or an empty list if the kernel call fails. It leaves out the swarm's floating
+/// addresses, which move between nodes.
 #[must_use]
 pub fn host_addresses() -> Vec<InterfaceAddress> {
     let Ok(interfaces) = getifaddrs() else {
         return Vec::new();
     };
     let floating = floating_addresses();
-    interfaces
-        .filter_map(|interface| {
-            let address = interface
-                .address
-                .as_ref()
-                .and_then(ip_address)
-                .filter(|address| !floating.contains(address))?;
-            let usable = interface.flags.contains(InterfaceFlags::IFF_UP)
-                && !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
-            Some(InterfaceAddress {
+    let mut addresses = Vec::new();
+    for interface in interfaces {
+        if let Some(address) = interface.address.as_ref().and_then(ip_address)
+            && !floating.contains(&address)
+        {
+            let is_up = interface.flags.contains(InterfaceFlags::IFF_UP);
+            let is_loopback = interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
+            addresses.push(InterfaceAddress {
                 interface: interface.interface_name,
                 address,
-                usable,
-            })
-        })
-        .collect()
+                usable: is_up && !is_loopback,
+            });
+        }
+    }
+    addresses
 }
 
 /// Returns the IP address in a socket address, or `None` for another family, such as a link-layer address.
@@ -238,15 +238,14 @@ pub fn lan_addresses(host: &[InterfaceAddress]) -> impl Iterator<Item = &Interfa
 
 /// Returns the address that replaced `lost` on `interface`, or `None` if there is no candidate or more than one.
 pub fn replacement_address(lost: IpAddr, interface: &str, host: &[InterfaceAddress]) -> Option<IpAddr> {
-    let same_family = || lan_addresses(host).filter(|entry| entry.address.is_ipv4() == lost.is_ipv4());
-    let of_interface: Vec<&InterfaceAddress> = same_family().filter(|entry| entry.interface == interface).collect();
-    // A host that was moved to other hardware may have different interface names.
+    let mut candidates: Vec<&InterfaceAddress> = lan_addresses(host)
+        .filter(|entry| entry.address.is_ipv4() == lost.is_ipv4())
+        .collect();
+    // A host that was moved to other hardware may have different interface names. Then every interface counts.
     let interface_exists = host.iter().any(|entry| entry.interface == interface);
-    let candidates = if interface_exists {
-        of_interface
-    } else {
-        same_family().collect()
-    };
+    if interface_exists {
+        candidates.retain(|entry| entry.interface == interface);
+    }
     match candidates.as_slice() {
         [entry] => Some(entry.address),
         _ => None,
