@@ -112,9 +112,11 @@ impl LogConfig {
             known: Vec::new(),
             problems: Vec::new(),
         };
-        options
-            .remaining
-            .retain(|key, _| !is_plugin || PLUGIN_OPTIONS.contains(&key.as_str()));
+        if is_plugin {
+            options
+                .remaining
+                .retain(|key, _| PLUGIN_OPTIONS.contains(&key.as_str()));
+        }
         let sink = options.sink(name);
         // If the lines are forwarded, Docker calls the local files a cache, and names their options accordingly.
         let [bytes_key, files_key] = if sink.is_some() || is_plugin {
@@ -139,9 +141,10 @@ impl LogConfig {
             files: options
                 .take(files_key, "use a number from 1 to 1000", parse_file_count)
                 .unwrap_or(default_files),
-            labels: options.take("labels", "", parse_list).unwrap_or_default(),
-            variables: options.take("env", "", parse_list).unwrap_or_default(),
+            labels: options.take_list("labels"),
+            variables: options.take_list("env"),
             tag: options.take("tag", &tag_remedy, |text| {
+                // A trial expansion validates the tag. Any values will do.
                 expand_tag(text, Self::TAG_FIELDS).map(|_| text.to_owned())
             }),
             sink,
@@ -175,9 +178,18 @@ impl LogConfig {
     }
 }
 
-/// Splits a comma-separated list. It never fails, so its options need no remedy.
-fn parse_list(text: &str) -> Option<Vec<String>> {
-    Some(text.split(',').map(str::to_owned).collect())
+/// Parses `[SCHEME://]ADDRESS`. The scheme must be one of `schemes`, whose first is the default.
+fn parse_address(text: &str, schemes: &[&str], default_port: u16) -> Option<LogAddress> {
+    let (scheme, address) = text.split_once("://").unwrap_or((schemes[0], text));
+    if address.is_empty() || !schemes.contains(&scheme) {
+        return None;
+    }
+    match scheme {
+        "tcp" => with_port(address, default_port).map(LogAddress::Tcp),
+        "udp" => with_port(address, default_port).map(LogAddress::Udp),
+        "unix" => Some(LogAddress::Unix(address.to_owned())),
+        _ => Some(LogAddress::Unixgram(address.to_owned())),
+    }
 }
 
 fn parse_file_count(text: &str) -> Option<u32> {
@@ -213,6 +225,15 @@ impl Options {
                 .push(format!("log opt {key} '{text}' is invalid: {remedy}"));
         }
         value
+    }
+
+    /// Consumes an option that is a comma-separated list. The list is empty if the option is not set.
+    fn take_list(&mut self, key: &'static str) -> Vec<String> {
+        self.known.push(key);
+        let Some(text) = self.remaining.remove(key) else {
+            return Vec::new();
+        };
+        text.split(',').map(str::to_owned).collect()
     }
 
     /// Consumes the options of the driver's collector. Returns `None` if the driver forwards to no built-in collector.
@@ -259,21 +280,8 @@ impl Options {
 
     /// Parses an address option. The first of `schemes` is the default scheme, and `port` is the default port.
     fn address(&mut self, key: &'static str, schemes: &[&str], port: u16) -> Option<LogAddress> {
-        self.take(
-            key,
-            &format!("use SCHEME://ADDRESS, where SCHEME is one of {}", schemes.join(", ")),
-            |text| {
-                let (scheme, address) = text.split_once("://").unwrap_or((schemes[0], text));
-                let host = || with_port(address, port);
-                match scheme {
-                    _ if address.is_empty() || !schemes.contains(&scheme) => None,
-                    "tcp" => host().map(LogAddress::Tcp),
-                    "udp" => host().map(LogAddress::Udp),
-                    "unix" => Some(LogAddress::Unix(address.to_owned())),
-                    _ => Some(LogAddress::Unixgram(address.to_owned())),
-                }
-            },
-        )
+        let remedy = format!("use SCHEME://ADDRESS, where SCHEME is one of {}", schemes.join(", "));
+        self.take(key, &remedy, |text| parse_address(text, schemes, port))
     }
 }
 
@@ -281,14 +289,15 @@ impl Options {
 /// field is unknown or its braces are not closed.
 fn expand_tag(tag: &str, values: [&str; 7]) -> Option<String> {
     let mut parts = tag.split("{{");
-    let first = parts.next()?.to_owned();
-    parts.try_fold(first, |text, part| {
+    let mut expanded = parts.next()?.to_owned();
+    for part in parts {
         let (field, rest) = part.split_once("}}")?;
-        let index = LogConfig::TAG_FIELDS
-            .iter()
-            .position(|known| field.trim().strip_prefix('.') == Some(known))?;
-        Some(text + values[index] + rest)
-    })
+        let name = field.trim().strip_prefix('.')?;
+        let index = LogConfig::TAG_FIELDS.iter().position(|known| *known == name)?;
+        expanded.push_str(values[index]);
+        expanded.push_str(rest);
+    }
+    Some(expanded)
 }
 
 /// Parses `10m`, `512k`, `1g` or a number of bytes. Returns `Some(None)` for `-1`, which means no limit, and `None` if

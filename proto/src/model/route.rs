@@ -1,4 +1,5 @@
-//! HTTP routes and the proxy's settings, as the labels of services and of the swarm state them.
+//! HTTP routes, and the settings of the built-in reverse proxy that serves them. A service declares its routes in the
+//! label `shoal.route`, and the proxy's settings are the swarm's `shoal.proxy.*` labels.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -253,7 +254,8 @@ impl ProxySettings {
 /// sign that starts no escape is escaped, so that decoding cannot form a new one.
 #[must_use]
 pub fn normalize_path(path: &str) -> Cow<'_, str> {
-    if !path.contains('%') && !path.as_bytes().windows(2).any(|pair| matches!(pair, b"//" | b"/.")) {
+    let may_change = path.contains('%') || path.as_bytes().windows(2).any(|pair| matches!(pair, b"//" | b"/."));
+    if !may_change {
         return path.into();
     }
     let mut parts = path.split('%');

@@ -1,4 +1,7 @@
-//! Reads the values of route options. `service_routes` decides which labels apply to a route, and in which order.
+//! Reads the values of route options, the `shoal.route.*` labels that configure a service's HTTP routes.
+//!
+//! A key may end in a selector, `@HOST/PATH`, which limits it to some routes. `service_routes` decides which labels
+//! apply to a route, and in which order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -175,18 +178,20 @@ fn header(key: &str, name: &str, value: &str) -> Result<(String, String), LabelE
 
 /// Reads the names of the headers that only the forward authentication service may set.
 fn identity_headers(labels: &Labels, key: &str) -> Result<Vec<String>, LabelError> {
-    let parse = |name: &str| {
-        let set_by_proxy = ["host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
-        if set_by_proxy.contains(&name.to_ascii_lowercase().replace(['_', '.'], "-").as_str()) {
+    let set_by_proxy = ["host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
+    let mut names = Vec::new();
+    for name in label::list(labels, key)? {
+        let normalized = name.to_ascii_lowercase().replace(['_', '.'], "-");
+        if set_by_proxy.contains(&normalized.as_str()) {
             return Err(LabelError::invalid(
                 key,
                 name,
                 "the proxy sets this header: remove it from the list",
             ));
         }
-        header_name(key, name)
-    };
-    label::list(labels, key)?.into_iter().map(parse).collect()
+        names.push(header_name(key, name)?);
+    }
+    Ok(names)
 }
 
 /// Returns whether the text is `HOST` or `HOST:PORT`. The host may have underscores, as Docker's service names do.

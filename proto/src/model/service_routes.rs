@@ -1,4 +1,5 @@
-//! A service's routes, each with the options that its labels select and the swarm's defaults.
+//! Reads a service's HTTP routes from its labels. `shoal.route` lists the routes, and each `shoal.route.*` label sets
+//! an option, which overrides the swarm's default.
 //!
 //! An option's key may end in a selector, `@HOST/PATH`, which limits it to some of the routes. The routes to which the
 //! same labels apply form a group, and share one [`RouteSpec`].
@@ -68,7 +69,9 @@ impl<'a> Selectors<'a> {
                     "a certificate is for a whole host: remove the path",
                 ));
             }
-            if let Some(other) = parsed.0.entry(selector).or_default().insert(option_name(key), key) {
+            let keys_by_name = parsed.0.entry(selector).or_default();
+            let duplicate = keys_by_name.insert(option_name(key), key);
+            if let Some(other) = duplicate {
                 return Err(LabelError::new(
                     key,
                     &format!("it is the same option as {other:?}: remove one of them"),
@@ -262,11 +265,9 @@ impl ServiceRoutes {
     /// Returns the name of the secret that has the user's own certificate for the host.
     #[must_use]
     pub fn certificate(&self, host: &str) -> Option<&String> {
-        let mut supplied = self.groups.iter().filter(|group| group.certificate.is_some());
-        supplied
-            .find(|group| group.routes.iter().any(|route| route.host == host))?
-            .certificate
-            .as_ref()
+        let mut with_certificate = self.groups.iter().filter(|group| group.certificate.is_some());
+        let group = with_certificate.find(|group| group.routes.iter().any(|route| route.host == host))?;
+        group.certificate.as_ref()
     }
 
     #[must_use]
@@ -290,7 +291,8 @@ impl ServiceRoutes {
             .filter_map(|group| group.middleware.as_ref()?.forward_auth.as_ref())
     }
 
-    /// Returns whether a proxy before format version 16 would ignore nothing that matters.
+    /// Returns whether a proxy older than format version 16 can serve these routes: they all have the same options, and
+    /// their middleware is safe to ignore.
     #[must_use]
     pub fn suits_older_nodes(&self) -> bool {
         let [only] = &self.groups[..] else { return false };

@@ -1,5 +1,7 @@
 //! How one proxy divides requests between a canary and the stable version, and counts the results. It does no I/O, so
-//! that the simulator runs it too. The leader gives the verdict.
+//! that the simulator runs it too. From the counts, the leader gives the *verdict*: to promote or to roll back.
+//!
+//! A *fault* is an error, a client error or a *stall*, which is a long wait for the response.
 //!
 //! Until the canary's first success, its requests are *probes*, which are sent sparingly. A canary is *suspect* when it
 //! has just had an error or a stall, and has these at more than twice the stable version's rate. It is then paused.
@@ -111,7 +113,9 @@ impl TrafficSplit {
         }
         self.total.add(&change);
         self.unreported.add(&change);
-        let is_worse = |fault| change.canary.faults(fault).count > 0 && self.total.has_more(fault, 2.0, 0.0);
+        let factor = 2.0;
+        let margin = 0.0;
+        let is_worse = |fault| change.canary.faults(fault).count > 0 && self.total.has_more(fault, factor, margin);
         let is_suspect = is_worse(RequestFault::Error) || is_worse(RequestFault::Stall);
         if is_suspect {
             self.paused_until = now + PAUSE;
@@ -129,11 +133,8 @@ impl TrafficSplit {
                 let fault_counts = self.bursts[fault as usize].add_fault(side, self.total.canary.requests);
                 match fault {
                     RequestFault::Error => {
-                        counts = RequestCounts {
-                            errors: 1,
-                            bursts: fault_counts.bursts,
-                            ..counts
-                        }
+                        counts.errors = 1;
+                        counts.bursts = fault_counts.bursts;
                     }
                     RequestFault::ClientError => counts.client_errors = fault_counts,
                     // The request is still open, so it is counted as a request only when it ends.
@@ -147,10 +148,10 @@ impl TrafficSplit {
             }
         }
         // The request brings the burst of every fault that it did not have closer to its end.
-        for fault in RequestFault::ALL
-            .into_iter()
-            .filter(|fault| outcome != RequestOutcome::Failure(*fault))
-        {
+        for fault in RequestFault::ALL {
+            if outcome == RequestOutcome::Failure(fault) {
+                continue;
+            }
             let gap = &mut self.bursts[fault as usize].gaps[side as usize];
             *gap = gap.saturating_sub(1);
         }

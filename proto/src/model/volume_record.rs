@@ -1,5 +1,6 @@
 //! The managers' records of where local volumes are, and the nodes' reports of the volumes that they have.
 //!
+//! A *copy* is the volume of one name on one node. Its *user* is the slot (a service's replica) that mounts it.
 //! docs/internals/volume-records.md describes when records are created, changed and dropped.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,6 @@
 //! The template functions: Go's built-in ones and those that swarm mode adds.
+//!
+//! Functions charge their work, mostly the bytes that they produce, to a [`Budget`], which bounds a template's cost.
 
 use std::fmt::Write;
 use std::ops::RangeInclusive;
@@ -161,11 +163,11 @@ impl Function {
             Kind::And | Kind::Or => arguments.last().cloned().unwrap_or(Value::Nil),
             Kind::Not => Value::Bool(!first.is_true()),
             Kind::Compare => Value::Bool(self.compare(first, others, budget)?),
-            Kind::Len => Value::Number(match first {
-                Value::Text(text) => text.len(),
-                Value::Labels(labels) => labels.len(),
+            Kind::Len => match first {
+                Value::Text(text) => Value::Number(text.len() as i64),
+                Value::Labels(labels) => Value::Number(labels.len() as i64),
                 _ => return Err(self.usage_error()),
-            } as i64),
+            },
             Kind::Index => match (first, others) {
                 // As in Go, a missing label is an empty string here.
                 (Value::Labels(labels), [Value::Text(key)]) => {
@@ -174,7 +176,10 @@ impl Function {
                 _ => return Err(self.usage_error()),
             },
             Kind::Slice => Value::text(slice(first, others).ok_or_else(|| self.usage_error())?),
-            Kind::Printf => Value::text(self.printf(&render(first, budget)?, others, budget)?),
+            Kind::Printf => {
+                let format = render(first, budget)?;
+                Value::text(self.printf(&format, others, budget)?)
+            }
             Kind::Print => Value::text(print(arguments, budget)?),
             Kind::Println => {
                 let texts = arguments
@@ -327,19 +332,18 @@ fn padded(text: String, flags: &str) -> Option<String> {
     } else {
         text.chars().take(number(precision)?).collect()
     };
-    Some(match width.trim_start_matches(['-', '0']) {
-        "" => text,
-        digits => {
-            let width = number(digits)?;
-            if flags.starts_with('-') {
-                format!("{text:<width$}")
-            } else if flags.starts_with('0') {
-                format!("{text:0>width$}")
-            } else {
-                format!("{text:>width$}")
-            }
-        }
-    })
+    let digits = width.trim_start_matches(['-', '0']);
+    if digits.is_empty() {
+        return Some(text);
+    }
+    let width = number(digits)?;
+    if flags.starts_with('-') {
+        Some(format!("{text:<width$}"))
+    } else if flags.starts_with('0') {
+        Some(format!("{text:0>width$}"))
+    } else {
+        Some(format!("{text:>width$}"))
+    }
 }
 
 fn html(text: &str) -> String {

@@ -154,7 +154,11 @@ impl Set {
             Self::Any => true,
             Self::NotSlash => char != '/',
             Self::Class { negated, ranges } => {
-                char != '/' && ranges.iter().any(|(low, high)| (*low..=*high).contains(&char)) != *negated
+                if char == '/' {
+                    return false;
+                }
+                let is_in_range = ranges.iter().any(|(low, high)| (*low..=*high).contains(&char));
+                if *negated { !is_in_range } else { is_in_range }
             }
         }
     }

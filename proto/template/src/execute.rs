@@ -1,7 +1,7 @@
 //! Executes a syntax tree: control flow, variable scopes and the accounting of work.
 //!
 //! The *host* is the program that uses the engine, represented by its [`Environment`]. As in Go, the *dot* is the
-//! current value, which a template writes as `.`.
+//! current value, which a template writes as `.`. The *format dialect* is that of the client's `--format`.
 
 use crate::lex::excerpt;
 use crate::tree::{Block, Expression, Literal, Node, PIPELINE, Target, Template};

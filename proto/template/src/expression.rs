@@ -1,4 +1,7 @@
 //! Parses the tokens of one action: assignments, pipelines, function calls and operands.
+//!
+//! The grammar differs slightly by [`Dialect`]: the format dialect is that of the client's `--format`, and the task
+//! dialect is that of service specs, secrets and configs.
 
 use std::iter::Peekable;
 use std::vec::IntoIter;
@@ -7,7 +10,7 @@ use crate::lex::{Action, Token, excerpt};
 use crate::tree::{Expression, Literal, PIPELINE, Target};
 use crate::{Dialect, Error};
 
-/// Returns the host's copy of a function name, or `None` if it has no such function.
+/// Returns a function's name as a static string, or `None` if there is no such function.
 pub(crate) type Functions<'a> = &'a dyn Fn(&str) -> Option<&'static str>;
 
 /// A cursor over the tokens of one action.

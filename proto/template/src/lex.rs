@@ -1,4 +1,7 @@
 //! Splits a template into text and actions, and each action into tokens.
+//!
+//! The syntax is Go's `text/template`. It differs slightly by [`Dialect`]: the format dialect is that of the client's
+//! `--format`, and the task dialect is that of service specs, secrets and configs.
 
 use std::str::CharIndices;
 
@@ -72,13 +75,13 @@ pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error
 
 /// Finds the first `}}` that is not inside a string or a comment.
 fn end_of_action(action: &str) -> Result<usize, Error> {
-    let unclosed = |in_string| Error::Unclosed {
-        action: excerpt(action),
-        in_string,
-    };
     if is_comment(action.strip_prefix('-').unwrap_or(action).trim_start()) {
-        let comment_end = action.find("*/").ok_or_else(|| unclosed(false))?;
-        let distance = action[comment_end..].find("}}").ok_or_else(|| unclosed(false))?;
+        let unclosed = || Error::Unclosed {
+            action: excerpt(action),
+            in_string: false,
+        };
+        let comment_end = action.find("*/").ok_or_else(unclosed)?;
+        let distance = action[comment_end..].find("}}").ok_or_else(unclosed)?;
         return Ok(comment_end + distance);
     }
     let mut quote = None;
@@ -94,7 +97,10 @@ fn end_of_action(action: &str) -> Result<usize, Error> {
             None => {}
         }
     }
-    Err(unclosed(quote.is_some()))
+    Err(Error::Unclosed {
+        action: excerpt(action),
+        in_string: quote.is_some(),
+    })
 }
 
 /// Returns the action without its trim markers, and whether it trims the text before it and after it.

@@ -8,7 +8,7 @@ use crate::tree::{Block, Node, Template};
 use crate::{Dialect, Error};
 
 impl Template {
-    /// Parses `text`. `functions` returns the host's copy of a function name, or `None` if it has no such function.
+    /// Parses `text`. `functions` returns a function's name as a static string, or `None` if there is no such function.
     ///
     /// # Errors
     /// Fails on a syntax error or an unknown function. Variables, fields and argument counts are not checked.
@@ -72,7 +72,10 @@ impl<'a> Parser<'a> {
             match action.keyword(KEYWORDS) {
                 // The format dialect ignores any words after `end`.
                 Some("end") if self.dialect == Dialect::Format => break Stop::End,
-                Some("end") => break action.end().map(|()| Stop::End)?,
+                Some("end") => {
+                    action.end()?;
+                    break Stop::End;
+                }
                 Some("else") => break Stop::Else(action),
                 Some("define") if self.depth > 1 => {
                     return Err(misplaced("define", "it is not allowed inside a block"));
@@ -84,7 +87,8 @@ impl<'a> Parser<'a> {
                 }
                 Some(keyword) => nodes.push(self.statement(keyword, action)?),
                 None => {
-                    let target = action.target(1)?;
+                    let variables_max = 1;
+                    let target = action.target(variables_max)?;
                     let value = action.expression()?;
                     nodes.push(if target.names.is_empty() {
                         Node::Output(value)
@@ -123,8 +127,7 @@ impl<'a> Parser<'a> {
                 }
                 Ok(Node::Call { template, dot })
             }
-            // Only `break` and `continue` remain.
-            _ if self.loops == 0 => Err(misplaced(keyword, "it is only allowed inside a range")),
+            "break" | "continue" if self.loops == 0 => Err(misplaced(keyword, "it is only allowed inside a range")),
             "break" => action.end().map(|()| Node::Break),
             _ => action.end().map(|()| Node::Continue),
         }
@@ -170,7 +173,9 @@ impl<'a> Parser<'a> {
     /// Parses a condition and the nodes up to the next `else` or `end`.
     fn branch(&mut self, keyword: &'static str, mut action: Reader<'a>) -> Result<(Block, Stop<'a>), Error> {
         let is_loop = keyword == "range";
-        let target = action.target(if is_loop { 2 } else { 1 })?;
+        // Only a loop can declare two variables, as in `range $key, $value := ...`.
+        let variables_max = if is_loop { 2 } else { 1 };
+        let target = action.target(variables_max)?;
         let value = action.expression()?;
         self.loops += usize::from(is_loop);
         let (body, stop) = self.nodes()?;

@@ -1,4 +1,5 @@
-//! Reads the values of labels. A reader returns `None` for a label that is not set.
+//! Reads the values of `shoal.*` labels. A reader returns `None` for a label that is not set. A label's *row* is its
+//! entry in the table of all labels, which gives the kind of its value.
 //!
 //! Some readers ignore white space around a value, and others reject it. Nodes of earlier releases read the same stored
 //! labels and must agree on which values are valid, so a label must never switch from one kind of reader to the other.
