@@ -1,4 +1,5 @@
-//! Samples a container's cgroup repeatedly from outside the keeper, at a cost that suits thousands of containers.
+//! Samples a container's cgroup repeatedly, at a cost that suits thousands of containers. It reads the cgroup's files
+//! directly, without asking the keeper (the container supervisor).
 //!
 //! Opening and closing a cgroup file takes about four times as long as reading it, so files stay open between samples.
 //! Each costs a descriptor and a page of kernel memory. An open file does not keep its cgroup from being removed.
@@ -137,10 +138,8 @@ impl Cgroups {
     pub fn meter(&self, id: &str, pid: i32) -> Option<CgroupMeter> {
         let memberships = fs::read(format!("/proc/{pid}/cgroup")).ok()?;
         let memberships = String::from_utf8_lossy(&memberships);
-        Some(CgroupMeter::new(&CgroupLocation::new(
-            &self.0,
-            container_path(&memberships, id)?,
-        )))
+        let path = container_path(&memberships, id)?;
+        Some(CgroupMeter::new(&CgroupLocation::new(&self.0, path)))
     }
 }
 
@@ -148,6 +147,7 @@ impl Cgroups {
 /// because a process such as systemd moves itself into a child cgroup.
 fn container_path<'a>(memberships: &'a str, id: &str) -> Option<&'a str> {
     memberships.lines().find_map(|line| {
+        // A line is `HIERARCHY:CONTROLLERS:PATH`.
         let path = line.splitn(3, ':').nth(2)?;
         let mut ancestors = std::path::Path::new(path).ancestors();
         ancestors
@@ -246,10 +246,14 @@ fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec
         ["nr_periods", "nr_throttled", "throttled_time"],
     );
     // Only a cgroup that has had a limit has periods.
-    let limit = match periods {
-        0 => None,
-        _ if all => number(quota.read(buffer)?).zip(number(period.read(buffer)?)),
-        _ => Some(UNREAD_CPU_LIMIT),
+    let limit = if periods == 0 {
+        None
+    } else if all {
+        let quota_us = number(quota.read(buffer)?);
+        let period_us = number(period.read(buffer)?);
+        quota_us.zip(period_us)
+    } else {
+        Some(UNREAD_CPU_LIMIT)
     };
     let [cpu_user, cpu_kernel] =
         values(cpu_modes.read_if(all, buffer)?, ["user", "system"]).map(|ticks| ticks * NANOS_PER_TICK);
@@ -294,7 +298,7 @@ fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec
     let mut limit = cpu_max.and_then(|(quota, period)| number(quota).zip(number(period)));
     // This file is read last, to detect a removed cgroup as `read_v1` does. It exists even without the CPU controller.
     let cpu_stat = cpu_stat.read(buffer)?;
-    let [user, kernel, periods, throttled_periods, throttled] = values(
+    let [user_us, kernel_us, periods, throttled_periods, throttled_us] = values(
         cpu_stat,
         [
             "user_usec",
@@ -304,14 +308,15 @@ fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec
             "throttled_usec",
         ],
     );
-    let throttled_time = throttled * 1000;
+    let total_us = keyed(cpu_stat, "usage_usec").ok_or(io::ErrorKind::NotFound)?;
+    let throttled_time = throttled_us * NANOS_PER_MICRO;
     if !all && periods > 0 {
         limit = Some(UNREAD_CPU_LIMIT);
     }
     Ok(CgroupUsage {
-        cpu_total: keyed(cpu_stat, "usage_usec").ok_or(io::ErrorKind::NotFound)? * 1000,
-        cpu_user: user * 1000,
-        cpu_kernel: kernel * 1000,
+        cpu_total: total_us * NANOS_PER_MICRO,
+        cpu_user: user_us * NANOS_PER_MICRO,
+        cpu_kernel: kernel_us * NANOS_PER_MICRO,
         throttling: limit.map(|(quota_us, period_us)| Throttling {
             quota_us,
             period_us,
@@ -371,6 +376,7 @@ const V2_FILES: [&str; 7] = [
     "cpu.max",
     "cpu.stat",
 ];
+const NANOS_PER_MICRO: u64 = 1000;
 /// The smallest page size.
 const PAGE_BYTES: usize = 4096;
 

@@ -37,12 +37,15 @@ impl DevicePolicy {
                 };
                 continue;
             }
-            let kinds = [DeviceKind::Character, DeviceKind::Block].map(Some);
-            for kind in kinds
-                .into_iter()
-                .filter(|kind| rule.kind.is_none() || rule.kind == *kind)
-            {
-                let rule = DeviceRule { kind, ..rule };
+            // A rule without a kind becomes one rule for each kind.
+            for kind in [DeviceKind::Character, DeviceKind::Block] {
+                if rule.kind.is_some_and(|named| named != kind) {
+                    continue;
+                }
+                let rule = DeviceRule {
+                    kind: Some(kind),
+                    ..rule
+                };
                 // v1 keeps a list of exceptions to the default. A rule that agrees with the default removes an
                 // exception, but only if their device numbers are exactly the same.
                 let removes_exception = allow == policy.allow_others;

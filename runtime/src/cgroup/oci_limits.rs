@@ -116,6 +116,7 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Returns the cgroup's directory for `controller`. `field` and `value` are for the error if the host lacks it.
     fn directory(&self, field: &str, value: &str, controller: &str) -> Result<&std::path::Path, Failure> {
         // The files named `cgroup.*` need no controller.
         let is_available = controller == "cgroup" || self.host.has(controller);
@@ -209,15 +210,16 @@ impl Planner<'_> {
         if swap < 0 {
             return Ok(Some(self.limit(swap)));
         }
-        let current = self.current.and_then(|current| i64::try_from(current.memory?).ok());
-        match limit.or(current).filter(|limit| (0..=swap).contains(limit)) {
-            Some(limit) => Ok(Some((if self.location.v2 { swap - limit } else { swap }).to_string())),
-            None => Err(refuse(
+        let current_limit = self.current.and_then(|current| i64::try_from(current.memory?).ok());
+        let Some(memory_limit) = limit.or(current_limit).filter(|limit| (0..=swap).contains(limit)) else {
+            return Err(refuse(
                 "memory.swap",
                 swap,
                 "it includes memory, so set a memory.limit that is not larger",
-            )),
-        }
+            ));
+        };
+        let bytes = if self.location.v2 { swap - memory_limit } else { swap };
+        Ok(Some(bytes.to_string()))
     }
 
     fn cpu(&mut self, cpu: &LinuxCpu) -> Result<(), Failure> {
@@ -312,9 +314,8 @@ impl Planner<'_> {
         if blkio == Blkio::default() {
             return Ok(());
         }
-        let directory = self
-            .directory("blockIO", "set", if self.location.v2 { "io" } else { "blkio" })?
-            .to_owned();
+        let controller = if self.location.v2 { "io" } else { "blkio" };
+        let directory = self.directory("blockIO", "set", controller)?.to_owned();
         // The files and values are the same as for Docker's limits, so reuse their conversion.
         let mut writes = Writes::new(&directory);
         let resources = Resources {
@@ -361,10 +362,11 @@ impl Planner<'_> {
             }
         }
         for (device, limits) in resources.rdma().iter().flatten().collect::<BTreeMap<_, _>>() {
-            for (key, limit) in [
+            let keyed_limits = [
                 ("hca_handle", limits.hca_handles()),
                 ("hca_object", limits.hca_objects()),
-            ] {
+            ];
+            for (key, limit) in keyed_limits {
                 self.set(
                     "rdma",
                     ["rdma.max"; 2],

@@ -91,7 +91,11 @@ impl CgroupPlan {
     /// Fails if a limit is invalid or the host lacks its controller.
     pub(crate) fn update(host: &Hierarchy, path: &str, resources: &Resources) -> Result<Vec<Step>, Failure> {
         match host {
-            Hierarchy::V1(trees) => check(host, resources).map(|()| v1_limits(trees, path, resources, true)),
+            Hierarchy::V1(trees) => {
+                check(host, resources)?;
+                let is_update = true;
+                Ok(v1_limits(trees, path, resources, is_update))
+            }
             Hierarchy::V2 { .. } => {
                 // An update writes the same as a creation. The slash keeps the parent absolute if it is the root.
                 let (parent, name) = path.rsplit_once('/').unwrap_or_default();
@@ -110,20 +114,17 @@ impl CgroupLocation {
     /// Returns the directories for a path relative to each hierarchy's root.
     pub(crate) fn new(host: &Hierarchy, path: &str) -> Self {
         let below = |mount: &Path| mount.join(path.trim_start_matches('/'));
-        let (directories, v2) = match host {
-            Hierarchy::V1(trees) => (
-                trees
-                    .iter()
-                    .map(|tree| (below(&tree.mount), tree.names.clone()))
-                    .collect(),
-                false,
-            ),
-            Hierarchy::V2 { mount, .. } => (vec![(below(mount), Vec::new())], true),
+        let directories = match host {
+            Hierarchy::V1(trees) => trees
+                .iter()
+                .map(|tree| (below(&tree.mount), tree.names.clone()))
+                .collect(),
+            Hierarchy::V2 { mount, .. } => vec![(below(mount), Vec::new())],
         };
         Self {
             path: path.to_owned(),
             directories,
-            v2,
+            v2: matches!(host, Hierarchy::V2 { .. }),
         }
     }
 
@@ -139,10 +140,12 @@ impl CgroupLocation {
 
 fn v1(trees: &[Controllers], path: &str, resources: &Resources) -> CgroupPlan {
     let mut plan = v1_directories(trees, path);
-    plan.limits = v1_limits(trees, path, resources, false);
+    let is_update = false;
+    plan.limits = v1_limits(trees, path, resources, is_update);
     if let Some(directory) = plan.location.directory("devices") {
         plan.own.extend(v1_devices(directory));
         let mut writes = Writes::new(directory);
+        // `None` means that the container may use every device.
         for rule in extra_rules(resources).unwrap_or(vec![DeviceRule::ALL]) {
             writes.set("devices.allow", Some(rule));
         }

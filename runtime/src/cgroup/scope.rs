@@ -75,6 +75,7 @@ impl Scope {
     }
 }
 
+/// Builds a property. In a D-Bus signature, `t` is a `u64`, `s` a string, `y` a byte, and `a` an array of what follows.
 pub(crate) fn property(name: &str, signature: &str, value: impl IntoIterator<Item = impl ToString>) -> Property {
     let value = value.into_iter().map(|word| word.to_string());
     [name.to_owned(), signature.to_owned()]
@@ -163,7 +164,10 @@ fn bandwidth_properties(quota: &str, period: &str) -> [Property; 2] {
         .filter(|period| *period != 0)
         .unwrap_or(CPU_PERIOD_US);
     // systemd stores whole percents, so round up.
-    let per_second = |quota: u64| quota.checked_mul(100)?.div_ceil(period).checked_mul(10_000);
+    let per_second = |quota: u64| {
+        let percent = quota.checked_mul(100)?.div_ceil(period);
+        percent.checked_mul(MICROS_PER_CPU_PERCENT)
+    };
     let quota_per_second = number(quota).and_then(per_second).unwrap_or(u64::MAX);
     [
         property("CPUQuotaPerSecUSec", "t", [quota_per_second]),
@@ -234,13 +238,18 @@ fn bit_mask(list: &str) -> Option<Vec<u8>> {
     let mut mask = Vec::new();
     for range in list.split(',').map(str::trim) {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        for bit in (first.parse::<u16>().ok()?..=last.parse().ok()?).map(usize::from) {
+        let first: u16 = first.parse().ok()?;
+        let last: u16 = last.parse().ok()?;
+        for bit in (first..=last).map(usize::from) {
             mask.resize(mask.len().max(bit / 8 + 1), 0);
             mask[bit / 8] |= 1 << (bit % 8);
         }
     }
     Some(mask)
 }
+
+/// One percent of a CPU, in microseconds per second.
+const MICROS_PER_CPU_PERCENT: u64 = 10_000;
 
 /// The files that hold one number, and their properties.
 const NUMBERS: [(&str, &str); 11] = [

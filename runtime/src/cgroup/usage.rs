@@ -78,7 +78,7 @@ fn v1(location: &CgroupLocation) -> Stats {
     let memory = file("memory", "memory.stat");
     let cpu = file("cpu", "cpu.stat");
     let account = file("cpuacct", "cpuacct.stat");
-    let ticks = |key| keyed(&account, key).map(|ticks| ticks * NANOS_PER_TICK);
+    let ticks_as_nanos = |key| keyed(&account, key).map(|ticks| ticks * NANOS_PER_TICK);
     let io_stats = file("blkio", "blkio.throttle.io_service_bytes_recursive");
     Stats {
         memory_usage: number("memory", "memory.usage_in_bytes"),
@@ -91,8 +91,8 @@ fn v1(location: &CgroupLocation) -> Stats {
             .split_whitespace()
             .flat_map(str::parse)
             .collect(),
-        cpu_kernel: ticks("system"),
-        cpu_user: ticks("user"),
+        cpu_kernel: ticks_as_nanos("system"),
+        cpu_user: ticks_as_nanos("user"),
         cpu_periods: keyed(&cpu, "nr_periods"),
         cpu_throttled_periods: keyed(&cpu, "nr_throttled"),
         cpu_throttled: keyed(&cpu, "throttled_time"),
@@ -114,7 +114,7 @@ fn v2(location: &CgroupLocation) -> Stats {
     let number = |name: &str| file(name).trim().parse::<u64>().ok();
     let memory = file("memory.stat");
     let cpu = file("cpu.stat");
-    let micros = |key| keyed(&cpu, key).map(|micros| micros * 1000);
+    let micros_as_nanos = |key| keyed(&cpu, key).map(|micros| micros * 1000);
     let io_stats = file("io.stat");
     Stats {
         memory_usage: number("memory.current"),
@@ -122,13 +122,13 @@ fn v2(location: &CgroupLocation) -> Stats {
         memory_counters: counters(&memory),
         memory_peak: None,
         memory_limit: number("memory.max"),
-        cpu_total: micros("usage_usec"),
+        cpu_total: micros_as_nanos("usage_usec"),
         cpu_each: Vec::new(),
-        cpu_kernel: micros("system_usec"),
-        cpu_user: micros("user_usec"),
+        cpu_kernel: micros_as_nanos("system_usec"),
+        cpu_user: micros_as_nanos("user_usec"),
         cpu_periods: keyed(&cpu, "nr_periods"),
         cpu_throttled_periods: keyed(&cpu, "nr_throttled"),
-        cpu_throttled: micros("throttled_usec"),
+        cpu_throttled: micros_as_nanos("throttled_usec"),
         pids: number("pids.current"),
         pids_limit: number("pids.max"),
         bytes_read: sum_over_devices(&io_stats, " rbytes="),

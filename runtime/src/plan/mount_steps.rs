@@ -92,7 +92,9 @@ impl PlannedMount {
     /// Plans a new file system. A tmpfs becomes read-only last, because later steps create files in it.
     pub(super) fn filesystem(target: impl Into<Target>, mut filesystem: PlannedFilesystem) -> Self {
         let mut last_changes = Vec::new();
-        if filesystem.kind == "tmpfs" && filesystem.flags & (libc::MS_RDONLY | libc::MS_REMOUNT) == libc::MS_RDONLY {
+        let is_read_only = filesystem.flags & libc::MS_RDONLY != 0;
+        let is_remount = filesystem.flags & libc::MS_REMOUNT != 0;
+        if filesystem.kind == "tmpfs" && is_read_only && !is_remount {
             filesystem.flags &= !libc::MS_RDONLY;
             last_changes.push(MountAttributes {
                 set: sys::ATTR_RDONLY,

@@ -66,6 +66,11 @@ fn default_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Vec<PlannedM
     let mount = |target: &str, kind, flags, data: &str| {
         PlannedMount::filesystem(target, PlannedFilesystem::new(kind, flags, data))
     };
+    let sysfs_flags = if spec.writable_sysfs {
+        HARDENED
+    } else {
+        HARDENED | libc::MS_RDONLY
+    };
     let mut mounts = vec![
         mount("/proc", "proc", HARDENED, ""),
         mount(
@@ -80,12 +85,7 @@ fn default_mounts(spec: &ContainerSpec, cgroup: &CgroupLocation) -> Vec<PlannedM
             libc::MS_NOSUID | libc::MS_NOEXEC,
             "newinstance,ptmxmode=0666,mode=0620,gid=5",
         ),
-        mount(
-            "/sys",
-            "sysfs",
-            HARDENED | if spec.writable_sysfs { 0 } else { libc::MS_RDONLY },
-            "",
-        ),
+        mount("/sys", "sysfs", sysfs_flags, ""),
     ];
     mounts.extend(cgroup_mounts(
         Path::new("/sys/fs/cgroup"),
@@ -188,14 +188,16 @@ fn plan_mount(mount: &Mount, has_user_namespace: bool) -> Result<PlannedMount, F
 }
 
 fn plan_bind(bind: &BindMount, has_user_namespace: bool) -> PlannedKind {
-    let mut changes = vec![match bind.propagation {
-        Propagation::Private => Propagate::Private.change(false),
-        Propagation::Rprivate => Propagate::Private.change(true),
-        Propagation::Slave => Propagate::Slave.change(false),
-        Propagation::Rslave => Propagate::Slave.change(true),
-        Propagation::Shared => Propagate::Shared.change(false),
-        Propagation::Rshared => Propagate::Shared.change(true),
-    }];
+    let propagate = match bind.propagation {
+        Propagation::Private | Propagation::Rprivate => Propagate::Private,
+        Propagation::Slave | Propagation::Rslave => Propagate::Slave,
+        Propagation::Shared | Propagation::Rshared => Propagate::Shared,
+    };
+    let is_recursive = matches!(
+        bind.propagation,
+        Propagation::Rprivate | Propagation::Rslave | Propagation::Rshared
+    );
+    let mut changes = vec![propagate.change(is_recursive)];
     let BindFlags { nosuid, nodev, noexec } = bind.flags;
     let flags = [
         (bind.read_only, sys::ATTR_RDONLY),
@@ -235,12 +237,8 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
     if let Some(size) = tmpfs.size {
         data.push(format!("size={size}"));
     }
-    for word in tmpfs
-        .options
-        .iter()
-        .flat_map(|words| words.split(','))
-        .filter(|word| !word.is_empty())
-    {
+    let words = tmpfs.options.iter().flat_map(|list| list.split(','));
+    for word in words.filter(|word| !word.is_empty()) {
         match word {
             "ro" => flags |= libc::MS_RDONLY,
             "rw" => flags &= !libc::MS_RDONLY,

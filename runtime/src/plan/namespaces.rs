@@ -58,12 +58,13 @@ impl NamespacePlan {
             }
             NetworkNamespace::Container(id) => plan.joins.push((libc::CLONE_NEWNET, JoinSource::Container(id.clone()))),
         }
-        for (flag, namespace) in [
+        let other_namespaces = [
             (libc::CLONE_NEWPID, &namespaces.pid),
             (libc::CLONE_NEWIPC, &namespaces.ipc),
             (libc::CLONE_NEWUTS, &namespaces.uts),
             (libc::CLONE_NEWCGROUP, &namespaces.cgroup),
-        ] {
+        ];
+        for (flag, namespace) in other_namespaces {
             match namespace {
                 Namespace::New => plan.new |= flag,
                 Namespace::Host => {}

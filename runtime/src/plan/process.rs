@@ -32,7 +32,8 @@ pub(crate) struct ProcessPlan {
     pub(crate) seccomp: Option<Vec<u64>>,
     /// The AppArmor profile, or `None` if unconfined.
     pub(crate) apparmor: Option<String>,
-    /// Kills the process when the keeper exits, because nothing else would enforce its lease.
+    /// Kills the process when the keeper (the container supervisor) exits. This is for a container that may run only
+    /// until a lease expires, because only the keeper enforces that.
     pub(crate) ends_with_keeper: bool,
     pub(crate) options: ProcessOptions,
 }

@@ -104,9 +104,9 @@ fn plan_mounts(spec: &Spec, context: &MountContext<'_>) -> Result<Vec<PlannedMou
 /// Returns the nodes of `linux.devices`. It omits `/dev/ptmx` and, for a process with a terminal, `/dev/console`,
 /// because the runtime provides those from the container's own devpts.
 fn configured_devices(linux: Option<&Linux>, has_terminal: bool) -> Result<Vec<PlannedDevice>, Failure> {
-    let listed = linux.and_then(|linux| linux.devices().as_deref()).unwrap_or_default();
+    let configured = linux.and_then(|linux| linux.devices().as_deref()).unwrap_or_default();
     let mut devices = Vec::new();
-    for device in listed {
+    for device in configured {
         let path: &Path = device.path();
         let is_from_devpts = path == Path::new("/dev/ptmx") || (has_terminal && path == Path::new("/dev/console"));
         if !is_from_devpts {
@@ -119,11 +119,11 @@ fn configured_devices(linux: Option<&Linux>, has_terminal: bool) -> Result<Vec<P
 /// Returns the path below `/proc/sys` and the value of each sysctl, in the order of their names. Marks the namespaces
 /// that they belong to as modified.
 fn plan_sysctls(linux: Option<&Linux>, namespaces: &mut NamespacePlan) -> Result<Vec<(String, String)>, Failure> {
-    let Some(listed) = linux.and_then(|linux| linux.sysctl().as_ref()) else {
+    let Some(configured) = linux.and_then(|linux| linux.sysctl().as_ref()) else {
         return Ok(Vec::new());
     };
     let mut sysctls = Vec::new();
-    for (name, value) in BTreeMap::from_iter(listed) {
+    for (name, value) in BTreeMap::from_iter(configured) {
         let (path, namespace) = check_sysctl(name, value, namespaces.entered())?;
         namespaces.modified |= namespace;
         sysctls.push((path, value.clone()));
@@ -200,14 +200,16 @@ fn inherit_unset(process: &mut Process, main: &Process) {
 /// # Errors
 /// Fails if a hook has a relative path or a timeout that is not positive.
 pub(crate) fn hook_plan(spec: &Spec, id: &str, bundle: &Path) -> Result<Option<HookPlan>, Failure> {
-    let Some(listed) = spec.hooks() else { return Ok(None) };
+    let Some(configured) = spec.hooks() else {
+        return Ok(None);
+    };
     let stages = [
-        (HookStage::Prestart, listed.prestart()),
-        (HookStage::CreateRuntime, listed.create_runtime()),
-        (HookStage::CreateContainer, listed.create_container()),
-        (HookStage::StartContainer, listed.start_container()),
-        (HookStage::Poststart, listed.poststart()),
-        (HookStage::Poststop, listed.poststop()),
+        (HookStage::Prestart, configured.prestart()),
+        (HookStage::CreateRuntime, configured.create_runtime()),
+        (HookStage::CreateContainer, configured.create_container()),
+        (HookStage::StartContainer, configured.start_container()),
+        (HookStage::Poststart, configured.poststart()),
+        (HookStage::Poststop, configured.poststop()),
     ];
     let mut hooks = Vec::new();
     for (stage, stage_hooks) in stages {

@@ -77,38 +77,35 @@ impl MountContext<'_> {
                 ..PlannedMount::new(target, bind)
             }]);
         }
-        let mut planned = match kind {
-            "" if !is_remount => {
+        if kind.is_empty() && !is_remount {
+            return Err(Failure::invalid(
+                field("type"),
+                "",
+                "specify a file system type, or the option bind",
+            ));
+        }
+        // These become bind mounts of the host's cgroup directories. `cgroup2` on a v1 host is an ordinary mount.
+        let is_host_cgroup = kind == "cgroup" || (kind == "cgroup2" && self.cgroup.v2);
+        let mut planned = if is_host_cgroup && !is_remount {
+            let is_writable = flags & libc::MS_RDONLY == 0;
+            cgroup_mounts(&target, &self.visible_cgroup(), is_writable)
+        } else {
+            let source = source.unwrap_or(Path::new(kind)).to_owned();
+            let plain = PlannedFilesystem::new(kind, flags, options.data.join(","));
+            // The kernel truncates longer data without an error.
+            if plain.data.len() >= PAGE_BYTES {
                 return Err(Failure::invalid(
-                    field("type"),
-                    "",
-                    "specify a file system type, or the option bind",
+                    field("options"),
+                    plain.data,
+                    "use less than 4096 bytes",
                 ));
             }
-            // These become bind mounts of the host's cgroup directories. `cgroup2` on a v1 host is an ordinary mount.
-            "cgroup" | "cgroup2" if !is_remount && (kind == "cgroup" || self.cgroup.v2) => {
-                cgroup_mounts(&target, &self.visible_cgroup(), flags & libc::MS_RDONLY == 0)
-            }
-            _ => {
-                let source = source.unwrap_or(Path::new(kind)).to_owned();
-                let plain = PlannedFilesystem::new(kind, flags, options.data.join(","));
-                // The kernel truncates longer data without an error.
-                if plain.data.len() >= PAGE_BYTES {
-                    return Err(Failure::invalid(
-                        field("options"),
-                        plain.data,
-                        "use less than 4096 bytes",
-                    ));
-                }
-                vec![PlannedMount::filesystem(
-                    target,
-                    PlannedFilesystem {
-                        source,
-                        copy_up: options.copy_up,
-                        ..plain
-                    },
-                )]
-            }
+            let filesystem = PlannedFilesystem {
+                source,
+                copy_up: options.copy_up,
+                ..plain
+            };
+            vec![PlannedMount::filesystem(target, filesystem)]
         };
         // The options apply to the mount at the destination. Any further mounts of a v1 cgroup lie below that one.
         if let Some(at_destination) = planned.first_mut() {
@@ -159,6 +156,7 @@ impl MountContext<'_> {
     /// by those of the container's user namespace. Returns `None` if the mount is not ID-mapped.
     fn id_map(&self, field: &str, mount: &Mount, options: &MountOptions<'_>) -> Result<Option<IdMap>, Failure> {
         let mappings = id_mappings(mount.uid_mappings().as_deref(), mount.gid_mappings().as_deref());
+        // `options.id_map` is `Some(false)` for `idmap`, and `Some(true)` for `ridmap`.
         let recursive = options.id_map == Some(true);
         if mappings != IdMappings::default() {
             check_mappings(field, &mappings)?;
