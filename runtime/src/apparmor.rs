@@ -1,5 +1,5 @@
-//! Detects AppArmor and loads the default profile. The client loads it, because compiling a profile would stall the
-//! keeper's only thread. `init_process::apparmor` applies a profile to a process.
+//! Detects AppArmor and loads the default profile. The daemon loads it, because compiling a profile would stall the
+//! only thread of the keeper (the container supervisor). `init_process::apparmor` applies a profile to a process.
 
 use std::fs;
 use std::io::{self, Write};

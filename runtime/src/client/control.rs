@@ -1,5 +1,6 @@
 //! The requests that an older keeper may not know: pauses, freezes, updates of limits and user namespaces.
 //!
+//! The keeper is the container supervisor. It outlives the daemon, and is upgraded in place by a *takeover*.
 //! After a failed takeover, the daemon talks to the keeper of an earlier release. Such a keeper rejects an unknown
 //! request, but would silently ignore an unknown option in a spec. The client therefore compares the spec with the
 //! keeper's *format version*, which numbers the requests and options that a keeper understands.

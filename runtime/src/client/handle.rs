@@ -1,4 +1,7 @@
 //! The keeper handle, with one method per request, and the thread that reconnects it.
+//!
+//! The keeper is the process that supervises all containers of a host, and outlives the daemon. In a *takeover*, it
+//! executes another binary in place, while its containers keep running.
 
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::PathBuf;

@@ -57,7 +57,12 @@ impl BindSources {
         };
         for (index, mount) in plan.mounts.iter().enumerate() {
             let source = match (&mount.kind, ipc_owner) {
-                (PlannedKind::Bind(bind), _) if !bind.in_root && (user.is_some() || !can_open_late(bind, plan)) => {
+                (PlannedKind::Bind(bind), _) => {
+                    // From a user namespace, the process could not reach the host's paths later.
+                    let opens_late = bind.in_root || (user.is_none() && can_open_late(bind, plan));
+                    if opens_late {
+                        continue;
+                    }
                     open_bind(single, bind, user)?
                 }
                 (PlannedKind::JoinedShm, Some(pidfd)) => {
@@ -124,7 +129,8 @@ impl BindSources {
         if bind.in_root {
             return None;
         }
-        Some(self.host.as_ref()?.visit(single, || {
+        let host = self.host.as_ref()?;
+        Some(host.visit(single, || {
             sys::unshare_namespaces(single, libc::CLONE_NEWNS).at(Stage::Namespace, || "mount".to_owned())?;
             open_bind(single, bind, None)
         }))
@@ -175,12 +181,11 @@ fn open_shm(single: &SingleThread, pidfd: &OwnedFd) -> io::Result<OwnedFd> {
     let original_namespace = File::open("/proc/self/ns/mnt")?;
     sys::join_namespaces(single, pidfd, libc::CLONE_NEWNS)?;
     let root = Root::new(open_directory("/")?);
-    let mount = clone_mount(
-        root.open_no_symlinks(Path::new("/dev/shm"), OFlags::PATH | OFlags::DIRECTORY)?,
-        false,
-    )?;
+    let shm = root.open_no_symlinks(Path::new("/dev/shm"), OFlags::PATH | OFlags::DIRECTORY)?;
+    let recursive = false;
+    let mount = clone_mount(shm, recursive)?;
     sys::join_namespaces(single, &original_namespace, libc::CLONE_NEWNS)?;
-    sys::set_attributes(&mount, Propagate::Private.change(false))?;
+    sys::set_attributes(&mount, Propagate::Private.change(recursive))?;
     Ok(mount)
 }
 
@@ -245,10 +250,9 @@ fn clone_source(bind: &PlannedBind) -> io::Result<OwnedFd> {
         return clone_path(&bind.source, bind.recursive);
     };
     let subpath = Path::new("/").join(bind.source.strip_prefix(base).map_err(io::Error::other)?);
-    clone_mount(
-        Root::new(open_directory(base)?).open_no_symlinks(&subpath, OFlags::PATH)?,
-        bind.recursive,
-    )
+    let base = Root::new(open_directory(base)?);
+    let source = base.open_no_symlinks(&subpath, OFlags::PATH)?;
+    clone_mount(source, bind.recursive)
 }
 
 const STAGED_ROOT: &str = "root";

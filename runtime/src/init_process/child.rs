@@ -1,4 +1,5 @@
-//! The child's lifecycle: wait for a task, set up the container, report, and exec.
+//! The lifecycle of the forked child that becomes a container's process: receive its work, set up the container, report
+//! to the parent, and exec. The parent is the keeper (the container supervisor) or an OCI command such as `create`.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -29,7 +30,8 @@ pub(crate) struct PreforkCgroup {
 
 /// Runs a child of the keeper. It never returns: the process either exits or execs the command.
 pub(crate) fn child_main(single: &SingleThread, control: OwnedFd, prefork_cgroup: Option<&PreforkCgroup>) -> ! {
-    run_child(control, 0, Vec::new(), |channel| {
+    let preserved_descriptors = 0;
+    run_child(control, preserved_descriptors, Vec::new(), |channel| {
         if let Some(prefork_cgroup) = prefork_cgroup {
             cgroup::apply(&prefork_cgroup.steps)
                 .and_then(|()| cgroup::enter(&prefork_cgroup.location))
@@ -83,8 +85,8 @@ pub(super) fn close_all_except(mut first: u32, mut keep: Vec<u32>) -> io::Result
     sys::close_descriptors_from(first)
 }
 
-/// Does `work`, with the descriptors that it describes. `gate` is the socket on which a container that the OCI command
-/// `create` has made waits for the command `start`.
+/// Does `work`, with the descriptors that it describes. Only the OCI command `create` passes a `gate`. It is the socket
+/// on which the container then waits for the command `start`.
 pub(super) fn perform(
     single: &SingleThread,
     channel: &mut Channel,

@@ -26,10 +26,10 @@ pub(super) fn execute(process: &ProcessPlan, identity: &ResolvedUser) -> Result<
 }
 
 /// Keeps the last value of each variable, and sets `HOME` if it is missing or empty.
-pub(super) fn environment(listed: &[String], home: &str) -> Vec<String> {
+pub(super) fn environment(variables: &[String], home: &str) -> Vec<String> {
     let mut names = BTreeSet::new();
     let mut environment = Vec::new();
-    for pair in listed.iter().rev() {
+    for pair in variables.iter().rev() {
         let is_last_value = names.insert(pair.split('=').next());
         if is_last_value && pair != "HOME=" {
             environment.push(pair.clone());

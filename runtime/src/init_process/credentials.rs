@@ -62,7 +62,8 @@ fn set_oom_score_adj(score: i32) -> Result<(), StartFailure> {
 
 /// Applies the plan's rlimits.
 pub(super) fn set_rlimits(process: &ProcessPlan) -> Result<(), StartFailure> {
-    if process.options.default_open_files && process.rlimits.iter().all(|limit| limit.kind != RlimitKind::Nofile) {
+    let sets_open_files = process.rlimits.iter().any(|limit| limit.kind == RlimitKind::Nofile);
+    if process.options.default_open_files && !sets_open_files {
         // The default never raises the hard limit, because that needs a capability that root lacks on some hosts.
         let hard = defaults::OPEN_FILES_HARD.min(getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX));
         let soft = defaults::OPEN_FILES_SOFT.min(hard);

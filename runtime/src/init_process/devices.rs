@@ -26,7 +26,9 @@ pub(super) fn populate(root: &Root, plan: &StartPlan) -> Result<OwnedFd, StartFa
         .at(Stage::Device, || "/dev".to_owned())?;
     for &(name, major, minor) in NODES {
         let path = Path::new("/dev").join(name);
-        if plan.devices.iter().all(|node| node.path != path) && plan.mounts.iter().all(|mount| mount.target != path) {
+        let is_in_plan =
+            plan.devices.iter().any(|node| node.path == path) || plan.mounts.iter().any(|mount| mount.target == path);
+        if !is_in_plan {
             let mode = libc::S_IFCHR | 0o666;
             let node = PlannedDevice {
                 path,
@@ -53,20 +55,23 @@ pub(super) fn populate(root: &Root, plan: &StartPlan) -> Result<OwnedFd, StartFa
 
 /// Creates the planned nodes.
 pub(super) fn create(root: &Root, plan: &StartPlan, identity: &ResolvedUser) -> Result<(), StartFailure> {
-    let create = |node: &PlannedDevice| -> io::Result<()> {
-        let (parent, name) = root.parent(&node.path)?;
-        if create_node(&parent, name, node, plan)? {
-            let uid = node.uid.unwrap_or(identity.uid);
-            let gid = node.gid.unwrap_or(identity.gid);
-            let uid = Uid::from_raw_unchecked(uid);
-            let gid = Gid::from_raw_unchecked(gid);
-            chownat(&parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
-        }
-        Ok(())
-    };
-    plan.devices
-        .iter()
-        .try_for_each(|node| create(node).at(Stage::Device, || node.path.display().to_string()))
+    for node in &plan.devices {
+        create_with_owner(root, node, plan, identity).at(Stage::Device, || node.path.display().to_string())?;
+    }
+    Ok(())
+}
+
+fn create_with_owner(root: &Root, node: &PlannedDevice, plan: &StartPlan, identity: &ResolvedUser) -> io::Result<()> {
+    let (parent, name) = root.parent(&node.path)?;
+    let is_new = create_node(&parent, name, node, plan)?;
+    if is_new {
+        let uid = node.uid.unwrap_or(identity.uid);
+        let gid = node.gid.unwrap_or(identity.gid);
+        let uid = Uid::from_raw_unchecked(uid);
+        let gid = Gid::from_raw_unchecked(gid);
+        chownat(&parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
+    }
+    Ok(())
 }
 
 /// Creates a node, or bind-mounts the host's if that is not permitted. Returns whether a new node was created. Only

@@ -1,5 +1,6 @@
-//! The parent's side of a start for the OCI commands, which can block where the keeper cannot. The child gets its plan
-//! by inheriting the parent's memory, and inherits the standard streams.
+//! Forks and starts a container's process for the OCI commands (`create`, `run` and `exec`). This is the parent's side.
+//! Unlike the keeper, which supervises many containers, it may block. The child gets its plan by inheriting the
+//! parent's memory, and inherits the standard streams.
 //!
 //! The commands `create` and `start` are separate processes. Between them, the child is *detached* from its parent and
 //! waits at its *gate*, a listening socket to which `start` connects.
@@ -95,11 +96,9 @@ pub(crate) fn launch(
         gate,
         is_held: matches!(placement, Placement::ByCaller),
     };
-    let launched = fork(single, job, flags, cgroup, pid_namespace.as_ref().map(AsFd::as_fd));
-    Ok(Launched {
-        hooks,
-        ..launched.at(Stage::Clone, || "clone3".to_owned())?
-    })
+    let launched = fork(single, job, flags, cgroup, pid_namespace.as_ref().map(AsFd::as_fd))
+        .at(Stage::Clone, || "clone3".to_owned())?;
+    Ok(Launched { hooks, ..launched })
 }
 
 /// Forks a process in the container whose init process `container` refers to.

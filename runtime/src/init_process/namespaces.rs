@@ -30,7 +30,8 @@ pub(super) struct Namespaces<'a> {
 }
 
 impl<'a> Namespaces<'a> {
-    /// Takes a descriptor for each container to join. Creates the user namespace if it is new.
+    /// Opens the namespaces to join, taking one of `pidfds` for each that belongs to another container. Creates the
+    /// user namespace if it is new.
     pub(super) fn open(
         single: &'a SingleThread,
         plan: &'a NamespacePlan,
@@ -102,8 +103,8 @@ impl<'a> Namespaces<'a> {
             .at(Stage::Namespace, || "setting slave mount propagation".to_owned())
     }
 
-    /// Creates the namespaces that clone has not. The cgroup namespace's root is the cgroup that the process is in now.
-    /// With a user namespace, this returns in a new process, and the caller has exited.
+    /// Creates the namespaces that the initial clone(2) did not. The cgroup namespace's root is the cgroup that the
+    /// process is in now. With both a user and a PID namespace, this returns in a new process, and the caller exits.
     pub(super) fn create(&self, channel: &Channel) -> Result<(), StartFailure> {
         // `join` has created the mount namespace, and only a clone can put a process into a new PID namespace.
         let created_elsewhere = self.plan.clone_flags() | libc::CLONE_NEWNS | libc::CLONE_NEWPID;
@@ -125,7 +126,8 @@ impl<'a> Namespaces<'a> {
         if self.plan.new & libc::CLONE_NEWNET != 0 {
             sys::bring_up_loopback().at(Stage::Namespace, || "bringing up the loopback interface".to_owned())?;
         }
-        if self.user.is_some() && self.plan.entered() & libc::CLONE_NEWPID != 0 {
+        let enters_pid_namespace = self.plan.entered() & libc::CLONE_NEWPID != 0;
+        if self.user.is_some() && enters_pid_namespace {
             self.fork(channel)
                 .at(Stage::Clone, || "forking into the PID namespace".to_owned())?;
         }

@@ -63,7 +63,9 @@ impl Overlay<'_> {
                 work: &work,
                 options: self.options,
             };
-            clone_mount(overlay.mount(&scratch.directory("merged")?)?, false)
+            let mountpoint = scratch.directory("merged")?;
+            let recursive = false;
+            clone_mount(overlay.mount(&mountpoint)?, recursive)
         })
     }
 
@@ -160,11 +162,11 @@ pub(super) fn open_layers(mount: &OverlayMount, scratch: &Path, remap: Option<Re
             work: &work,
             options: &[],
         };
-        let root = Root::new(overlay.mount(&scratch.directory("merged")?)?);
-        clone_mount(
-            root.open(mount.subpath.as_deref().unwrap_or(Path::new("/")), OFlags::PATH)?,
-            false,
-        )
+        let mountpoint = scratch.directory("merged")?;
+        let root = Root::new(overlay.mount(&mountpoint)?);
+        let subpath = mount.subpath.as_deref().unwrap_or(Path::new("/"));
+        let recursive = false;
+        clone_mount(root.open(subpath, OFlags::PATH)?, recursive)
     })?;
     if !mount.writable {
         sys::make_read_only(&detached)?;
@@ -206,9 +208,10 @@ impl<'a> Scratch<'a> {
         let Some(remap) = self.remap else {
             return Ok(directory.to_owned());
         };
-        let mount = clone_path(directory, false)?;
-        sys::set_attributes(&mount, Propagate::Private.change(false))?;
-        sys::map_ids(&mount, remap.namespace, false)?;
+        let recursive = false;
+        let mount = clone_path(directory, recursive)?;
+        sys::set_attributes(&mount, Propagate::Private.change(recursive))?;
+        sys::map_ids(&mount, remap.namespace, recursive)?;
         attach(mount, self.tmpfs.directory(Path::new(name))?)?;
         Ok(self.path.join(name))
     }

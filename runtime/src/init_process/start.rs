@@ -127,8 +127,8 @@ fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure
 
 /// Enters all namespaces, and returns the sources of the mounts and the mounted root.
 ///
-/// `blank` is the blank mount namespace, if the keeper has sent it. Copying it is faster than copying the host's, but
-/// works only if the root can be created as a detached mount.
+/// `blank` is a mount namespace without the host's mounts, if the parent has sent one. Copying it is faster than
+/// copying the host's, but works only if the root can be created as a detached mount.
 fn enter_namespaces(
     single: &SingleThread,
     channel: &Channel,
@@ -193,8 +193,10 @@ fn sysctls(plan: &StartPlan) -> Result<(), StartFailure> {
             sys::set_domain_name(value).at(Stage::Sysctl, detail)?;
             continue;
         }
-        let file = proc.open_no_symlinks(&Path::new("/sys").join(name), OFlags::WRONLY);
-        rustix::io::write(file.at(Stage::Sysctl, || name.clone())?, value.as_bytes()).at(Stage::Sysctl, detail)?;
+        let file = proc
+            .open_no_symlinks(&Path::new("/sys").join(name), OFlags::WRONLY)
+            .at(Stage::Sysctl, || name.clone())?;
+        rustix::io::write(file, value.as_bytes()).at(Stage::Sysctl, detail)?;
     }
     Ok(())
 }

@@ -27,8 +27,8 @@ pub(super) fn install(present: [bool; 3], descriptors: &mut impl Iterator<Item =
     replace(&stdin?, &stdout?, &stderr?)
 }
 
-/// Replaces the streams that are the host's `/dev/null`, whose mode and owner the container's root could change through
-/// them. In a user namespace it cannot, so this is not needed there.
+/// Replaces the streams that are the host's `/dev/null`. Through them, the container's root user could change the mode
+/// and owner of the host's device. The root of a user namespace cannot, so this is not needed there.
 pub(super) fn reopen_null(root: &Root) -> Result<(), StartFailure> {
     replace_null_streams(root).at(Stage::Terminal, || "reopening /dev/null".to_owned())
 }

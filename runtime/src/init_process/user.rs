@@ -27,8 +27,9 @@ pub(super) struct ResolvedUser {
 pub(super) fn resolve(root: &Root, process: &ProcessPlan) -> Result<ResolvedUser, StartFailure> {
     match &process.user {
         PlannedUser::Names { user, groups } => {
-            resolve_in(user, groups, &read(root, "/etc/passwd")?, &read(root, "/etc/group")?)
-                .map_err(|why| stage_failure(Stage::User, why))
+            let passwd = read(root, "/etc/passwd")?;
+            let group_file = read(root, "/etc/group")?;
+            resolve_in(user, groups, &passwd, &group_file).map_err(|why| stage_failure(Stage::User, why))
         }
         PlannedUser::Ids { uid, gid, groups } => {
             // Only the home directory comes from the file, and the process can do without it.
@@ -91,8 +92,8 @@ fn read(root: &Root, path: &str) -> Result<String, StartFailure> {
 /// Resolves `USER[:GROUP]` as Docker does: a numeric ID needs no entry, but a name does. The user's group memberships
 /// apply only if no group is given. An empty user means root, and an empty group counts as not given.
 ///
-/// `additional` names more supplementary groups. `passwd` and `group` are the contents of the two files.
-fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> Result<ResolvedUser, String> {
+/// `additional` names more supplementary groups. `passwd` and `group_file` are the contents of the two files.
+fn resolve_in(user: &str, additional: &[String], passwd: &str, group_file: &str) -> Result<ResolvedUser, String> {
     let (user, given_group) = match user.split_once(':') {
         Some((user, "")) => (user, None),
         Some((user, group)) => (user, Some(group)),
@@ -117,16 +118,13 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
         }
     };
     let mut groups = Vec::new();
-    match given_group {
-        Some(name) => gid = find_group(name, group)?,
-        None => {
-            if let Some(account) = &entry {
-                groups = groups_with_member(account.name, group);
-            }
-        }
+    if let Some(name) = given_group {
+        gid = find_group(name, group_file)?;
+    } else if let Some(account) = &entry {
+        groups = groups_with_member(account.name, group_file);
     }
     for name in additional {
-        groups.push(find_group(name, group)?);
+        groups.push(find_group(name, group_file)?);
     }
     // Include the primary group, or a setgid program could drop a group that is used to deny access (CVE-2022-36109).
     groups.push(gid);
@@ -143,9 +141,9 @@ fn resolve_in(user: &str, additional: &[String], passwd: &str, group: &str) -> R
 }
 
 /// Returns the GIDs of the entries in the group file whose list of members includes `user_name`.
-fn groups_with_member(user_name: &str, group: &str) -> Vec<u32> {
+fn groups_with_member(user_name: &str, group_file: &str) -> Vec<u32> {
     let mut gids = Vec::new();
-    for fields in lines(group) {
+    for fields in lines(group_file) {
         let Some(members) = fields.get(3) else { continue };
         if members.split(',').any(|member| member == user_name)
             && let Some(gid) = gid_of(&fields)
@@ -157,11 +155,11 @@ fn groups_with_member(user_name: &str, group: &str) -> Vec<u32> {
 }
 
 /// Resolves a group name or number to a GID.
-fn find_group(wanted: &str, group: &str) -> Result<u32, String> {
+fn find_group(wanted: &str, group_file: &str) -> Result<u32, String> {
     if let Some(gid) = parse_number(wanted)? {
         return Ok(gid);
     }
-    let found = lines(group)
+    let found = lines(group_file)
         .find(|fields| fields.first() == Some(&wanted))
         .and_then(|fields| gid_of(&fields));
     found.ok_or_else(|| format!("unable to find group {wanted}: no matching entries in group file"))

@@ -1,5 +1,5 @@
-//! Keeper startup: re-executes from a read-only mount of the binary, takes the lock, moves to its own session and
-//! cgroup, and opens the socket.
+//! Starts the keeper, the process that supervises all containers of a host. It re-executes from a read-only mount of
+//! the binary (with `--sealed`), takes the lock, moves to its own session and cgroup, and opens the socket.
 
 use std::collections::HashMap;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -155,8 +155,8 @@ fn serve(single: SingleThread, options: &KeepOptions, ready: &mut Option<File>) 
     keeper.run()
 }
 
-/// Continues after a takeover. The session, cgroup, lock and socket are those of the previous program, and
-/// `shoal-runtime take-over` has checked the format version.
+/// Continues after a takeover, in which a running keeper has executed this binary. The session, cgroup, lock and socket
+/// are those of the previous program, and `shoal-runtime take-over` has checked the format version.
 fn resume(single: SingleThread, options: &KeepOptions) -> Result<(), KeepError> {
     let state = &options.state_directory;
     let bad_state = |source| KeepError::StateDirectory {
@@ -272,26 +272,28 @@ fn enter_own_cgroup(host: &HostInfo) -> Result<(), KeepError> {
 }
 
 fn listen(socket: &Path) -> Result<UnixListener, KeepError> {
-    let listen = || -> io::Result<UnixListener> {
-        if let Some(directory) = socket.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        }
-        match std::fs::remove_file(socket) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        // Set the umask before bind so that the socket is never accessible to other users.
-        let previous_umask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
-        let listener = UnixListener::bind(socket);
-        rustix::process::umask(previous_umask);
-        let listener = listener?;
-        listener.set_nonblocking(true)?;
-        Ok(listener)
-    };
-    listen().map_err(|source| KeepError::Listen {
+    bind_private(socket).map_err(|source| KeepError::Listen {
         path: socket.to_owned(),
         source,
     })
+}
+
+/// Binds a non-blocking socket that only this user can connect to, replacing any file at its path.
+fn bind_private(socket: &Path) -> io::Result<UnixListener> {
+    if let Some(directory) = socket.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    }
+    match std::fs::remove_file(socket) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    // Set the umask before bind so that the socket is never accessible to other users.
+    let previous_umask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o177));
+    let listener = UnixListener::bind(socket);
+    rustix::process::umask(previous_umask);
+    let listener = listener?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
 }
 
 /// The line that signals readiness to the launcher.

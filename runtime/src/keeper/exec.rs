@@ -146,6 +146,7 @@ impl Execs {
         Ok(())
     }
 
+    /// Fails if the container already has the maximum number of exec processes.
     fn check_room(&self, container: &Container) -> Result<(), Failure> {
         let execs = self.by_key.values();
         let held = execs.filter(|exec| exec.container_serial == container.serial).count();
@@ -215,7 +216,7 @@ impl Execs {
         sys::send_signal_to(-exec.pid.cast_signed(), signal).map_err(system_failure("send the signal"))
     }
 
-    /// Lists the processes for the keeper's next program.
+    /// Lists the processes to pass on when the keeper executes a new binary.
     pub(super) fn handover(&self) -> impl Iterator<Item = ChildHandover> {
         self.by_key.values().map(|exec| ChildHandover {
             pid: exec.pid,

@@ -262,7 +262,8 @@ pub(super) fn start_ticks(pid: u32) -> Option<u64> {
 
 /// Opens a pidfd for the process that started at `ticks`, unless it has been reaped or its PID was reused.
 pub(super) fn open_process(pid: u32, ticks: u64) -> Option<OwnedFd> {
-    let pidfd = pidfd_open(Pid::from_raw(i32::try_from(pid).ok()?)?, PidfdFlags::empty()).ok()?;
+    let process = i32::try_from(pid).ok().and_then(Pid::from_raw)?;
+    let pidfd = pidfd_open(process, PidfdFlags::empty()).ok()?;
     // Check the start time after opening the pidfd, so that PID reuse cannot go unnoticed.
     (start_ticks(pid) == Some(ticks)).then_some(pidfd)
 }
@@ -281,7 +282,9 @@ pub(super) fn unreaped_exit(pid: u32, start_ticks: u64) -> Option<WaitStatus> {
 fn stat(pid: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The second field is the name in parentheses. It may contain any character, so search for the last ')'.
-    Some(stat.get(stat.rfind(')')? + 2..)?.trim_end().to_owned())
+    let name_end = stat.rfind(')')?;
+    let fields = stat.get(name_end + ") ".len()..)?;
+    Some(fields.trim_end().to_owned())
 }
 
 /// Parses a field of what [`stat`] returns. `field` is its number in proc_pid_stat(5), so the text begins with field 3.

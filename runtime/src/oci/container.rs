@@ -103,11 +103,10 @@ impl Container {
 
     /// Returns the configuration as it was when the container was created.
     pub(super) fn config(&self) -> Result<Spec> {
-        bundle::parse(
-            &self.directory.config(),
-            &bundle::read(&self.directory.config())?,
-            &mut Vec::new(),
-        )
+        let path = self.directory.config();
+        let bytes = bundle::read(&path)?;
+        let mut ignored_warnings = Vec::new();
+        bundle::parse(&path, &bytes, &mut ignored_warnings)
     }
 
     /// Sends a signal to the init process.

@@ -62,24 +62,25 @@ pub(super) fn exec(single: &SingleThread, global: &Global, options: &Exec) -> Re
     for warning in &warnings {
         global.warn_in_log(warning);
     }
-    let mut process = launch_exec(single, plan, init)?;
+    let mut child = launch_exec(single, plan, init)?;
+    // The closure groups the steps after whose failure the child must be aborted.
     let mut start = || {
-        let master = process.prepare()?;
-        let master = options.handoff.deliver(&process, master)?;
+        let master = child.prepare()?;
+        let master = options.handoff.deliver(&child, master)?;
         let foreground = if options.detach {
             drop(master);
             None
         } else {
             Some(Foreground::new(master)?)
         };
-        process.start()?;
+        child.start()?;
         Ok(foreground)
     };
     match start() {
-        Ok(Some(foreground)) => foreground.wait(&process),
+        Ok(Some(foreground)) => foreground.wait(&child),
         Ok(None) => Ok(0),
         Err(error) => {
-            process.abort();
+            child.abort();
             options.handoff.withdraw();
             Err(error)
         }

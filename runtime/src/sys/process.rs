@@ -22,8 +22,9 @@ pub(crate) enum Cloned {
 /// Forks this process with clone3(2), into the new namespaces in `flags` and optionally into a v2 cgroup.
 pub(crate) fn clone_process(_single: &SingleThread, flags: u64, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Cloned> {
     let mut pidfd: RawFd = -1;
+    let cgroup_flag = if cgroup.is_some() { CLONE_INTO_CGROUP } else { 0 };
     let mut arguments = libc::clone_args {
-        flags: flags | CLONE_PIDFD | if cgroup.is_some() { CLONE_INTO_CGROUP } else { 0 },
+        flags: flags | CLONE_PIDFD | cgroup_flag,
         pidfd: (&raw mut pidfd) as u64,
         child_tid: 0,
         parent_tid: 0,

@@ -49,8 +49,8 @@ impl Keeper {
         }
     }
 
-    /// Handles the exit of a recovered process, which is not the keeper's child. Its exit status is in `/proc` until
-    /// its parent reaps it, and is available through the pidfd afterwards.
+    /// Handles the exit of a process that an earlier keeper started, and so is not this one's child. Its exit status is
+    /// in `/proc` until its parent reaps it, and is available through the pidfd afterwards.
     fn recovered_process_exited(&mut self, container: &mut Container) {
         let Some(process) = &container.process else { return };
         let record = &container.record;

@@ -1,7 +1,9 @@
 //! Takes over from a version 1 keeper, which cannot hand its state over by itself.
 //!
-//! This module pauses the keeper, reconstructs its handover from the outside, and makes it call execve(2). It relies on
-//! details of that release's code, which no longer changes; each is noted where it is used.
+//! The keeper is the container supervisor. It is upgraded by executing the new binary, which reads the descriptors and
+//! state to continue with from a *handover* file. This module pauses the old keeper with ptrace, reconstructs that
+//! handover from the outside, and makes it call execve(2). It relies on details of that release's code, which no longer
+//! changes; each is noted where it is used.
 //!
 //! A *partial line* is a container's output after its last newline, which the keeper holds in memory until the line is
 //! complete. Descriptors and records do not show it, so it is extracted by making the keeper finish the line.
@@ -116,39 +118,45 @@ fn reconstruct(
     let index = Index::new(descriptors);
     let (mut live, _) = records.read_all()?;
     live.retain(|record| record.start_ticks.is_some() && record.exit.is_none());
-    let containers = live
-        .iter()
-        .map(|record| Ok((record.id.clone(), index.container(record, records, terminals)?)));
     let missing = |what: &str| io::Error::other(format!("cannot find the {what}"));
     let lease = match find_lease(&keeper.stack()?, boot_time()) {
         Some(lease) => lease,
         None if live.iter().any(|record| record.leased && record.started_at.is_some()) => return Err(missing("lease")),
         None => Duration::ZERO,
     };
+    let lock = index
+        .by_path(&records.directory().join("lock"), UNWATCHED)
+        .ok_or_else(|| missing("lock"))?;
+    let listener = descriptors
+        .iter()
+        .find(|descriptor| descriptor.kind == Kind::Listener)
+        .ok_or_else(|| missing("socket"))?;
+    let mut containers = HashMap::new();
+    for record in &live {
+        containers.insert(record.id.clone(), index.container(record, records, terminals)?);
+    }
     let handover = Handover {
-        lock: index
-            .by_path(&records.directory().join("lock"), false)
-            .ok_or_else(|| missing("lock"))?,
-        listener: descriptors
-            .iter()
-            .find(|descriptor| descriptor.kind == Kind::Listener)
-            .ok_or_else(|| missing("socket"))?
-            .number,
+        lock,
+        listener: listener.number,
         lease,
-        containers: containers.collect::<io::Result<_>>()?,
+        containers,
         children: index.pidfds.keys().map(|pid| index.child(*pid)).collect(),
     };
     // Closing a terminal would hang up its container, so give up if any container's terminal is not in the handover.
     let kept: HashSet<RawFd> = handover.descriptors().collect();
-    let mut terminals = descriptors
+    let mut container_terminals = descriptors
         .iter()
         .filter(|descriptor| matches!(descriptor.kind, Kind::Terminal { .. }) && descriptor.token.is_some());
-    if terminals.all(|descriptor| kept.contains(&descriptor.number)) {
+    if container_terminals.all(|descriptor| kept.contains(&descriptor.number)) {
         Ok(handover)
     } else {
         Err(missing("container for a terminal"))
     }
 }
+
+// Whether a descriptor is registered with the keeper's epoll instance.
+const WATCHED: bool = true;
+const UNWATCHED: bool = false;
 
 /// The keeper's descriptors, by what they refer to.
 #[derive(Debug, Default)]
@@ -167,13 +175,13 @@ struct Index {
 impl Index {
     fn new(descriptors: &[Descriptor]) -> Self {
         let mut index = Self::default();
-        for &Descriptor {
-            number,
-            file,
-            kind,
-            token,
-        } in descriptors
-        {
+        for descriptor in descriptors {
+            let Descriptor {
+                number,
+                file,
+                kind,
+                token,
+            } = *descriptor;
             index.files.insert((file, token.is_some()), number);
             match (kind, token) {
                 (Kind::Pidfd { pid }, _) => {
@@ -199,7 +207,8 @@ impl Index {
     /// Returns the keeper's descriptor of the file at `path`. `watched` says whether it is registered with epoll, as
     /// the outputs are, but stdin and the lock are not.
     fn by_path(&self, path: &Path, watched: bool) -> Option<RawFd> {
-        self.files.get(&(file_id(&fs::metadata(path).ok()?), watched)).copied()
+        let metadata = fs::metadata(path).ok()?;
+        self.files.get(&(file_id(&metadata), watched)).copied()
     }
 
     fn container(
@@ -212,15 +221,15 @@ impl Index {
         let stdout = match terminals.iter().find(|(id, _)| *id == record.id) {
             Some((_, master)) => {
                 let master = fs::File::from(master.try_clone()?);
-                self.files.get(&(file_id(&master.metadata()?), true)).copied()
+                self.files.get(&(file_id(&master.metadata()?), WATCHED)).copied()
             }
-            None => fifo("stdout", true),
+            None => fifo("stdout", WATCHED),
         };
         // The keeper registers the control socket with epoll directly after the pidfd, and tokens are sequential.
         let token = self.pidfds.get(&record.pid).copied().flatten();
         Ok(ContainerHandover {
-            stdin: fifo("stdin", false),
-            outputs: [stdout, fifo("stderr", true)],
+            stdin: fifo("stdin", UNWATCHED),
+            outputs: [stdout, fifo("stderr", WATCHED)],
             control: token.and_then(|token| self.sockets.get(&(token + 1))).copied(),
             ..ContainerHandover::default()
         })
