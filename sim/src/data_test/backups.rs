@@ -1,4 +1,7 @@
-//! Backups, standby copies and failovers. The swarm checks that a task lacks only the writes that were reported as lost.
+//! Tests backups, standby copies and failovers of the service `db`.
+//!
+//! The *home* is the node that has the service's volume. A *standby* is a periodic copy of it on another node, and a
+//! failover starts the task on that copy. [`Swarm`] checks that a task lacks only writes that were reported as lost.
 
 use std::time::Duration;
 
@@ -78,6 +81,7 @@ pub(super) fn perform(swarm: &mut Swarm, wanted: BackupAction, activity: Activit
     record(swarm).unwrap().outcomes[&activity].message.clone()
 }
 
+/// Returns a host once for each copy that is staged on it, such as a standby copy.
 pub(super) fn standbys(swarm: &Swarm) -> Vec<HostId> {
     swarm
         .world
@@ -102,11 +106,9 @@ pub(super) fn settle(swarm: &mut Swarm) {
             .contains_key("shoal.standby");
         let is_fresh = object.standby.as_ref().is_some_and(|standby| standby.point.at > began);
         let is_idle = object.jobs.is_empty() && object.switch.is_none() && object.home.is_some();
-        !(is_idle
-            && is_fresh == has_standby
-            && standbys(swarm).len() == usize::from(has_standby)
-            && swarm.writers().len() == 1
-            && swarm.writers() == swarm.copies())
+        let is_standby_settled = is_fresh == has_standby && standbys(swarm).len() == usize::from(has_standby);
+        let runs_on_only_copy = || swarm.writers().len() == 1 && swarm.writers() == swarm.copies();
+        !(is_idle && is_standby_settled && runs_on_only_copy())
     });
 }
 
@@ -327,16 +329,9 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
             .sum::<usize>()
     };
     swarm.run_while("each has a backup", |swarm| {
-        assert!(
-            swarm
-                .tables()
-                .unwrap()
-                .backup_records()
-                .flat_map(|record| &record.jobs)
-                .filter(|job| job.issued_at.is_some())
-                .count()
-                <= 1
-        );
+        let jobs = swarm.tables().unwrap().backup_records().flat_map(|record| &record.jobs);
+        let issued_jobs = jobs.filter(|job| job.issued_at.is_some()).count();
+        assert!(issued_jobs <= 1);
         count(swarm) < 3
     });
     swarm.inject(swarm.world.leader().unwrap(), Fault::Reboot, seconds(140));
@@ -461,8 +456,9 @@ fn run(seed: u64) -> usize {
             _ => request(&mut swarm, BackupAction::Cancel),
         };
         let mut victims = Vec::new();
-        for longest in [2000, 16_000].into_iter().take(1 + rng.index(2)) {
-            swarm.run_for(rng.millis(0..longest));
+        let fault_count = 1 + rng.index(2);
+        for longest_pause_ms in [2000, 16_000].into_iter().take(fault_count) {
+            swarm.run_for(rng.millis(0..longest_pause_ms));
             let involved = [
                 swarm.copies(),
                 standbys(&swarm),

@@ -1,5 +1,7 @@
 //! Canary releases together with crashes, drains, further updates, stack releases and new leaders.
 //!
+//! `site.expect("1 1 + 2")` lets time pass, and then expects two stable tasks of version 1 and a canary of version 2.
+//!
 //! `SHOAL_RELEASE_SEEDS=COUNT` runs more seeds.
 
 use std::time::Duration;
@@ -17,6 +19,7 @@ use super::swarm::{Fault, HOSTS, MANAGERS, Swarm, mount};
 use crate::network::HostId;
 use crate::stream::Up;
 
+/// Starts version 1 with the label `shoal.canary=SHARE`, and then updates it to `version`.
 fn with_canary(seed: u64, replicas: u64, share: &str, version: &str) -> Site {
     let mut spec = routed(replicas, &format!("canary={share}"));
     spec.endpoint.ports = port(8080);
@@ -55,8 +58,9 @@ fn under_faults_a_flaky_version_is_rolled_back_and_a_good_one_is_promoted() {
         ] {
             site.swarm.update(|spec| set_version(spec, version));
             for _ in 0..3 {
-                let [before, during] = [0..4, 1..12].map(|range| site.rng.number(range));
-                site.run(before);
+                let quiet_seconds = site.rng.number(0..4);
+                let fault_seconds = site.rng.number(1..12);
+                site.run(quiet_seconds);
                 let leader = site.swarm.world.leader();
                 let targets_leader = leader.is_some() && site.rng.chance(500);
                 let random = HostId(site.rng.index(HOSTS));
@@ -64,9 +68,12 @@ fn under_faults_a_flaky_version_is_rolled_back_and_a_good_one_is_promoted() {
                     Some(leader) if targets_leader => leader,
                     Some(_) | None => random,
                 };
-                site.swarm
-                    .begin_fault(host, [Fault::Kill, Fault::Partition, Fault::Reboot][site.rng.index(3)]);
-                site.run(during);
+                let fault = *site
+                    .rng
+                    .one_of(&[Fault::Kill, Fault::Partition, Fault::Reboot])
+                    .unwrap();
+                site.swarm.begin_fault(host, fault);
+                site.run(fault_seconds);
                 site.swarm.repair(host);
             }
             site.run(40);
@@ -133,7 +140,7 @@ fn the_labels_say_what_a_lack_of_traffic_means() {
         "canary promoted by shoal.canary.promote-after: 0 errors in 0 requests",
     );
 
-    // One error is too few for a verdict, but it is a sign.
+    // One error is too few for a verdict, but it prevents the timed promotion.
     site.swarm.update(|spec| set_version(spec, "3"));
     site.expect("2 2 + 3");
     site.fail_one_canary_request();
@@ -291,6 +298,7 @@ fn a_rollback_reverts_the_release_and_never_returns_to_an_earlier_canary() {
         let mut spec = routed(1, "canary=20%");
         spec.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
         let mut site = Site::new(6, spec.clone());
+        // Only the second release has another service, which the revert must remove.
         let mut others = Vec::new();
         for (number, version) in [(1, "2"), (2, FLAKY)] {
             set_version(&mut spec, version);

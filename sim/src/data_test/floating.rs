@@ -1,4 +1,8 @@
-//! Tests of floating addresses and their command, with the managers' and the workers' cores. [`lan`] has the invariants.
+//! Tests floating addresses: IP addresses that the leader gives to one node, the *holder*, and moves if that node
+//! fails. The *command* is the user's `shoal.floating.command`, which the leader runs when the holders or serving nodes
+//! change.
+//!
+//! [`lan`] checks the invariants. The times that `run_for` and `run_until` take are in seconds.
 
 mod lan;
 
@@ -55,7 +59,8 @@ fn a_lost_holder_is_replaced_and_does_not_get_the_address_back() {
             pin(&mut lan, holder);
             lan.fail(holder, fault);
             // Simulated nodes probe once a second, and leave a silent leader only when their session times out.
-            lan.run_until(if is_leader { 12 } else { 2 }, |lan| lan.server().is_some());
+            let limit_seconds = if is_leader { 12 } else { 2 };
+            lan.run_until(limit_seconds, |lan| lan.server().is_some());
             let successor = lan.server().unwrap();
             assert!(
                 matches!(lan.role(successor), Some(FloatingRole::Hold { previous: None, terms }) if !terms.probes_first)

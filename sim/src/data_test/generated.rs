@@ -1,5 +1,6 @@
-//! Generated updates, redeployments, drains, moves and faults. The swarm checks throughout that a waiting task never
-//! starts without any of the volumes that its slot has written.
+//! Applies random updates, redeployments, drains, moves and faults to a service with the label
+//! `shoal.wait-for-volumes`. [`Swarm`] checks throughout that each task finds all the volumes that its slot has
+//! written.
 //!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds than the first few.
 
@@ -183,6 +184,7 @@ fn generate_mount(index: usize, rng: &mut SimRng) -> Mount {
     }
 }
 
+/// `value` is that of the label `shoal.wait-for-volumes`.
 fn base_spec(value: &str) -> ServiceSpec {
     let mut spec = waiting(value);
     spec.task.restart.delay = Some(Duration::from_millis(200));
@@ -192,12 +194,10 @@ fn base_spec(value: &str) -> ServiceSpec {
 /// Makes sure that the service exists. A request can fail when the leader changes.
 fn ensure_service(swarm: &mut Swarm, spec: &ServiceSpec) {
     while swarm.tables().is_none_or(|tables| tables.service_named("db").is_none()) {
-        if swarm
-            .request(ControlRequest::CreateService {
-                spec: Box::new(spec.clone()),
-            })
-            .is_err()
-        {
+        let outcome = swarm.request(ControlRequest::CreateService {
+            spec: Box::new(spec.clone()),
+        });
+        if outcome.is_err() {
             swarm.run_for(Duration::from_millis(200));
         }
     }
@@ -300,10 +300,12 @@ fn run(seed: u64) {
         if removal == Some(number) {
             swarm.lose_and_remove(HostId(MANAGERS));
         }
+        let began = swarm.world.now();
+        let operation = step(&mut swarm, &mut rng);
         // The test harness shows this if the test fails.
-        println!("seed {seed} at {:?}: {}", swarm.world.now(), step(&mut swarm, &mut rng));
-        let longest = pick(&mut rng, &[50, 500, 3000]);
-        swarm.run_for(rng.millis(0..longest));
+        println!("seed {seed} at {began:?}: {operation}");
+        let longest_pause_ms = pick(&mut rng, &[50, 500, 3000]);
+        swarm.run_for(rng.millis(0..longest_pause_ms));
     }
     if removal.is_some() {
         return;

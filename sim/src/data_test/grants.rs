@@ -1,4 +1,7 @@
-//! Two clients that reboot the hosts of one swarm, each without knowing of the other.
+//! Tests two clients that reboot the hosts of one swarm, each without knowing of the other.
+//!
+//! A *run* is one rolling reboot, which the swarm stores and which belongs to the client that has its token. Before
+//! that client takes a host down, it needs the leader's permission, called a *grant*.
 
 use std::collections::BTreeMap;
 
@@ -43,6 +46,7 @@ fn begin(swarm: &mut Swarm, token: &str) -> Result<ControlReply, ControlError> {
     maintain(swarm, request)
 }
 
+/// Asks for the grant to take `host` down.
 fn ask_for(swarm: &mut Swarm, token: &str, host: HostId) -> Result<ControlReply, ControlError> {
     let request = MaintenanceRequest::Grant {
         token: token.to_owned(),
@@ -80,6 +84,7 @@ enum Power {
     BootsAt(Timestamp),
 }
 
+/// The swarm on which the clients act, and the counts of what they have done.
 struct Team {
     swarm: Swarm,
     rng: SimRng,
@@ -107,7 +112,7 @@ impl Team {
         }
     }
 
-    /// Ends the client's process, with or without a farewell. Its user may cancel the run, and starts a new process.
+    /// Ends the client's process, with or without a `Stop` request. Its user may cancel the run, and starts again.
     fn interrupt(&mut self, client: &mut Client) {
         if !client.token.is_empty() {
             let token = std::mem::replace(&mut client.token, self.rng.bits().to_string());
@@ -215,7 +220,8 @@ impl Team {
 
 #[test]
 fn clients_that_start_abandon_and_resume_at_random_never_cost_the_quorum_or_the_last_task() {
-    let (mut reboots, mut refusals) = (0, 0);
+    let mut reboots = 0;
+    let mut refusals = 0;
     for seed in seeds("0..4") {
         let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "two clients");
         let mut spec = web(1);
@@ -223,6 +229,7 @@ fn clients_that_start_abandon_and_resume_at_random_never_cost_the_quorum_or_the_
             spec.task.placement.constraints = vec!["node.role==worker".to_owned()];
         }
         deploy(&mut swarm, spec);
+        // With odd seeds, the second client is an older one, which has no token.
         let second_token = if seed % 2 == 0 { "bob" } else { "" };
         let mut clients = ["alice", second_token].map(|token| Client {
             token: token.to_owned(),

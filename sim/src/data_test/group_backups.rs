@@ -1,4 +1,6 @@
-//! Backups, standby copies and failovers of whole groups.
+//! Tests backups, standby copies and failovers of groups. A *group* is a set of services that share data or namespaces,
+//! and so run on one node, their *home*. Most tests use [`shop`], whose services are db, web, key and sidecar, in
+//! order.
 
 use shoal_proto::model::{
     Activity, ActivityOutcome, BackupAction, CONFINED, ControlReply, ControlRequest, FAILOVER_AFTER, HOME,
@@ -69,9 +71,9 @@ impl Project {
         Ok(self.swarm.tables().unwrap().backup_record(id).unwrap().outcomes[&activity].clone())
     }
 
-    /// Waits for a snapshot that begins after this call, and returns its trees.
+    /// Waits until the standby copy has a newer snapshot than it has now, and returns the names of the volumes in it.
     fn fresh_standby(&mut self) -> Vec<String> {
-        let began = self
+        let previous_snapshot_at = self
             .swarm
             .tables()
             .unwrap()
@@ -83,7 +85,7 @@ impl Project {
             tables
                 .backup_records()
                 .filter_map(|record| record.standby.as_ref())
-                .any(|standby| Some(standby.point.at) > began)
+                .any(|standby| Some(standby.point.at) > previous_snapshot_at)
         });
         let standby = self
             .swarm
@@ -381,9 +383,10 @@ fn a_standby_copy_gets_a_new_volume_before_its_interval_has_passed() {
 
 #[test]
 fn a_deployers_labels_reach_no_other_stack() {
-    let mut own = labelled(member("web", &["shared"]), CONFINED, "true,shared");
-    own = labelled(labelled(own, STANDBY, "2s"), FAILOVER_AFTER, "1s");
-    let mut project = started(9, &[own]);
+    let mut web = labelled(member("web", &["shared"]), CONFINED, "true,shared");
+    web = labelled(web, STANDBY, "2s");
+    web = labelled(web, FAILOVER_AFTER, "1s");
+    let mut project = started(9, &[web]);
     let bank = ServiceSpec {
         name: "bank".to_owned(),
         ..member("bank", &["shared:ro", "accounts"])

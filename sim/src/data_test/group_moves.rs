@@ -1,4 +1,5 @@
-//! Moves and drains of whole groups. [`Project`] checks that every task finds what all members have written.
+//! Tests moves and drains of groups. A *group* is a set of services that share data or namespaces, and so run on one
+//! node, their *home*. [`Project`] checks that every task finds what all members have written.
 
 use std::time::Duration;
 
@@ -186,6 +187,7 @@ fn any_member_moves_the_whole_group_and_a_finished_job_does_not_run_again() {
 
 #[test]
 fn a_drained_group_stays_together_after_a_fault_at_every_step() {
+    // A run without faults counts the milestones, which are the steps and reports of the move.
     let mut quiet = started(0);
     quiet.swarm.submit(drain_with_volumes(SOURCE));
     quiet.settle_move(4);
@@ -197,13 +199,17 @@ fn a_drained_group_stays_together_after_a_fault_at_every_step() {
             swarm.world.scenario.milestones < milestone
                 && !swarm.newest_move().is_some_and(|object| object.is_finished())
         });
-        let host = [SOURCE, TARGET, project.swarm.world.leader().unwrap()][milestone % 3];
-        let duration = Duration::from_millis(if project.swarm.world.rng.chance(500) {
+        // Successive milestones cycle through all pairs of a participant and a fault.
+        let participants = [SOURCE, TARGET, project.swarm.world.leader().unwrap()];
+        let host = participants[milestone % participants.len()];
+        let round = milestone / participants.len();
+        let fault = FAULTS[round % FAULTS.len()];
+        let fault_ms = if project.swarm.world.rng.chance(500) {
             200
         } else {
             6_000
-        });
-        project.swarm.inject(host, FAULTS[milestone / 3 % 3], duration);
+        };
+        project.swarm.inject(host, fault, Duration::from_millis(fault_ms));
         outcomes.push(project.settle_move(4).phase);
         assert_eq!(project.swarm.copies().len(), 1, "{}", project.swarm.case);
     }

@@ -1,4 +1,5 @@
-//! The homes of groups: how they are chosen, kept, refused and given up.
+//! Tests how the homes of groups are chosen, kept, refused and given up. A *group* is a set of services that share
+//! volumes, host paths or namespaces. They must all run on one node, which the managers record as their *home*.
 //!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds of the generated test.
 
@@ -489,10 +490,8 @@ fn generate_service(
     let mut spec = member(name, &[]);
     for source in SOURCES {
         if rng.chance(250) {
-            spec.task
-                .container
-                .mounts
-                .push(data(&format!("{source}{}", if rng.chance(250) { ":ro" } else { "" })));
+            let suffix = if rng.chance(250) { ":ro" } else { "" };
+            spec.task.container.mounts.push(data(&format!("{source}{suffix}")));
         }
     }
     spec.mode = match name {
@@ -509,8 +508,8 @@ fn generate_service(
         spec.task.placement.constraints = vec![format!("node.hostname{operator}h{}", rng.index(HOSTS))];
     }
     if !earlier.is_empty() && rng.chance(500) {
-        spec.labels
-            .insert(DEPENDS_ON.to_owned(), earlier[rng.index(earlier.len())].0.name.clone());
+        let (dependency, _hooks) = rng.one_of(earlier).unwrap();
+        spec.labels.insert(DEPENDS_ON.to_owned(), dependency.name.clone());
     }
     if rng.chance(200) {
         spec.update.order = UpdateOrder::StartFirst;
@@ -527,12 +526,13 @@ fn generate_service(
 fn generate_stack(before: &StackSpecs, rng: &mut SimRng) -> StackSpecs {
     let mut stack = specs(&[]);
     for name in ["one", "job", "two", "three", "four"] {
-        let has = |name: &String| stack.services.iter().any(|(spec, _)| spec.name == *name);
+        let is_in_stack = |name: &String| stack.services.iter().any(|(spec, _)| spec.name == *name);
         let known = before
             .services
             .iter()
             .find(|(spec, _)| spec.name == format!("s_{name}"));
-        let known = known.filter(|(spec, _)| spec.labels.get(DEPENDS_ON).is_none_or(has));
+        // A service can be kept only if its dependency is still there.
+        let known = known.filter(|(spec, _)| spec.labels.get(DEPENDS_ON).is_none_or(is_in_stack));
         if rng.chance(200) && name != "one" {
             continue;
         }
@@ -570,9 +570,8 @@ fn step(project: &mut Project, stack: &mut StackSpecs, moves: Moves, rng: &mut S
         }
         2..=4 => {
             let fault = [Fault::Kill, Fault::Reboot, Fault::Partition][rng.index(3)];
-            project
-                .swarm
-                .inject(host, fault, Duration::from_millis([300, 6000][rng.index(2)]));
+            let fault_ms = [300, 6000][rng.index(2)];
+            project.swarm.inject(host, fault, Duration::from_millis(fault_ms));
             format!("{fault:?} {host:?}")
         }
         5 | 6 => {
@@ -591,30 +590,20 @@ fn step(project: &mut Project, stack: &mut StackSpecs, moves: Moves, rng: &mut S
                 make_movable(&mut next, rng);
             }
             let refusal = project.send(ReleaseTarget::Specs(next.clone())).err();
-            let describe = |(spec, _): &(ServiceSpec, _)| {
-                let mounts = spec
-                    .task
-                    .container
-                    .mounts
-                    .iter()
-                    .map(|mount| (&mount.target, mount.read_only));
-                format!(
-                    "{} {:?} {:?}",
-                    spec.name,
-                    Vec::from_iter(mounts),
-                    spec.task.placement.constraints
-                )
-            };
-            let text = format!(
-                "up {:#?}: {refusal:?}",
-                Vec::from_iter(next.services.iter().map(describe))
-            );
+            let services: Vec<String> = next.services.iter().map(|(spec, _)| describe_service(spec)).collect();
+            let text = format!("up {services:#?}: {refusal:?}");
             if refusal.is_none() {
                 *stack = next;
             }
             text
         }
     }
+}
+
+fn describe_service(spec: &ServiceSpec) -> String {
+    let mounts = &spec.task.container.mounts;
+    let targets: Vec<_> = mounts.iter().map(|mount| (&mount.target, mount.read_only)).collect();
+    format!("{} {targets:?} {:?}", spec.name, spec.task.placement.constraints)
 }
 
 /// Whether a generated run includes moves, drains with volumes and failovers.
@@ -639,14 +628,12 @@ fn run(seed: u64, moves: Moves) -> Counts {
         if removal == Some(number) {
             project.swarm.lose_and_remove(HostId(MANAGERS));
         }
+        let began = project.swarm.world.now();
+        let operation = step(&mut project, &mut stack, moves, &mut rng);
         // The test harness shows this if the test fails.
-        println!(
-            "seed {seed} at {:?}: {}",
-            project.swarm.world.now(),
-            step(&mut project, &mut stack, moves, &mut rng)
-        );
-        let longest = [50, 500, 3000][rng.index(3)];
-        project.swarm.run_for(rng.millis(0..longest));
+        println!("seed {seed} at {began:?}: {operation}");
+        let longest_pause_ms = [50, 500, 3000][rng.index(3)];
+        project.swarm.run_for(rng.millis(0..longest_pause_ms));
     }
     let started_containers = project.swarm.world.scenario.starts.len();
     project.swarm.run_until("the moves have ended", |tables| {

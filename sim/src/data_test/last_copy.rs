@@ -1,4 +1,7 @@
-//! Volumes that vanish, are replaced or lose their disk, among label changes, rollbacks, prunes and drains.
+//! Tests volumes that vanish, are replaced or lose their disk, among label changes, rollbacks, prunes and drains.
+//!
+//! The *home* is the node that has the volume, and a *standby* is a periodic copy on another node. A volume's
+//! *identity* tells it apart from another directory that has taken its place.
 //!
 //! The swarm checks after every event that no task runs on other data, and that the last copy of the data still exists.
 
@@ -287,18 +290,13 @@ fn healthy_home(swarm: &Swarm) -> Option<HostId> {
     let is_switching = record(swarm).is_some_and(|object| object.switch.is_some());
     let is_settled = !is_switching && tables.moves().all(|object| object.is_finished());
     let host = *swarm.writers().first()?;
-    let recorded = swarm.world.hosts[host.0]
-        .agent
-        .as_ref()?
-        .core
-        .assignments()
-        .local_volumes
-        .get("data")?;
+    let agent = swarm.world.hosts[host.0].agent.as_ref()?;
+    let recorded = agent.core.assignments().local_volumes.get("data")?;
     (is_settled && recorded.identity.is_some()).then_some(host)
 }
 
 fn has_complete_standby(swarm: &Swarm) -> bool {
-    // A deletion that the home has confirmed may be on its way.
+    // Without the label, the copy does not count, because its deletion may already be on its way.
     let is_wanted = swarm
         .tables()
         .unwrap()
@@ -312,7 +310,7 @@ fn has_complete_standby(swarm: &Swarm) -> bool {
             object
                 .standby
                 .as_ref()
-                .is_some_and(|copy| Some(copy.copy.node) != object.home)
+                .is_some_and(|standby| Some(standby.copy.node) != object.home)
         })
 }
 
@@ -324,6 +322,7 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
     let host = involved[rng.index(involved.len())];
     let mut spec = Box::new(service.spec.clone());
     let mut rollback = Rollback::No;
+    // An arm that does not return prepares the service update that is sent below.
     match (rng.index(16), healthy_home(swarm)) {
         (0..=2, Some(home)) if has_complete_standby(swarm) && rng.chance(600) => {
             swarm.destroy(home, rng.chance(500));
@@ -368,7 +367,9 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
         }
         (10, _) => rollback = Rollback::Previous,
         _ => {
-            spec.labels = labels([&[][..], BACKUPS, MANUAL, &[MANUAL, BACKUPS, EVERY_MINUTE].concat()][rng.index(4)]);
+            let everything = [MANUAL, BACKUPS, EVERY_MINUTE].concat();
+            let choices: [&[(&str, &str)]; 4] = [&[], BACKUPS, MANUAL, &everything];
+            spec.labels = labels(choices[rng.index(choices.len())]);
         }
     }
     let description = format!("{:?} {:?} {rollback:?}", spec.mode, spec.labels.keys());
@@ -397,8 +398,10 @@ fn run(seed: u64) -> bool {
     let identity = identity_on(&swarm, swarm.copies()[0]);
     let mut had_last_copy = false;
     for _ in 0..20 {
+        let began = swarm.world.now();
+        let operation = step(&mut swarm, &mut rng);
         // The test harness shows this if the test fails.
-        println!("seed {seed} at {:?}: {}", swarm.world.now(), step(&mut swarm, &mut rng));
+        println!("seed {seed} at {began:?}: {operation}");
         had_last_copy |= !swarm.survivors.is_empty();
         let longest = [50, 1000, 8000][rng.index(3)];
         swarm.run_for(rng.millis(0..longest));

@@ -1,4 +1,5 @@
-//! Planned reboots, in the steps of `shoal node reboot`.
+//! Tests planned reboots, in the steps of `shoal node reboot`: set the node's label `shoal.maintenance`, wait until it
+//! is ready to reboot, shut it down, boot it, and remove the label. `home` is the node that has a service's data.
 
 use shoal_manager_core::store::Tables;
 use shoal_proto::format::FormatVersion;
@@ -193,7 +194,8 @@ fn a_standby_takes_over_only_when_the_maintenance_is_ended() {
     swarm.run_for(seconds(20));
     assert!(record(&swarm).unwrap().switch.is_none());
     set_label(&mut swarm, home, MAINTENANCE, None).unwrap();
-    swarm.expect_writers(&[HostId(2 * MANAGERS + 1 - home.0)]);
+    let other_worker = (MANAGERS..HOSTS).map(HostId).find(|host| *host != home).unwrap();
+    swarm.expect_writers(&[other_worker]);
 }
 
 #[test]

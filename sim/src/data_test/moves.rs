@@ -1,4 +1,5 @@
-//! Moves under faults at every step.
+//! Tests moves, which take a task or a standalone container to another node together with its volumes, under faults at
+//! every step. [`Swarm`] checks after each event that no write is lost.
 
 use std::time::Duration;
 
@@ -72,6 +73,7 @@ fn a_move_pauses_briefly_and_can_be_reversed() {
 
 /// Injects each fault into each participant after each step and report of a move.
 fn survives_every_fault(workload: Workload) {
+    // A run without faults counts those steps and reports, which are the milestones.
     let (mut quiet, _) = begin(0, workload, "no fault");
     quiet.settle();
     let mut seed = 0;

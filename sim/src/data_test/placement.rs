@@ -1,4 +1,7 @@
-//! Where a task with local volumes goes after failures, redeployments, drains and the loss of its node.
+//! Tests where a task with local volumes goes after failures, redeployments, drains and the loss of its node.
+//!
+//! `home` is the node that has the volume. `waiting(VALUE)` is a service with the label `shoal.wait-for-volumes=VALUE`,
+//! and `always` or `true` at the start of a test's name is that value.
 
 use std::time::Duration;
 
@@ -228,14 +231,14 @@ fn a_drain_stops_a_task_with_a_writable_bind_mount_first() {
                 .map(|host| host.id)
                 .collect()
         };
-        let first = running(&swarm);
-        swarm.set_availability(first[0], Availability::Drain);
-        let mut most = 0;
-        while running(&swarm).len() != 1 || running(&swarm) == first {
+        let initial_hosts = running(&swarm);
+        swarm.set_availability(initial_hosts[0], Availability::Drain);
+        let mut most_at_once = 1;
+        while running(&swarm).len() != 1 || running(&swarm) == initial_hosts {
             swarm.step();
-            most = most.max(running(&swarm).len());
+            most_at_once = most_at_once.max(running(&swarm).len());
         }
-        assert_eq!(most.max(1), expected, "{order:?}");
+        assert_eq!(most_at_once, expected, "{order:?}");
     }
 }
 

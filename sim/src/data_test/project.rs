@@ -1,4 +1,5 @@
-//! A stack whose services have homes, and the check that they all see the same data.
+//! A test stack whose services share data, and the check that they all see the same copy of it. The services have the
+//! label `shoal.home`, so the managers keep those that share data on one node, their *home*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,8 +18,9 @@ use crate::network::HostId;
 /// What the tasks have written to host paths. The swarm itself models volumes.
 #[derive(Debug, Default)]
 pub(super) struct SharedData {
-    /// Each with its host and the time of its first write.
+    /// The host and the time of the first write to each path.
     paths: BTreeMap<String, (HostId, Timestamp)>,
+    /// The tasks whose bind mounts have been checked.
     seen: BTreeSet<TaskId>,
 }
 
@@ -29,13 +31,15 @@ impl SharedData {
             let data = &host.kernel.data;
             for task in host.kernel.running() {
                 for mount in data.mounts.get(&task).into_iter().flatten() {
-                    let is_expected =
-                        |key: &(u64, String)| key.1 == mount.name && !swarm.reported_losses.contains_key(key);
-                    for ((slot, name), last) in swarm.acknowledged.iter().filter(|(key, _)| is_expected(key)) {
+                    for (key, last_write) in &swarm.acknowledged {
+                        let (slot, name) = key;
+                        if *name != mount.name || swarm.reported_losses.contains_key(key) {
+                            continue;
+                        }
                         let found = data.copies[name].get(slot);
                         assert_eq!(
                             found,
-                            Some(last),
+                            Some(last_write),
                             "{}: {:?} runs on another copy of {name}",
                             swarm.case,
                             host.id
@@ -70,6 +74,7 @@ impl SharedData {
                 swarm.case
             );
         }
+        // The tests keep data under /srv. Other paths, such as the Docker socket, hold none.
         if !mount.read_only && source.starts_with("/srv") {
             self.paths.entry(source.clone()).or_insert((host, swarm.world.now()));
         }
@@ -150,6 +155,7 @@ impl Project {
         self.swarm.acknowledged.clear();
     }
 
+    /// Builds an atomic release with a new ID, without sending it.
     pub(super) fn release(&mut self, target: ReleaseTarget) -> Box<Release> {
         self.releases += 1;
         let policy = ReleasePolicy {

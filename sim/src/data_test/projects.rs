@@ -1,5 +1,6 @@
 //! A user edits a Compose project and releases it from several checkouts, among moves, rollbacks and faults. Each release
-//! goes through the real reader and planner. [`directories`] checks that a path names one directory.
+//! goes through the real Compose reader and planner. [`directories`] checks that all services that mount a path of the
+//! project get the same data.
 //!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds.
 
@@ -182,6 +183,7 @@ impl Run {
         self.log(&format!("{request:?}: {error:?}"));
     }
 
+    /// Chooses between `shoal compose up` or `down`, and `shoal up` or `down`.
     fn choose_meaning(&mut self) -> Meaning {
         if self.rng.chance(600) {
             Meaning::Compose
@@ -228,7 +230,7 @@ impl Run {
         }
     }
 
-    /// Sometimes a node is down while the command runs.
+    /// Releases the project. One time in ten, a node that the command can do without is down meanwhile.
     fn release_during_outage(&mut self, up: &Up) -> Result<(), Failure> {
         let host = HostId(self.rng.index(HOSTS));
         let is_needed = up.checkout.machine == Machine::Node(host) || self.project.swarm.world.leader() == Some(host);

@@ -1,4 +1,8 @@
-//! Stack releases: their order, their hooks, and their result under faults.
+//! Tests stack releases: their order, their hooks, and their result under faults.
+//!
+//! A *release* deploys the services of a stack together, and an atomic one is reverted if it fails. A *hook* is a
+//! one-off task that runs before its service starts. Tests name a container by its *command*, which is its service and
+//! its arguments: `s_api 2` is version 2 of `api` in the stack `s`.
 //!
 //! `SHOAL_RELEASE_SEEDS=COUNT` runs more seeds.
 
@@ -26,6 +30,7 @@ const ATOMIC: ReleasePolicy = ReleasePolicy {
     is_compose: false,
 };
 
+/// Returns the service `s_NAME`. `needs` is the label of its dependencies, such as `db:healthy`, and may be empty.
 fn service(name: &str, version: u32, needs: &str) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: format!("s_{name}"),
@@ -128,7 +133,12 @@ impl Releases {
 
     fn wait_start(&mut self, command: &str) {
         self.swarm.run_while(command, |swarm| {
-            !swarm.world.scenario.starts.iter().any(|start| start.2 == command)
+            !swarm
+                .world
+                .scenario
+                .starts
+                .iter()
+                .any(|(.., started)| started == command)
         });
     }
 
@@ -146,7 +156,7 @@ impl Releases {
             .scenario
             .starts
             .drain(..)
-            .map(|start| start.2)
+            .map(|(.., command)| command)
             .collect()
     }
 
@@ -154,7 +164,13 @@ impl Releases {
     fn versions(&self) -> String {
         let services = self.swarm.tables().unwrap().services();
         let mut all: Vec<_> = services
-            .map(|service| format!("{}={}", &service.spec.name[2..], service.spec.task.container.args[0]))
+            .map(|service| {
+                format!(
+                    "{}={}",
+                    &service.spec.name["s_".len()..],
+                    service.spec.task.container.args[0]
+                )
+            })
             .collect();
         all.sort();
         all.join(" ")
@@ -244,11 +260,8 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
                     Some(leader) if targets_leader => leader,
                     Some(_) | None => random,
                 };
-                releases.swarm.inject(
-                    host,
-                    [Fault::Kill, Fault::Partition, Fault::Reboot][rng.index(3)],
-                    rng.millis(100..6000),
-                );
+                let fault = *rng.one_of(&[Fault::Kill, Fault::Partition, Fault::Reboot]).unwrap();
+                releases.swarm.inject(host, fault, rng.millis(100..6000));
             }
             // The sender repeats a request whose reply it has not seen.
             while releases.swarm.request(request.clone()).is_err() {

@@ -1,4 +1,5 @@
-//! A swarm with the routed service `db`, and proxies that report generated traffic for the routes that their hosts have.
+//! A simulated web site, for the tests of canaries and autoscaling. The service `db` has an HTTP route, and on every
+//! tick each host reports generated requests and CPU use for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,12 +16,14 @@ use crate::network::HostId;
 use crate::rng::SimRng;
 use crate::stream::Up;
 
-const TICK: Duration = Duration::from_millis(250);
+const TICKS_PER_SECOND: u64 = 4;
+const TICK: Duration = Duration::from_millis(1000 / TICKS_PER_SECOND);
+const MILLICORES_PER_CORE: u64 = 1000;
 
 /// The version that fails one request in 20.
 pub(super) const FLAKY: &str = "flaky";
 
-/// `labels` has pairs such as `canary=10%`.
+/// Returns version 1 of the service `db`, with a route. `labels` has the format of [`set_labels`].
 pub(super) fn routed(replicas: u64, labels: &str) -> ServiceSpec {
     let mut spec = ServiceSpec {
         mode: ServiceMode::Replicated { replicas },
@@ -33,7 +36,8 @@ pub(super) fn routed(replicas: u64, labels: &str) -> ServiceSpec {
     spec
 }
 
-/// An empty value removes a label.
+/// Sets `shoal.*` labels from space-separated pairs without the prefix, such as `canary=10%`. An empty value removes
+/// one.
 pub(super) fn set_labels(spec: &mut ServiceSpec, labels: &str) {
     let pairs = labels.split(' ').filter_map(|pair| pair.split_once('='));
     spec.labels
@@ -55,10 +59,11 @@ pub(super) struct Site {
     pub(super) millicores: u64,
     /// The mount point of a volume that the image declares.
     pub(super) anonymous_volume: Option<&'static str>,
-    /// It sends no samples, like a node of an earlier release.
+    /// A host that sends no samples, like a node of an earlier release.
     pub(super) silent: Option<HostId>,
     /// The versions that have had ordinary traffic, through a route or a published port.
     pub(super) served: BTreeSet<String>,
+    /// By the host's index and the canary's ID.
     splits: BTreeMap<(usize, Version), TrafficSplit>,
     elapsed: Duration,
 }
@@ -99,19 +104,15 @@ impl Site {
     }
 
     fn version(&self, task: &TaskId) -> String {
-        self.swarm
-            .world
-            .scenario
-            .starts
-            .iter()
-            .find(|start| start.0 == *task)
-            .unwrap()
-            .2
-            .replace("db ", "")
+        let starts = &self.swarm.world.scenario.starts;
+        let (.., command) = starts.iter().find(|(started, ..)| started == task).unwrap();
+        command.replace("db ", "")
     }
 
+    /// Returns the service's entry in the host's route table.
     pub(super) fn record(&self, host: usize) -> Option<Arc<ServiceRecord>> {
-        let routes = self.swarm.world.hosts[host].kernel.services.as_ref()?.routes.as_ref()?;
+        let services = self.swarm.world.hosts[host].kernel.services.as_ref()?;
+        let routes = services.routes.as_ref()?;
         if let RouteRecord::Service(record) = routes.0.get(&RouteKey::Service(self.id))? {
             Some(record.clone())
         } else {
@@ -138,7 +139,10 @@ impl Site {
 
     pub(super) fn crash(&mut self, version: &str) {
         let starts = self.swarm.world.scenario.starts.clone();
-        for (task, start, _) in starts.into_iter().filter(|start| start.2 == format!("db {version}")) {
+        for (task, start, _) in starts
+            .into_iter()
+            .filter(|(.., command)| *command == format!("db {version}"))
+        {
             for host in 0..HOSTS {
                 self.swarm.world.on_container_exit(HostId(host), task, start, 1);
             }
@@ -152,7 +156,7 @@ impl Site {
     }
 
     pub(super) fn run(&mut self, seconds: u64) {
-        for _ in 0..4 * seconds {
+        for _ in 0..TICKS_PER_SECOND * seconds {
             self.elapsed += TICK;
             for host in (0..HOSTS).map(HostId) {
                 if let Some(report) = self.report(host.0)
@@ -177,17 +181,16 @@ impl Site {
             .services
             .iter()
             .filter_map(|set| set.published.get(&self.id));
-        for task in record
-            .backends
-            .keys()
-            .chain(published.flat_map(|service| service.backends.keys()))
-        {
+        let behind_ports = published.flat_map(|service| service.backends.keys());
+        for task in record.backends.keys().chain(behind_ports) {
             self.served.insert(self.version(task));
         }
     }
 
+    /// Generates one tick of traffic at a host, and returns the host's report of it.
     fn report(&mut self, host: usize) -> Option<LoadReport> {
         let record = self.record(host)?;
+        // The report counts open requests in thousandths.
         let requests = (record.is_measured && self.requests > 0).then_some((self.id, self.requests * 1000));
         let mut report = LoadReport {
             requests: Some(requests.into_iter().collect()),
@@ -199,9 +202,8 @@ impl Site {
             .keys()
             .chain(record.canary.iter().flat_map(|canary| canary.backends.keys()));
         for task in tasks.filter(|task| assigned.get(task).is_some_and(|assignment| assignment.reports_cpu)) {
-            report
-                .cpu
-                .insert(*task, (self.millicores / record.backends.len().max(1) as u64).min(1000));
+            let demand_per_task = self.millicores / record.backends.len().max(1) as u64;
+            report.cpu.insert(*task, demand_per_task.min(MILLICORES_PER_CORE));
             if let Some(target) = self.anonymous_volume {
                 report.anonymous_volumes.insert(*task, target.to_owned());
             }
@@ -216,15 +218,12 @@ impl Site {
                     continue;
                 };
                 let fails = side == Side::Canary && self.rng.chance(per_mille);
-                split.record(
-                    side,
-                    if fails {
-                        RequestOutcome::Failure(RequestFault::Error)
-                    } else {
-                        RequestOutcome::Success(TICK)
-                    },
-                    self.elapsed,
-                );
+                let outcome = if fails {
+                    RequestOutcome::Failure(RequestFault::Error)
+                } else {
+                    RequestOutcome::Success(TICK)
+                };
+                split.record(side, outcome, self.elapsed);
             }
             report.canaries.push((self.id, canary.id, split.take_counts()));
         }

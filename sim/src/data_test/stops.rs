@@ -138,6 +138,7 @@ fn no_mode_has_tasks_while_it_is_stopped() {
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
         );
+        // A scheduled job must stay stopped past its next due minute.
         let pause = Duration::from_secs(if spec.labels.contains_key(SCHEDULE) { 61 } else { 5 });
         swarm
             .request(ControlRequest::CreateService { spec: Box::new(spec) })
@@ -151,10 +152,10 @@ fn no_mode_has_tasks_while_it_is_stopped() {
         let before = active_tasks(&swarm);
         swarm.update(stop);
         swarm.run_while("the tasks end", |swarm| active_tasks(swarm) != Some(0));
-        let last = |swarm: &Swarm| swarm.tables().unwrap().tasks().map(|task| task.meta.created_at).max();
-        let created = last(&swarm);
+        let newest_task_at = |swarm: &Swarm| swarm.tables().unwrap().tasks().map(|task| task.meta.created_at).max();
+        let newest_when_stopped = newest_task_at(&swarm);
         swarm.run_for(pause);
-        assert!(last(&swarm) <= created, "{labels:?}");
+        assert!(newest_task_at(&swarm) <= newest_when_stopped, "{labels:?}");
         swarm.update(start);
         runs(&mut swarm);
         assert_eq!(active_tasks(&swarm), before, "{labels:?}");

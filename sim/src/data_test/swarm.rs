@@ -1,7 +1,8 @@
 //! A swarm of three managers and two workers, whose data is checked after every event.
 //!
-//! Whatever runs writes all the time, and every write counts as acknowledged. A slot must therefore always find its last
-//! write to each volume, wherever that was.
+//! After each event, every running container writes to its volumes, and every write counts as acknowledged. Writes are
+//! numbered, and a volume's content is the number of the last write of each slot (a service's replica). A slot must
+//! always find its last write to each volume, on whichever host it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -35,6 +36,9 @@ const CONTAINER: &str = "container db";
 /// Longer than any restart backoff.
 const PATIENCE: Duration = Duration::from_secs(400);
 
+/// A slot's number and a volume's name. The standalone container has slot 0.
+type SlotVolume = (u64, String);
+
 /// The scenario, which only records what happens.
 #[derive(Debug, Default)]
 pub(super) struct Observer {
@@ -45,7 +49,7 @@ pub(super) struct Observer {
     pub(super) milestones: usize,
     /// The service and arguments of each task that a worker has created.
     commands: BTreeMap<TaskId, String>,
-    /// Those of each container that has started, in order.
+    /// Each start of a container, in order: its task, the number of the start, and its entry in `commands`.
     pub(super) starts: Vec<(TaskId, u64, String)>,
     /// The mounts of each task that a worker has created.
     pub(super) mounts: BTreeMap<TaskId, Vec<Mount>>,
@@ -123,17 +127,17 @@ pub(super) struct Swarm {
     /// Names the case in failures.
     pub(super) case: String,
     /// The number of each slot's last write to each volume.
-    pub(super) acknowledged: BTreeMap<(u64, String), u64>,
+    pub(super) acknowledged: BTreeMap<SlotVolume, u64>,
     writes: u64,
     /// The number and the time of each write that a volume should have.
-    history: BTreeMap<(u64, String), Vec<(u64, Timestamp)>>,
+    history: BTreeMap<SlotVolume, Vec<(u64, Timestamp)>>,
     /// A restore or a failover has reported that it loses the writes to a volume since this time.
-    pub(super) reported_losses: BTreeMap<(u64, String), Timestamp>,
+    pub(super) reported_losses: BTreeMap<SlotVolume, Timestamp>,
     /// The data on disks that are not mounted, with their hosts.
     pub(super) unmounted: Vec<(HostId, String, Content)>,
     /// For a volume that a test has destroyed: the last write in its standby copy, which is now the last copy.
-    pub(super) survivors: BTreeMap<(u64, String), u64>,
-    /// How often a task has started without such writes.
+    pub(super) survivors: BTreeMap<SlotVolume, u64>,
+    /// How often a task has started without writes that were reported as lost.
     pub(super) losses: usize,
     /// Two tasks of a slot may write to one volume, because an update has started the new one first.
     pub(super) allows_overlap: bool,
@@ -284,13 +288,9 @@ impl Swarm {
 
     /// Returns the leader's store.
     pub(super) fn tables(&self) -> Option<&Tables> {
-        Some(
-            self.world.hosts[self.world.leader()?.0]
-                .manager
-                .as_ref()?
-                .plane
-                .tables(),
-        )
+        let leader = self.world.leader()?;
+        let manager = self.world.hosts[leader.0].manager.as_ref()?;
+        Some(manager.plane.tables())
     }
 
     /// Returns each mount of each running process, with its host.
@@ -298,19 +298,19 @@ impl Swarm {
         let mut all = Vec::new();
         for host in &self.world.hosts {
             let data = &host.kernel.data;
-            let of_tasks = host.kernel.running().filter_map(|task| data.mounts.get(&task).cloned());
-            let standalone = |name: &String| {
-                vec![VolumeMount {
+            for task in host.kernel.running() {
+                if let Some(mounts) = data.mounts.get(&task) {
+                    all.push((host.id, mounts.clone()));
+                }
+            }
+            for name in &data.standalone {
+                let mount = VolumeMount {
                     slot: 0,
                     name: name.clone(),
                     is_writable: true,
-                }]
-            };
-            all.extend(
-                of_tasks
-                    .chain(data.standalone.iter().map(standalone))
-                    .map(|mounts| (host.id, mounts)),
-            );
+                };
+                all.push((host.id, vec![mount]));
+            }
         }
         all
     }
@@ -333,6 +333,7 @@ impl Swarm {
     /// Returns the worker that has the data, and the other one.
     pub(super) fn source_and_target(&self) -> [HostId; 2] {
         let source = self.copies()[0];
+        // The workers are the hosts `MANAGERS` and `MANAGERS + 1`, so subtracting one from their sum gives the other.
         [source, HostId(2 * MANAGERS + 1 - source.0)]
     }
 
@@ -355,6 +356,7 @@ impl Swarm {
         }
     }
 
+    /// Processes one event, lets the running containers write, and checks the data.
     pub(super) fn step(&mut self) {
         self.world.step();
         assert_eq!(self.world.scenario.violation, None, "{}", self.case);
@@ -362,10 +364,8 @@ impl Swarm {
         let mut written = BTreeSet::new();
         for (host, mounts) in self.mounts() {
             let writable = mounts.iter().filter(|mount| mount.is_writable);
-            for key in writable
-                .map(|mount| (mount.slot, mount.name.clone()))
-                .collect::<BTreeSet<_>>()
-            {
+            let keys: BTreeSet<SlotVolume> = writable.map(|mount| (mount.slot, mount.name.clone())).collect();
+            for key in keys {
                 let is_first = written.insert(key.clone());
                 assert!(
                     is_first || self.allows_overlap,
@@ -384,32 +384,40 @@ impl Swarm {
         }
     }
 
+    /// Returns the name and content of every volume on any host, including those that are set aside or not mounted.
+    fn all_volumes(&self) -> impl Iterator<Item = (&String, &Content)> {
+        let hosts = &self.world.hosts;
+        let current = hosts.iter().flat_map(|host| &host.kernel.data.copies);
+        let set_aside = hosts
+            .iter()
+            .flat_map(|host| &host.kernel.data.set_aside)
+            .map(|(name, content)| (name, content));
+        let unmounted = self.unmounted.iter().map(|(_, name, content)| (name, content));
+        current.chain(set_aside).chain(unmounted)
+    }
+
     /// Checks that nothing has deleted or overwritten the last copy of any data.
     fn check_last_copies(&self) {
-        let hosts = || self.world.hosts.iter().map(|host| &host.kernel.data);
-        let set_aside = || {
-            hosts()
-                .flat_map(|data| &data.set_aside)
-                .map(|(name, content)| (name, content))
-        };
-        let unmounted = || self.unmounted.iter().map(|(_, name, content)| (name, content));
-        let volumes = || {
-            hosts()
-                .flat_map(|data| &data.copies)
-                .chain(set_aside())
-                .chain(unmounted())
-        };
-        for (key @ (slot, name), last) in &self.acknowledged {
-            let has_it = volumes().any(|(of, content)| of == name && content.get(slot) == Some(last));
+        for (key @ (slot, name), last_write) in &self.acknowledged {
+            let has_it = self
+                .all_volumes()
+                .any(|(volume, content)| volume == name && content.get(slot) == Some(last_write));
             assert!(
                 has_it || self.survivors.contains_key(key),
                 "{}: writes to {name} were lost",
                 self.case
             );
         }
-        for ((slot, name), last) in &self.survivors {
-            let mut all = volumes().chain(hosts().flat_map(|data| data.staged.values().flatten()));
-            let has_it = all.any(|(of, content)| of == name && content.get(slot) >= Some(last));
+        for ((slot, name), last_write) in &self.survivors {
+            let staged = self
+                .world
+                .hosts
+                .iter()
+                .flat_map(|host| host.kernel.data.staged.values().flatten());
+            let has_it = self
+                .all_volumes()
+                .chain(staged)
+                .any(|(volume, content)| volume == name && content.get(slot) >= Some(last_write));
             assert!(has_it, "{}: the last copy of {name} was deleted", self.case);
         }
     }
@@ -422,8 +430,9 @@ impl Swarm {
         data.unnoticed.extend(identities(&data.copies));
         let content = data.copies.remove("data").unwrap();
         if is_replaced {
+            let other_identity = !content[&IDENTITY];
             data.copies
-                .insert("data".to_owned(), Content::from([(IDENTITY, !content[&IDENTITY])]));
+                .insert("data".to_owned(), Content::from([(IDENTITY, other_identity)]));
         }
         self.unmounted.push((host, "data".to_owned(), content));
     }
@@ -490,14 +499,15 @@ impl Swarm {
         }
     }
 
+    /// Notes which writes each committed restore or failover admits to losing.
     fn note_reported_losses(&mut self) {
-        for object in self
+        let records: Vec<_> = self
             .tables()
             .into_iter()
             .flat_map(Tables::backup_records)
             .cloned()
-            .collect::<Vec<_>>()
-        {
+            .collect();
+        for object in records {
             let Some(switch) = object
                 .switch
                 .as_ref()
@@ -506,6 +516,7 @@ impl Swarm {
                 continue;
             };
             for tree in &switch.point.trees {
+                // If volumes are shared, the other slots lose their writes too.
                 let others = self
                     .history
                     .keys()
@@ -521,16 +532,19 @@ impl Swarm {
     /// Checks that a process finds its slot's last write, and lets it write again.
     fn use_volume(&mut self, host: HostId, mount: VolumeMount) {
         let now = self.world.now();
-        let key = (mount.slot, mount.name);
+        let slot = mount.slot;
+        let key = (slot, mount.name.clone());
         let content = self.world.hosts[host.0]
             .kernel
             .data
             .copies
-            .entry(key.1.clone())
+            .entry(mount.name)
             .or_default();
+        let found_write = content.get(&slot).copied();
         let history = self.history.entry(key.clone()).or_default();
         if let Some(since) = self.reported_losses.remove(&key) {
-            let lost = history.split_off(history.partition_point(|(number, _)| Some(number) <= content.get(&key.0)));
+            let first_lost = history.partition_point(|(number, _)| Some(*number) <= found_write);
+            let lost = history.split_off(first_lost);
             assert!(
                 lost.iter().all(|(_, at)| *at >= since),
                 "{}: lost {:?}, but reported {since:?}",
@@ -538,15 +552,15 @@ impl Swarm {
                 lost[0]
             );
             self.losses += usize::from(!lost.is_empty());
-            // A reader does not write again, which would end the loss.
-            match content.get(&key.0) {
-                Some(last) => self.acknowledged.insert(key.clone(), *last),
+            // Expect only what is left from now on. A read-only mount makes no new write that would replace it.
+            match found_write {
+                Some(number) => self.acknowledged.insert(key.clone(), number),
                 None => self.acknowledged.remove(&key),
             };
         } else if self
             .acknowledged
             .get(&key)
-            .is_some_and(|last| content.get(&key.0) != Some(last))
+            .is_some_and(|expected| found_write != Some(*expected))
         {
             match &mut self.empty_starts {
                 Some(count) => *count += 1,
@@ -556,10 +570,13 @@ impl Swarm {
         if mount.is_writable {
             self.writes += 1;
             history.push((self.writes, now));
-            content.insert(key.0, self.writes);
+            content.insert(slot, self.writes);
             self.survivors.remove(&key);
             self.acknowledged.insert(key, self.writes);
-            self.pause = self.pause.max(now.since(self.last_write.replace(now).unwrap_or(now)));
+            if let Some(previous) = self.last_write {
+                self.pause = self.pause.max(now.since(previous));
+            }
+            self.last_write = Some(now);
         }
     }
 
@@ -689,6 +706,7 @@ impl Swarm {
         self.run_while("the expected hosts write", |swarm| swarm.writers() != hosts);
     }
 
+    /// Runs while `is_waiting` holds. `what` describes the end of the wait, for the message of a timeout.
     pub(super) fn run_while(&mut self, what: &str, is_waiting: impl Fn(&Self) -> bool) {
         let deadline = self.world.now() + PATIENCE;
         while is_waiting(self) {

@@ -1,4 +1,5 @@
-//! Generated faults and planned work. The expectations follow from the injected faults and their times alone.
+//! Randomized tests of alerts: every lasting fault must be reported and resolved, and planned work, such as a reboot,
+//! must raise no alert. The expected messages follow from the injected faults and their times alone.
 //!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds than the first few.
 
@@ -16,7 +17,8 @@ use crate::rng::SimRng;
 
 const STEPS: usize = 14;
 
-/// The longest delay of the injected faults is two minutes. The rest is for an election and for the nodes to reconnect.
+/// A fault that lasts this long must have been reported. The slowest alert for these faults takes two minutes. The rest
+/// is for an election and for the nodes to reconnect.
 const LASTING: Duration = Duration::from_secs(150);
 
 /// The longest pause between two attempts at a delivery.
@@ -50,7 +52,7 @@ impl Fault {
     }
 }
 
-/// What a channel must hear of, because it has lasted until this time.
+/// A problem that must be reported to an alert channel, and must not be resolved until after `at`.
 #[derive(Debug)]
 struct Expected {
     channel: &'static str,
@@ -103,7 +105,7 @@ impl Run {
     fn step(&mut self) {
         let random = HostId(self.rng.index(HOSTS));
         let leader = self.harness.swarm.world.leader().unwrap_or(random);
-        let host = [random, random, leader, WORKER][self.rng.index(4)];
+        let host = *self.rng.one_of(&[random, random, leader, WORKER]).unwrap();
         match self.rng.index(16) {
             // Little else can happen without a quorum.
             _ if self.lost_managers() > MANAGERS / 2 && self.rng.chance(600) => {
@@ -135,11 +137,10 @@ impl Run {
         let end = self.harness.now() + pause;
         let count = self.harness.receiver.messages.len();
         // The worst time for a leader to fail is just after it has sent a message.
-        if self
+        let has_new_message = self
             .harness
-            .run_at_most(pause, |harness| harness.receiver.messages.len() > count)
-            && self.rng.chance(300)
-        {
+            .run_at_most(pause, |harness| harness.receiver.messages.len() > count);
+        if has_new_message && self.rng.chance(300) {
             self.fail_leader();
         }
         self.harness.run_for(end.since(self.harness.now()).max(seconds(10)));
@@ -156,6 +157,7 @@ impl Run {
         self.stable_since = self.harness.now();
     }
 
+    /// Notes that alerts about this host, and about the swarm if it is a manager, are not false alarms.
     fn trouble(&mut self, host: HostId) {
         self.troubled.insert(hostname(host));
         if host.0 < MANAGERS {
@@ -254,8 +256,10 @@ impl Run {
         }
         let lost: Vec<HostId> = self.active.iter().filter_map(|(fault, _)| fault.lost_host()).collect();
         for (fault, since) in self.active.clone() {
+            if now.since(since) < LASTING {
+                continue;
+            }
             match fault {
-                _ if now.since(since) < LASTING => {}
                 Fault::PowerLoss(host) | Fault::DeadDaemon(host) | Fault::Partition(host) => {
                     self.expect(OPS, &hostname(host), Some(Rule::NodeDown));
                     if host == WORKER {
@@ -322,12 +326,12 @@ impl Run {
         }
         for message in messages {
             let subject = &message.problem.subject;
-            let is_own = subject.kind == SubjectKind::Service && subject.stack.as_deref() == Some(SHOP);
+            let is_shop_service = subject.kind == SubjectKind::Service && subject.stack.as_deref() == Some(SHOP);
             assert!(
-                message.channel == OPS || is_own,
+                message.channel == OPS || is_shop_service,
                 "{case}: not of this stack: {message:?}"
             );
-            // The other channel hears of the host instead.
+            // Losing `WORKER` stops the pinned service. `SHOP` is told about the service, and `OPS` about the host.
             let is_effect =
                 message.channel == SHOP && subject.name == PINNED && self.troubled.contains(&hostname(WORKER));
             assert!(

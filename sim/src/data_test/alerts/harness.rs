@@ -1,4 +1,6 @@
-//! A swarm with two channels, a notifier on each manager, and the operations that the tests perform on it.
+//! The simulated swarm of the alert tests, and the operations that they perform on it.
+//!
+//! It has two alert channels (webhooks). Each manager runs a notifier, which delivers the alerts to one receiver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -164,6 +166,7 @@ impl Harness {
         }
     }
 
+    /// Sends each host's health report to its manager, if the host's session or the state of its proxy has changed.
     fn report_health(&mut self) {
         let world = &mut self.swarm.world;
         for host in (0..world.hosts.len()).map(HostId) {
@@ -242,8 +245,8 @@ impl Harness {
             is_over && harness.receiver.open(OPS).is_empty() && harness.receiver.open(SHOP).is_empty()
         });
         self.run_for(Duration::from_secs(10));
-        let activity = |harness: &Self| (harness.swarm.tables().unwrap().index(), harness.receiver.messages.len());
-        let before = activity(self);
+        let index_before = self.swarm.tables().unwrap().index();
+        let messages_before = self.receiver.messages.len();
         // The leader evaluates every problem twice in this time.
         self.run_for(Duration::from_secs(65));
         let Ok(ControlReply::Problems(views)) = self.swarm.request(ControlRequest::ListProblems { since: None }) else {
@@ -254,22 +257,13 @@ impl Harness {
             "{}: {views:#?}",
             self.swarm.case
         );
-        // A pinned service is recorded as fragile after some time.
-        let fragile = self
-            .swarm
-            .tables()
-            .unwrap()
+        let tables = self.swarm.tables().unwrap();
+        let is_idle = tables.index() == index_before && self.receiver.messages.len() == messages_before;
+        // One late write is expected: a pinned service is recorded as fragile after some time.
+        let has_new_record = tables
             .problem_records()
-            .filter(|record| record.end.is_none());
-        let (index_before, _) = before;
-        let is_recorded_now = fragile
-            .map(|record| record.meta.version.0)
-            .any(|index| index > index_before);
-        assert!(
-            activity(self) == before || is_recorded_now,
-            "{}: the swarm is not idle",
-            self.swarm.case
-        );
+            .any(|record| record.end.is_none() && record.meta.version.0 > index_before);
+        assert!(is_idle || has_new_record, "{}: the swarm is not idle", self.swarm.case);
     }
 
     /// Makes the running containers of a service fail.
@@ -277,11 +271,11 @@ impl Harness {
         let service = Some(self.services[name]);
         for host in (0..self.swarm.world.hosts.len()).map(HostId) {
             let containers = self.swarm.world.hosts[host.0].kernel.containers.iter();
-            let running = containers.filter(|(_, container)| container.service == service && container.is_running());
-            for (task, start) in running
+            let running: Vec<_> = containers
+                .filter(|(_, container)| container.service == service && container.is_running())
                 .map(|(task, container)| (*task, container.start))
-                .collect::<Vec<_>>()
-            {
+                .collect();
+            for (task, start) in running {
                 self.swarm.world.on_container_exit(host, task, start, 1);
             }
         }
@@ -360,6 +354,7 @@ impl Harness {
         assert!(self.swarm.set_availability(host, Availability::Active));
     }
 
+    /// Transfers the Raft leadership away from a departing host, if it leads.
     fn hand_over(&mut self, host: HostId) {
         self.run_for(DEPARTURE_STEP);
         if self.swarm.world.leader() == Some(host) {

@@ -1,5 +1,7 @@
-//! Drives a manager's real planner as `manager/src/alerts.rs` does. It plans only when that shell would wake, so a
-//! missing wake-up loses a message here too.
+//! Simulates the task that sends a manager's alerts, `manager/src/alerts.rs`. The real [`Planner`] decides which
+//! messages are due. It runs only when that task would wake up, so a missing wake-up loses a message here too.
+//!
+//! An *attempt* is the ID of a request to the manager.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,8 +28,9 @@ pub(super) struct Notifier {
     pub(super) generation: u64,
     planner: Planner,
     standing: Standing,
+    /// When to plan next.
     wake: Option<Timestamp>,
-    /// The read by which a leader confirms its quorum.
+    /// The attempt of the pending read by which a leader confirms its quorum.
     confirmation: Option<u64>,
     /// The planner's reports that have no response yet, by attempt.
     reports: BTreeMap<u64, AlertRequest>,

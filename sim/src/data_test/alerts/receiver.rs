@@ -1,11 +1,12 @@
-//! The receiver of every channel. It knows only its messages, and checks their order and their repetitions.
+//! The simulated webhook endpoint of every alert channel. It checks that the messages about a problem arrive in order,
+//! and that a message is repeated only after a change of the leader.
 
 use std::time::Duration;
 
 use shoal_manager_core::alerts::{Message, SendError};
 use shoal_proto::model::{Announced, Problem, ProblemId, Rule, Timestamp};
 
-/// A message that has arrived. A webhook gets one for each start and each end.
+/// A message that has arrived. A webhook gets one when a problem starts, and one when it ends.
 #[derive(Debug)]
 pub(super) struct Received {
     pub(super) at: Timestamp,
@@ -22,7 +23,7 @@ impl Received {
         self.news == Announced::End
     }
 
-    /// Each manager without a leader speaks for itself, and one resolution answers them all.
+    /// Each manager reports the lack of a leader separately, and a single resolution ends all of those reports.
     fn is_resolved_by(&self, later: &Self) -> bool {
         let are_outages = self.problem.rule == Rule::NoLeader && later.problem.rule == Rule::NoLeader;
         later.is_resolution() && later.channel == self.channel && (later.record == self.record || are_outages)

@@ -1,4 +1,6 @@
-//! A swarm on a LAN with a client. It keeps the hosts' floating addresses, and delivers their announcements.
+//! Simulates a LAN with a swarm and one client, for the tests of floating addresses, which move between nodes. It
+//! tracks the addresses on each host's interface, and delivers their announcements (gratuitous ARP) to the client and
+//! the hosts.
 //!
 //! After every event it checks that a host takes only an address that the log has given it, that it announces one only while
 //! it has a session, and that a manager runs one command at a time. [`Lan::settle`] checks that exactly the recorded holder has
@@ -21,7 +23,7 @@ use crate::network::HostId;
 
 const ANNOUNCEMENT_PERIOD: Duration = Duration::from_secs(2);
 
-/// What the cores have asked for.
+/// The outputs of the managers and workers that concern floating addresses.
 #[derive(Debug, Default)]
 pub(in crate::data_test) struct Events {
     actions: Vec<(NodeId, Action)>,
@@ -33,10 +35,11 @@ pub(in crate::data_test) struct Events {
 
 impl Events {
     pub(in crate::data_test) fn on_actions(&mut self, node: NodeId, actions: &[Action]) {
-        let own = actions
-            .iter()
-            .filter(|action| matches!(action, Action::SetFloating { .. }));
-        self.actions.extend(own.map(|action| (node, action.clone())));
+        for action in actions {
+            if matches!(action, Action::SetFloating { .. }) {
+                self.actions.push((node, action.clone()));
+            }
+        }
     }
 
     pub(in crate::data_test) fn on_output(&mut self, host: HostId, output: &Output) {
@@ -127,13 +130,15 @@ impl Lan {
         self.swarm.world.leader().unwrap()
     }
 
+    /// Returns the host's role for the first address.
     pub(super) fn role(&self, host: HostId) -> Option<FloatingRole> {
         self.interfaces[host.0].roles.get(&self.addresses[0]).copied()
     }
 
     /// Returns the host that answers the client on the first address.
     pub(super) fn server(&self) -> Option<HostId> {
-        let host = *self.neighbours.get(self.addresses.first()?)?;
+        let address = self.addresses.first()?;
+        let host = *self.neighbours.get(address)?;
         (self.role(host).is_some() && self.is_on_lan(host)).then_some(host)
     }
 
@@ -276,6 +281,11 @@ impl Lan {
             self.swarm.case,
             self.interfaces
         );
+        self.finish_commands();
+    }
+
+    /// Ends the running commands with `command_result`, if that is set.
+    fn finish_commands(&mut self) {
         let Some(result) = &self.command_result else { return };
         for (host, (started, command)) in std::mem::take(&mut self.swarm.world.scenario.floating.running) {
             self.runs.push(CommandRun {

@@ -1,4 +1,8 @@
-//! Does what the `shoal` program does around the planner: gathers the facts, sends the files, and submits the release.
+//! Simulates the I/O of `shoal up` and `shoal down` around the real planner (`shoal_plan`): gathers the facts, sends
+//! the files, and submits the release.
+//!
+//! A *copy* is a volume that holds a directory of the project, and a *fill* is the image from which a new copy gets its
+//! first content. Each has a [`SentRecord`] of the files that were sent to it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -210,6 +214,7 @@ impl Client {
         copies
     }
 
+    /// Updates the records as if the files had been sent, and returns made-up references for their images.
     fn send_files(&mut self, input: Input<'_>, transfers: &Transfers, checkout: Checkout) -> Images {
         let mut images = Images::default();
         let checkout_number = CHECKOUTS.iter().position(|known| *known == checkout).unwrap();
@@ -375,7 +380,7 @@ fn updated_record(stack: &Stack, update: &CopyUpdate, record: &SentRecord) -> Se
     comparison.send(&RemoteFiles::new()).unwrap().record
 }
 
-/// Other tests cover how images reach the nodes.
+/// Puts the image on every node at once. Other tests cover how images reach the nodes.
 fn store_everywhere(swarm: &mut Swarm, image: &str) {
     let digest = ImageDigest::of_reference(image).unwrap();
     for host in (0..HOSTS).map(HostId) {

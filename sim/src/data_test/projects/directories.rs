@@ -1,4 +1,5 @@
-//! Checks that a path names one directory. It knows the Compose file and the tasks' mounts, and none of the planner's rules.
+//! Checks that all services that mount a directory of a Compose project get the same data. The check uses only the
+//! Compose file and the tasks' mounts, and none of the planner's rules.
 //!
 //! The first task that can write to a directory fixes its place. Every later writer must have that place. So must every
 //! reader that was released while the directory had a writer. The swarm checks that a volume has the same data on
@@ -15,6 +16,7 @@ use super::machines::{Machine, Machines};
 use crate::data_test::swarm::Swarm;
 use crate::network::HostId;
 
+/// Where a directory is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
     Host(PathBuf),
@@ -22,7 +24,7 @@ enum Place {
     Image,
 }
 
-/// What a container has where the Compose file puts one of the project's directories.
+/// How one of the project's directories appears in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct View {
     directory: &'static str,
@@ -69,7 +71,8 @@ impl Directories {
         self.compared.len()
     }
 
-    /// Call it before the release is sent, because one that fails may still have been stored.
+    /// Records the mounts in a release. Call it before sending, because a release that fails may still have been
+    /// stored.
     pub(super) fn note_release(&mut self, swarm: &Swarm, files: &Files, release: &Release) {
         let ReleaseTarget::Specs(specs) = &release.target else {
             return;
@@ -174,6 +177,7 @@ impl Directories {
         }
     }
 
+    /// Asserts that the task has each written directory in the same place as its first writer.
     fn compare(&mut self, swarm: &Swarm, task: &Task<'_>) {
         let Some(definition) = self.definition(task) else {
             return;
@@ -239,6 +243,7 @@ fn write_to_disk(machines: &mut Machines, host: HostId, mounts: &[Mount]) {
 
 /// Finds each of the project's directories in a container, as the kernel would: the innermost mount wins.
 fn views(mounts: &[Mount]) -> Vec<View> {
+    // The Compose file mounts the project's paths below `/mnt/NUMBER`.
     let numbers = mounts
         .iter()
         .filter_map(|mount| mount.target.strip_prefix("/mnt/")?.split('/').next());

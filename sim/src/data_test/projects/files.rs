@@ -1,4 +1,4 @@
-//! The Compose file that the user edits.
+//! Generates the Compose file of the project tests, and edits it at random as a user would.
 //!
 //! The target of a project path's mount is `/mnt/NUMBER/DIRECTORY`. A task's mounts therefore tell which directories the
 //! user meant, whatever the planner has made of their sources.
@@ -148,6 +148,7 @@ impl Files {
         }
     }
 
+    /// Makes one random edit. The chosen service is taken out of the map and put back, so an early return deletes it.
     pub(super) fn edit(&mut self, rng: &mut SimRng) {
         let names = self.names();
         let mut name = names[rng.index(names.len())];

@@ -1,4 +1,8 @@
-//! Releases of ordinary programs, which exit until their database listens, run migrations and upgrade their files.
+//! Tests stack releases of programs that behave like real ones: they exit until their database listens, run migrations
+//! and upgrade their files.
+//!
+//! A command such as `s_app 2` names the containers of version 2 of `app`. The closure of `finish_with` plays the
+//! programs: it returns an exit code to end a container, or `None` to leave it running.
 
 use std::time::Duration;
 
@@ -29,6 +33,7 @@ fn program(name: &str, version: u32, needs: &str) -> ServiceSpec {
     spec
 }
 
+/// Adds a health check.
 fn checked(mut spec: ServiceSpec) -> ServiceSpec {
     let test = vec!["CMD".to_owned(), "true".to_owned()];
     spec.task.container.health_check = Some(HealthCheck {
@@ -44,6 +49,7 @@ fn with_data(mut spec: ServiceSpec) -> ServiceSpec {
     spec
 }
 
+/// Turns restarts off.
 fn once(mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.restart.condition = RestartCondition::None;
     spec
@@ -312,15 +318,12 @@ fn a_command_that_ends_can_change_and_never_runs_for_a_revert_or_a_rollback() {
     let mut expected = Vec::new();
     for version in 1..10 {
         releases.deploy(specs(version));
-        let state = releases.finish_with(|_, _| Some(i32::from(version > 2)));
-        assert_eq!(
-            state,
-            if version > 2 {
-                RevisionState::Reverted
-            } else {
-                RevisionState::Succeeded
-            }
-        );
+        let (exit_code, expected_state) = if version > 2 {
+            (1, RevisionState::Reverted)
+        } else {
+            (0, RevisionState::Succeeded)
+        };
+        assert_eq!(releases.finish_with(|_, _| Some(exit_code)), expected_state);
         expected.push(format!("s_migrate {version}"));
     }
     assert_eq!(releases.versions(), "migrate=2");

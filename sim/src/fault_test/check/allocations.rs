@@ -9,8 +9,8 @@ use shoal_manager_core::store::{Slot, SlotKey, occupies};
 use shoal_manager_core::{Change, Difference};
 use shoal_proto::model::{
     AttachmentId, Availability, Cluster, GenericAmount, JobRun, Network, NetworkId, Node, NodeId, NodeState,
-    PortProtocol, PublishMode, REBALANCE, Service, ServiceId, ServiceMode, StandaloneAttachment, Task, TaskId,
-    TaskState, Timestamp, UpdateOrder, UpdateState,
+    PortProtocol, PublishMode, REBALANCE, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, Timestamp,
+    UpdateOrder, UpdateState,
 };
 
 use super::Violation;
@@ -38,6 +38,7 @@ pub(crate) struct CommittedState {
     published: Holders<(PortProtocol, u16), ServiceId>,
     /// The named generic resources, by node and kind.
     generic: Holders<(NodeId, String, String), TaskId>,
+    /// The slots that the current entry changes.
     touched: BTreeSet<SlotKey>,
     /// The number of scheduled job runs that have started.
     pub(crate) runs: u64,
@@ -61,18 +62,19 @@ pub(crate) struct CommittedState {
 /// Checks that a newly assigned task has the generic resources that it reserved.
 fn check_generic_resources(before: &Task, after: &Task) -> Result<(), Violation> {
     let is_assigned = before.status.state < TaskState::Assigned && after.status.state == TaskState::Assigned;
-    let reserved = after.spec.resources.generic.iter().filter(|(_, count)| **count > 0);
-    let lacks = |(kind, count): &(&String, &u64)| after.generic.get(*kind).map(GenericAmount::count) != Some(**count);
-    match reserved.clone().find(lacks) {
-        Some(lacking) if is_assigned => {
-            let found = format!("task {} of {}: {lacking:?}", after.id, after.service_name);
-            Err(Violation {
-                invariant: "a placed task has what it reserved",
-                found,
-            })
-        }
-        Some(_) | None => Ok(()),
+    if !is_assigned {
+        return Ok(());
     }
+    for (kind, reserved) in &after.spec.resources.generic {
+        let allocated = after.generic.get(kind).map(GenericAmount::count);
+        if *reserved > 0 && allocated != Some(*reserved) {
+            return Err(Violation {
+                invariant: "a placed task has what it reserved",
+                found: format!("task {} of {}: ({kind:?}, {reserved})", after.id, after.service_name),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Returns the named generic resources that a task holds.
@@ -89,6 +91,39 @@ fn generic_claims(task: &Arc<Task>) -> Vec<((NodeId, String, String), TaskId)> {
     });
     named
         .flat_map(|(kind, names)| names.iter().map(|name| ((node, kind.clone(), name.clone()), task.id)))
+        .collect()
+}
+
+/// Returns the addresses that a node holds: its own on the ingress network, and those of its standalone containers.
+fn node_address_claims(node: &Node, ingress: Option<NetworkId>) -> Vec<((NetworkId, IpAddr), Holder)> {
+    let mut claims = Vec::new();
+    if let (Some(network), Some(cidr)) = (ingress, node.ingress_address) {
+        claims.push(((network, cidr.address), Holder::Node(node.id)));
+    }
+    for (id, attachment) in &node.attachments {
+        if let Some(cidr) = attachment.address() {
+            claims.push((
+                (attachment.spec.network, cidr.address),
+                Holder::Attachment(node.id, *id),
+            ));
+        }
+    }
+    claims
+}
+
+/// Returns the fixed host ports that a task holds.
+fn host_port_claims(task: &Arc<Task>) -> Vec<((NodeId, PortProtocol, u16), TaskId)> {
+    let Some(node) = task.node else {
+        return Vec::new();
+    };
+    // A global service's task has its node before it is assigned.
+    let is_assigned = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
+    if !is_assigned || task.desired > TaskState::Complete {
+        return Vec::new();
+    }
+    let fixed = task.host_ports.iter().filter(|port| port.published_port != 0);
+    fixed
+        .map(|port| ((node, port.protocol, port.published_port), task.id))
         .collect()
 }
 
@@ -259,21 +294,7 @@ impl CommittedState {
             return violation("a task leaves a drained node only once its replacement runs", found);
         }
         for slot in std::mem::take(&mut self.touched) {
-            // Lost tasks are in an unknown state, and stop once a replacement runs.
-            let counts = |id: &&TaskId| self.tasks.get(*id).is_none_or(|task| !self.is_lost(task));
-            let wanted = self
-                .slots
-                .get(&slot)
-                .map_or(0, |tasks| tasks.iter().filter(counts).count());
-            let start_first = self.services.get(&slot.0).is_some_and(|service| {
-                [&service.spec.update, &service.spec.rollback]
-                    .iter()
-                    .any(|config| config.order == UpdateOrder::StartFirst)
-                    || service.spec.labels.contains_key(REBALANCE)
-            });
-            let leaves = |id: &TaskId| self.tasks.get(id).is_some_and(|task| self.may_overlap(task));
-            let moves = self.slots.get(&slot).is_some_and(|tasks| tasks.iter().any(leaves));
-            if wanted > 1 + usize::from(start_first || moves) {
+            if self.has_too_many_tasks(slot) {
                 let found = format!("slot {} of service {}: {:?}", slot.1, slot.0, self.slots.get(&slot));
                 return violation("no slot has two tasks desired running", found);
             }
@@ -287,6 +308,30 @@ impl CommittedState {
         let outcome = task_invariants.finish_entry(self);
         self.task_invariants = task_invariants;
         outcome
+    }
+
+    /// Returns whether too many tasks of the slot are desired running. Two are allowed if a replacement may start
+    /// first.
+    fn has_too_many_tasks(&self, slot: SlotKey) -> bool {
+        let Some(ids) = self.slots.get(&slot) else {
+            return false;
+        };
+        // Lost tasks are in an unknown state, and stop once a replacement runs.
+        let not_lost = ids
+            .iter()
+            .filter(|id| self.tasks.get(*id).is_none_or(|task| !self.is_lost(task)))
+            .count();
+        let (service_id, _) = slot;
+        let starts_first = self.services.get(&service_id).is_some_and(|service| {
+            service.spec.update.order == UpdateOrder::StartFirst
+                || service.spec.rollback.order == UpdateOrder::StartFirst
+                || service.spec.labels.contains_key(REBALANCE)
+        });
+        let has_leaving_task = ids
+            .iter()
+            .any(|id| self.tasks.get(id).is_some_and(|task| self.may_overlap(task)));
+        let allowed = if starts_first || has_leaving_task { 2 } else { 1 };
+        not_lost > allowed
     }
 
     /// Describes the task if it was stopped by a drain while no replacement is running.
@@ -322,48 +367,28 @@ impl CommittedState {
                 written_by(&after.spec.labels),
             )?;
         }
-        if difference
-            .after
-            .as_ref()
-            .is_some_and(|node| node.spec.availability == Availability::Drain)
-        {
-            self.drained.extend(difference.after.as_ref().map(|node| node.id));
-        }
-        if let Some(node) = difference
-            .after
-            .as_ref()
-            .filter(|node| node.status.state == NodeState::Down)
-        {
-            self.last_down.insert(node.id, node.meta.updated_at);
-        }
-        if let Some(node) = difference
-            .after
-            .as_ref()
-            .filter(|node| node.status.state == NodeState::Disconnected)
-        {
-            let placed = self
-                .tasks
-                .values()
-                .filter(|task| task.node == Some(node.id) && occupies(task));
-            self.without_grace
-                .extend(placed.filter(|task| !gets_grace(task)).map(|task| task.id));
+        if let Some(node) = &difference.after {
+            if node.spec.availability == Availability::Drain {
+                self.drained.insert(node.id);
+            }
+            if node.status.state == NodeState::Down {
+                self.last_down.insert(node.id, node.meta.updated_at);
+            }
+            if node.status.state == NodeState::Disconnected {
+                let placed = self
+                    .tasks
+                    .values()
+                    .filter(|task| task.node == Some(node.id) && occupies(task));
+                self.without_grace
+                    .extend(placed.filter(|task| !gets_grace(task)).map(|task| task.id));
+            }
         }
         let ingress = self
             .networks
             .values()
             .find(|network| network.spec.ingress)
             .map(|network| network.id);
-        let claim = |node: &Arc<Node>| Some(((ingress?, node.ingress_address?.address), Holder::Node(node.id)));
-        let attachments = |node: &Arc<Node>| {
-            let allocated = |(id, attachment): (&AttachmentId, &StandaloneAttachment)| {
-                Some((
-                    (attachment.spec.network, attachment.address()?.address),
-                    Holder::Attachment(node.id, *id),
-                ))
-            };
-            node.attachments.iter().filter_map(allocated).collect::<Vec<_>>()
-        };
-        let claims = |node: &Arc<Node>| claim(node).into_iter().chain(attachments(node)).collect();
+        let claims = |node: &Arc<Node>| node_address_claims(node, ingress);
         self.addresses.change(&difference.before, &difference.after, claims);
         apply_difference(&mut self.nodes, difference, |node| node.id);
         Ok(())
@@ -420,21 +445,8 @@ impl CommittedState {
                 .map(|at| ((at.network, at.address.address), Holder::Task(task.id)))
                 .collect()
         });
-        self.host_ports.change(&difference.before, &difference.after, |task| {
-            // A global service's task has its node before it is assigned.
-            let is_assigned = task.status.state >= TaskState::Assigned && !task.status.state.is_terminal();
-            let wanted = task.desired <= TaskState::Complete && is_assigned;
-            let Some(node) = task.node else {
-                return Vec::new();
-            };
-            if !wanted {
-                return Vec::new();
-            }
-            let fixed = task.host_ports.iter().filter(|port| port.published_port != 0);
-            fixed
-                .map(|port| ((node, port.protocol, port.published_port), task.id))
-                .collect()
-        });
+        self.host_ports
+            .change(&difference.before, &difference.after, host_port_claims);
         self.generic
             .change(&difference.before, &difference.after, generic_claims);
         for (task, present) in [(&difference.before, false), (&difference.after, true)] {
@@ -462,27 +474,28 @@ impl CommittedState {
 /// Checks that a due run starts exactly once: it is the latest due run, is later than all earlier ones, and starts in
 /// the same entry as its execution. Returns the number of new runs.
 fn check_runs(before: &Service, after: &Service) -> Result<u64, Violation> {
-    let (Some(was), Some(is)) = (&before.cron_state, &after.cron_state) else {
+    let (Some(old), Some(new)) = (&before.cron_state, &after.cron_state) else {
         return Ok(0);
     };
-    let known = |run: &&JobRun| {
-        was.runs
+    let is_known = |run: &&JobRun| {
+        old.runs
             .iter()
             .any(|known| known.iteration == run.iteration && known.due == run.due)
     };
-    let fresh: Vec<&JobRun> = is.runs.iter().filter(|run| !known(run)).collect();
+    let new_runs: Vec<&JobRun> = new.runs.iter().filter(|run| !is_known(run)).collect();
     // A forced update and the run that it triggers may be in the same entry.
-    let forced = was.run_requested || before.spec.task.force_update != after.spec.task.force_update;
-    let is_right = |run: &&JobRun| {
-        let on_time = run.due.0 % HOUR == 0 && run.due > was.processed_until && run.due <= is.processed_until;
-        let is_manual = forced && !is.run_requested && run.due == run.started_at;
-        (is_manual || (on_time && run.started_at.0 - run.due.0 < HOUR)) && run.iteration == after.meta.version
+    let forced = old.run_requested || before.spec.task.force_update != after.spec.task.force_update;
+    let is_valid = |run: &&JobRun| {
+        let has_become_due = run.due.0 % HOUR == 0 && run.due > old.processed_until && run.due <= new.processed_until;
+        let is_latest_due = has_become_due && run.started_at.0 - run.due.0 < HOUR;
+        let is_manual = forced && !new.run_requested && run.due == run.started_at;
+        (is_manual || is_latest_due) && run.iteration == after.meta.version
     };
-    if is.processed_until >= was.processed_until && fresh.len() <= 1 + usize::from(forced) && fresh.iter().all(is_right)
-    {
-        return Ok(fresh.len() as u64);
+    let new_runs_max = if forced { 2 } else { 1 };
+    if new.processed_until >= old.processed_until && new_runs.len() <= new_runs_max && new_runs.iter().all(is_valid) {
+        return Ok(new_runs.len() as u64);
     }
-    let found = format!("job {} went from {was:?} to {is:?}", after.spec.name);
+    let found = format!("job {} went from {old:?} to {new:?}", after.spec.name);
     Err(Violation {
         invariant: "a due run starts exactly once",
         found,
@@ -513,6 +526,7 @@ fn apply_difference<K: Ord, T>(table: &mut BTreeMap<K, Arc<T>>, difference: &Dif
 }
 
 impl<K: Ord + Clone + std::fmt::Debug, H: Ord + Copy + std::fmt::Debug> Holders<K, H> {
+    /// Releases what an object claimed before a change, and records what it claims afterwards.
     fn change<T>(&mut self, before: &Option<Arc<T>>, after: &Option<Arc<T>>, claims: impl Fn(&Arc<T>) -> Vec<(K, H)>) {
         for (key, holder) in before.iter().flat_map(&claims) {
             if let Some(holders) = self.held.get_mut(&key) {
