@@ -1,5 +1,8 @@
-//! Chooses the subjects to evaluate: those that a change or a report concerns, and in a slow pass those that depend on
-//! time. It evaluates them in batches, and writes only between batches, so that causes and effects are seen together.
+//! Decides when the leader checks each *subject*, such as a node, a service or a route, for problems.
+//!
+//! A subject is evaluated after a change in the store or a node's report concerns it. A periodic *slow pass* also
+//! evaluates the subjects whose problems depend on time. Subjects are evaluated in batches that may span several ticks.
+//! Records are written only between batches, so that causes and effects are seen together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -211,7 +214,8 @@ impl Controller {
             at: now,
             is_removed: false,
         });
-        let write = |event: events::Event| {
+        let mut steps = Vec::with_capacity(events.len());
+        for event in events {
             let mut record = tracker::record(tables, random.id(), event.problem, end, now);
             // Channels hear of a failed release as a problem, so mark its event as already announced.
             if event.has_failed {
@@ -219,9 +223,9 @@ impl Controller {
                     .announced
                     .extend(tables.alert_channels().map(|channel| (channel.id, Announced::End)));
             }
-            Step::SetProblemRecord(record)
-        };
-        events.into_iter().map(write).collect()
+            steps.push(Step::SetProblemRecord(record));
+        }
+        steps
     }
 
     /// Does one tick's work, and returns the writes.

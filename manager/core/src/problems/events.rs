@@ -14,6 +14,9 @@ use super::data::data_subject;
 use crate::predicates::update_state;
 use crate::store::{Change, Difference, Tables};
 
+/// The advice of an event that asks for no action.
+const NO_FIX: &str = "";
+
 /// Something that has happened once. It is stored as a problem that has already ended.
 #[derive(Debug)]
 pub(super) struct Event {
@@ -74,14 +77,9 @@ fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {
         format!(" by {author}")
     };
     let title = format!("Revision {number} of stack {stack} was released{by}{outcome}");
-    let problem = problem(
-        Rule::Release,
-        stack_subject(stack),
-        revision.meta.created_at,
-        &title,
-        &lines.join(" "),
-        "",
-    );
+    let cause = lines.join(" ");
+    let since = revision.meta.created_at;
+    let problem = problem(Rule::Release, stack_subject(stack), since, &title, &cause, NO_FIX);
     Some(Event {
         problem,
         has_failed: revision.state != RevisionState::Succeeded,
@@ -138,7 +136,7 @@ fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp)
     let cause = format!("{}: {}.", spec.name, changes(released.previous_spec.as_ref()?, spec));
     let since = released.update_status.as_ref().map_or(now, |status| status.started_at);
     Some(Event {
-        problem: problem(Rule::Release, service_subject(after), since, &title, &cause, ""),
+        problem: problem(Rule::Release, service_subject(after), since, &title, &cause, NO_FIX),
         has_failed,
     })
 }
@@ -175,20 +173,14 @@ fn short_image(spec: &ServiceSpec) -> &str {
     spec.task.container.image.split('@').next().unwrap_or_default()
 }
 
-/// Lists what differs. Only images and limits are quoted, because anything else may hold a secret.
+/// Lists what differs. Only images, limits and replicas are quoted, because anything else may hold a secret.
 pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     let mut differences = Vec::new();
     type Value = fn(&ServiceSpec) -> String;
     let shown_with_values: [(&str, Value); 4] = [
         ("image", |spec| short_image(spec).to_owned()),
-        ("memory limit", |spec| {
-            limit(spec.task.resources.limits.memory_bytes, byte_size)
-        }),
-        ("CPU limit", |spec| {
-            limit(spec.task.resources.limits.nano_cpus, |nanos| {
-                (nanos as f64 / 1e9).to_string()
-            })
-        }),
+        ("memory limit", memory_limit),
+        ("CPU limit", cpu_limit),
         ("replicas", |spec| spec.mode.replicas().unwrap_or_default().to_string()),
     ];
     for (name, value) in shown_with_values {
@@ -223,6 +215,15 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     } else {
         "restarted".to_owned()
     }
+}
+
+fn memory_limit(spec: &ServiceSpec) -> String {
+    limit(spec.task.resources.limits.memory_bytes, byte_size)
+}
+
+fn cpu_limit(spec: &ServiceSpec) -> String {
+    let in_cpus = |nano_cpus: i64| (nano_cpus as f64 / 1e9).to_string();
+    limit(spec.task.resources.limits.nano_cpus, in_cpus)
 }
 
 /// Formats a resource limit, in which 0 means that there is none.

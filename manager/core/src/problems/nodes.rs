@@ -1,4 +1,4 @@
-//! The rules for a node.
+//! Finds the problems of a node, such as lost heartbeats, resource pressure, a full disk or a proxy that is down.
 
 use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState, Rule, Severity, SubjectKind};
 
@@ -51,6 +51,7 @@ pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
     check.subject = Some(subject(SubjectKind::Node, &id, &name));
     let report = check.report(id, &REPORTED);
     if is_away(node) {
+        // These rules cannot be evaluated while the node is away.
         check.unknown.extend([
             Rule::ManagerUnreachable,
             Rule::NodeFault,
@@ -139,7 +140,7 @@ fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
     let lacking: Vec<&str> = stalls
         .into_iter()
         .filter(|(is_short, _)| *is_short)
-        .map(|(_, name)| name)
+        .map(|(_, resource)| resource)
         .collect();
     if !lacking.is_empty() {
         let fix = if pressure.disk {

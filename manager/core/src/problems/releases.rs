@@ -1,4 +1,6 @@
-//! The rule for failed releases, and the search for the release that has made a service fail later.
+//! Reports failed releases as problems. A *release* is the deploy of a stack's revision, or the update of one service.
+//!
+//! If a service starts to fail soon after a release, [`suspected_release`] names that release as the likely cause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,10 +135,8 @@ pub(super) fn check_stack(check: &mut Check<'_>, stack: &str) {
             .service_named(name)
             .is_some_and(|service| service.spec.stack() == Some(stack))
     };
-    if let Some(failure) = revision
-        .failure
-        .as_ref()
-        .filter(|failure| !exists_in_stack(&failure.service))
+    if let Some(failure) = &revision.failure
+        && !exists_in_stack(&failure.service)
     {
         add_failed_revision(check, &revision, failure);
     }

@@ -1,4 +1,4 @@
-//! The rules for a service.
+//! Finds the problems of a service, such as crash loops, missing tasks, failed jobs and stuck updates.
 //!
 //! The rules about its availability form one family, of which only the first finding counts. They therefore run from
 //! the most informative to the least.
@@ -48,8 +48,8 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     let mut reports = Vec::new();
     for node in nodes {
         // A missing report matters only if the node runs a task of the service now.
-        let rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };
-        if let Some(report) = check.report(node, rules) {
+        let affected_rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };
+        if let Some(report) = check.report(node, affected_rules) {
             reports.push(report);
         }
     }
@@ -63,13 +63,13 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     } else {
         Slots::of(tables, service, check.now)
     };
-    let rules = Availability { service, name, slots };
-    let has_kills = rules.check_memory(check, &target, &reports);
-    rules.check(check);
+    let availability = Availability { service, name, slots };
+    let has_kills = availability.check_memory(check, &target, &reports);
+    availability.check(check);
     if let Some(finding) = check.findings.first_mut()
         && finding.cause.is_none()
     {
-        let has_failures = has_kills || rules.slots.exits > 0;
+        let has_failures = has_kills || availability.slots.exits > 0;
         if has_failures && let Some(suspicion) = releases::suspected_release(tables, service, check.now) {
             finding.add_texts(&suspicion.cause, &suspicion.fix);
         }
@@ -264,6 +264,7 @@ impl Availability<'_> {
             )
         } else {
             let desired = explain::status(check.tables, service).desired;
+            // At least one task is missing, even if the desired count says otherwise.
             let wanted = counted(desired.max(slots.running as u64 + 1), "task");
             (
                 Rule::ReplicasShort,

@@ -1,4 +1,4 @@
-//! The rules for the swarm as a whole, and for its channels.
+//! Finds the problems of the swarm as a whole, such as a quorum at risk, and those of its notification channels.
 
 use std::collections::BTreeSet;
 
@@ -88,6 +88,7 @@ fn check_versions(check: &mut Check<'_>) {
     }
 }
 
+/// Reports a maintenance *run* (a reboot, upgrade or retirement of nodes) whose client has stopped before the end.
 fn check_maintenance(check: &mut Check<'_>) {
     let tables = check.tables;
     let Some(run) = tables.current_run() else { return };
@@ -110,7 +111,8 @@ fn check_maintenance(check: &mut Check<'_>) {
     check.add(Rule::MaintenanceAbandoned, &title, &cause, &fix);
 }
 
-/// Reports floating addresses that are paused or not served, and failures of the DNS updates or of the command.
+/// Reports floating addresses that are paused or not served, and failures of the DNS updates or of the user's
+/// command in `shoal.floating.command`.
 fn check_floating(check: &mut Check<'_>) {
     let observed = check.observed;
     let status = &observed.floating;

@@ -4,6 +4,8 @@
 //! the condition clears it is *recovering*, and it *ends* after a quiet period. A condition is *excused* while it is
 //! expected, as during an announced reboot, or while another problem, its cause, explains it.
 //!
+//! Related rules form a *family*. A subject has at most one problem for each family, and [`Key`] identifies it.
+//!
 //! A cause is written before its effects. A new leader starts from the open records, as if their conditions still held.
 
 use std::cmp::Reverse;
@@ -66,10 +68,8 @@ impl Tracker {
         let mut entries = BTreeMap::new();
         for (key, record) in &keyed {
             let problem = record.problem.clone();
-            let cause = problem
-                .caused_by
-                .as_ref()
-                .and_then(|cause| Some(Key::clone(keys.get(cause)?)));
+            let cause_key = problem.caused_by.as_ref().and_then(|text| keys.get(text));
+            let cause = cause_key.copied().cloned();
             let written = Some(Written {
                 id: record.id,
                 problem: problem.clone(),
@@ -198,6 +198,7 @@ impl Tracker {
     /// Begins, changes and ends the records for which the time has come.
     pub(super) fn settle(&mut self, tables: &Tables, random: &mut Random, now: Timestamp) -> Vec<Step> {
         let mut steps = Vec::new();
+        // Until its takeover period is over, a new leader ends no problem, and writes only those that began under it.
         let has_taken_over = now.since(self.elected_at) >= PROBLEM_TAKEOVER;
         let lasting = self.entries.values().filter(|entry| entry.cleared.is_none());
         let active_causes: BTreeSet<Key> = lasting.filter_map(|entry| entry.finding.cause.clone()).collect();
