@@ -86,14 +86,17 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
         tasks.retain(|task| !awaits_handover(&former_writers, task, &mut plan));
         node_set.select_service(tables, service, &cache.failures(service, version, now));
         if first.has_cluster_volumes() {
-            let mut is_placed = |task| {
-                plan.assigns_any(|plan| {
-                    if !place_with_data(tables, task, &mut node_set, &mut taken_over, plan) {
+            for task in tasks {
+                if volume_task_placed {
+                    break;
+                }
+                volume_task_placed = plan.assigns_any(|plan| {
+                    let is_handled = place_with_data(tables, task, &mut node_set, &mut taken_over, plan);
+                    if !is_handled {
                         place_with_cluster_volumes(tables, task, &mut node_set, plan);
                     }
-                })
-            };
-            volume_task_placed = volume_task_placed || tasks.into_iter().any(&mut is_placed);
+                });
+            }
             continue;
         }
         // Each rule in turn removes the tasks that it has dealt with. `place` spreads the rest over the nodes.
@@ -151,20 +154,6 @@ fn place_with_data<'a>(
     if lacks_home(tables, task) {
         return true;
     }
-    let wait = |error: &str, plan: &mut Plan| {
-        let reason = if has_local_volumes(&task.spec) {
-            TaskReason::LocalVolume
-        } else if tables
-            .service(task.service)
-            .is_some_and(|service| service.spec.has_home())
-        {
-            TaskReason::Home
-        } else {
-            // Its bind mounts tie it to a node.
-            TaskReason::NodeUnavailable
-        };
-        set_error(task, reason, error, plan);
-    };
     let data = match VolumeAffinity::for_task(tables, task) {
         VolumeAffinity::Anywhere => return false,
         VolumeAffinity::Node(data) => data,
@@ -174,7 +163,7 @@ fn place_with_data<'a>(
             } else {
                 with_pointer(&reason, task)
             };
-            wait(&error, plan);
+            wait_for_data(tables, task, &error, plan);
             return true;
         }
     };
@@ -194,9 +183,24 @@ fn place_with_data<'a>(
     }
     if data.is_required {
         let error = format!("{}; {}", data.reason(tables, task), data.safe_remedy(tables, task));
-        wait(&with_pointer(&error, task), plan);
+        wait_for_data(tables, task, &with_pointer(&error, task), plan);
     }
     data.is_required
+}
+
+/// Records in the task's status that it waits for its data.
+fn wait_for_data(tables: &Tables, task: &Task, error: &str, plan: &mut Plan) {
+    let reason = if has_local_volumes(&task.spec) {
+        TaskReason::LocalVolume
+    } else if let Some(service) = tables.service(task.service)
+        && service.spec.has_home()
+    {
+        TaskReason::Home
+    } else {
+        // Its bind mounts tie it to a node.
+        TaskReason::NodeUnavailable
+    };
+    set_error(task, reason, error, plan);
 }
 
 /// Places a task that continues a container on the node that has its files. Returns whether it fits there.
@@ -226,9 +230,11 @@ fn place_woken<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, 
     else {
         return false;
     };
-    let is_placed = tables.nodes_with(task.service).next().is_none()
-        && !node_set.fails_often(node)
-        && node_set.place_at(node, task);
+    let has_placed_task = tables.nodes_with(task.service).next().is_some();
+    if has_placed_task || node_set.fails_often(node) {
+        return false;
+    }
+    let is_placed = node_set.place_at(node, task);
     if is_placed {
         plan.push(Step::Assign {
             task: task.id,
@@ -274,15 +280,21 @@ fn place_with_cluster_volumes<'a>(
     node_set: &mut NodeSet<'a>,
     plan: &mut Plan,
 ) {
-    let accepts = |node: &NodeId| !node_set.fails_often(*node) && node_set.place_at(*node, task);
-    match volumes::nodes_with_idle_volumes(tables, task).into_iter().find(accepts) {
-        Some(node) => plan.push(Step::Assign {
-            task: task.id,
-            node,
-            message: AT_VOLUMES,
-        }),
-        None => place(&[task], node_set, plan),
+    for node in volumes::nodes_with_idle_volumes(tables, task) {
+        if node_set.fails_often(node) {
+            continue;
+        }
+        let is_placed = node_set.place_at(node, task);
+        if is_placed {
+            plan.push(Step::Assign {
+                task: task.id,
+                node,
+                message: AT_VOLUMES,
+            });
+            return;
+        }
     }
+    place(&[task], node_set, plan);
 }
 
 /// Spreads tasks of one service version over the nodes, and records an error for those that fit nowhere.

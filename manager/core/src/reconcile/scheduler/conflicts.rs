@@ -16,7 +16,14 @@ use crate::store::{Tables, occupies};
 pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) -> Option<String> {
     let node = tables.node(holder.node?)?;
     let candidate = Candidate::for_service(tables, node, task.service);
-    let is_due_to_holder = |reason: &FilterReason<'_>| match *reason {
+    let first_rejection = rejections(task, &candidate).next()?;
+    let is_only_obstacle = rejections(task, &candidate).all(|reason| is_caused_by(tables, &reason, holder));
+    is_only_obstacle.then(|| first_rejection.detail())
+}
+
+/// Returns whether the rejection is about an exclusive resource that `holder` releases when it stops.
+fn is_caused_by(tables: &Tables, reason: &FilterReason<'_>, holder: &Task) -> bool {
+    match *reason {
         FilterReason::HostPort { protocol, port } => {
             let is_same_port = |config: &PortConfig| config.protocol == protocol && config.published_port == port;
             holder.host_ports.iter().any(is_same_port)
@@ -32,11 +39,7 @@ pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) ->
             obstacle.cause == ObstacleCause::InUse && tables.task_volumes(holder).next().is_some()
         }
         _ => false,
-    };
-    let first_rejection = rejections(task, &candidate).next()?;
-    rejections(task, &candidate)
-        .all(|reason| is_due_to_holder(&reason))
-        .then(|| first_rejection.detail())
+    }
 }
 
 /// Describes the CPU or memory that `task` lacks on the holder's node, if it would fit once `holder` is gone. This is
@@ -50,7 +53,8 @@ pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> 
     let lacking = rejections(task, &Candidate::new(tables, node, Some(&load))).find_map(|reason| match reason {
         FilterReason::Cpus { needed, free, .. } => Some(counted(Cpus(needed - free), "CPU")),
         FilterReason::Memory { needed, free, .. } => {
-            let rounded_up = needed - free + (1 << 20) - 1;
+            const MEBIBYTE: i64 = 1 << 20;
+            let rounded_up = needed - free + MEBIBYTE - 1;
             Some(format!("{} of memory", Mebibytes(rounded_up)))
         }
         _ => None,
@@ -63,37 +67,38 @@ pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> 
 
 /// Returns whether `task` could be placed once `holder`, which it replaces, has stopped.
 pub(crate) fn fits_after(tables: &Tables, task: &Task, holder: &Task) -> bool {
-    let fits = |node: &Node| {
-        let mut load = tables.load(node.id);
-        let mut service_tasks = tables.active_on(task.service, node.id);
-        if holder.node == Some(node.id) {
-            load.subtract(holder);
-            service_tasks = service_tasks.saturating_sub(1);
-        }
-        let candidate = Candidate {
-            service_tasks,
-            ..Candidate::new(tables, node, Some(&load))
-        };
-        // A rejection for cluster volumes is ignored if the holder has some, because it releases them when it stops.
-        rejections(task, &candidate)
-            .all(|reason| matches!(reason, FilterReason::Volume(_)) && holder.has_cluster_volumes())
-    };
-    let fits_in_place = || {
-        holder
-            .node
-            .and_then(|node| tables.node(node))
-            .is_some_and(|node| fits(node))
-    };
+    // A move places the slot's tasks by its own rules.
+    if tables.move_holding(holder).is_some() {
+        return true;
+    }
+    let fits = |node: &Node| fits_without(tables, task, holder, node);
+    let holder_node = holder.node.and_then(|node| tables.node(node));
+    // Slot number 0 marks a global service's task, which can run only on the holder's node.
+    if task.slot == 0 {
+        return holder_node.is_some_and(|node| fits(node));
+    }
     match VolumeAffinity::for_task(tables, task) {
-        // A move places the slot's tasks by its own rules.
-        _ if tables.move_holding(holder).is_some() => true,
-        // Slot number 0 marks a global service's task, which can run only on the holder's node.
-        _ if task.slot == 0 => fits_in_place(),
         VolumeAffinity::Node(data) if data.is_required => fits(data.node),
         // A remedy means that the user must act, so stopping the holder would not help.
         VolumeAffinity::Blocked { remedy, .. } if !remedy.is_empty() => false,
         VolumeAffinity::Anywhere | VolumeAffinity::Node(_) | VolumeAffinity::Blocked { .. } => {
-            fits_in_place() || tables.nodes().any(|node| fits(node))
+            holder_node.is_some_and(|node| fits(node)) || tables.nodes().any(|node| fits(node))
         }
     }
+}
+
+/// Returns whether `task` would fit on the node if `holder` had stopped.
+fn fits_without(tables: &Tables, task: &Task, holder: &Task, node: &Node) -> bool {
+    let mut load = tables.load(node.id);
+    let mut service_tasks = tables.active_on(task.service, node.id);
+    if holder.node == Some(node.id) {
+        load.subtract(holder);
+        service_tasks = service_tasks.saturating_sub(1);
+    }
+    let candidate = Candidate {
+        service_tasks,
+        ..Candidate::new(tables, node, Some(&load))
+    };
+    // A rejection for cluster volumes is ignored if the holder has some, because it releases them when it stops.
+    rejections(task, &candidate).all(|reason| matches!(reason, FilterReason::Volume(_)) && holder.has_cluster_volumes())
 }

@@ -98,16 +98,20 @@ fn generic_resources<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<Filt
             }
         }
     }
-    wanted.generic_counts().find_map(|(kind, needed)| {
+    for (kind, needed) in wanted.generic_counts() {
         let all = declared.get(kind).map_or(0, GenericAmount::count);
-        let free = all.saturating_sub(node.load.generic.get(kind).map_or(0, |usage| usage.count));
-        (needed > free).then_some(FilterReason::Generic {
-            kind,
-            needed,
-            free,
-            all,
-        })
-    })
+        let used = node.load.generic.get(kind).map_or(0, |usage| usage.count);
+        let free = all.saturating_sub(used);
+        if needed > free {
+            return Some(FilterReason::Generic {
+                kind,
+                needed,
+                free,
+                all,
+            });
+        }
+    }
+    None
 }
 
 fn bridge_capacity<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a>> {
@@ -129,12 +133,10 @@ fn plugin<'a>(task: &'a Task, node: &'a Candidate<'_>) -> Option<FilterReason<'a
         }
     }
     let reports_plugins = |kind: &str| plugins.iter().any(|plugin| plugin.kind == kind);
-    for network in task
-        .spec
-        .networks
-        .iter()
-        .filter_map(|attachment| node.tables.resolve_network(&attachment.target))
-    {
+    for attachment in &task.spec.networks {
+        let Some(network) = node.tables.resolve_network(&attachment.target) else {
+            continue;
+        };
         let driver = network.spec.driver_name();
         if reports_plugins("Network") && lacks("Network", driver) {
             return Some(FilterReason::NetworkDriver(driver));

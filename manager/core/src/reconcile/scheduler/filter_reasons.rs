@@ -32,11 +32,13 @@ pub(super) enum FilterReason<'a> {
     Maintenance,
     /// Down while in maintenance.
     Rebooting,
+    /// In billionths of a CPU. Here and in the next two variants, `all` is the node's total capacity.
     Cpus {
         needed: i64,
         free: i64,
         all: i64,
     },
+    /// In bytes.
     Memory {
         needed: i64,
         free: i64,
@@ -66,6 +68,7 @@ pub(super) enum FilterReason<'a> {
         unmet: &'a str,
         all: &'a [String],
     },
+    /// The node's `own` platform matches none of those that the task wants.
     Platform {
         wanted: &'a [Platform],
         own: &'a Platform,
@@ -335,6 +338,7 @@ impl fmt::Display for PlatformName<'_> {
 /// Counts the nodes that each filter rejected, by reason, and tracks the easiest fix.
 #[derive(Debug, Default)]
 pub(super) struct RejectionSummary {
+    /// The number of rejected nodes, by filter and then by [`FilterReason::detail`].
     counts: BTreeMap<PlacementFilter, BTreeMap<String, usize>>,
     /// The cost and the text of the cheapest fix so far.
     nearest: Option<(FixCost, String)>,
@@ -360,12 +364,8 @@ impl RejectionSummary {
         let Some(first) = reasons.clone().next() else { return };
         let is_counted = !is_assumed_lost(node);
         if is_counted {
-            *self
-                .counts
-                .entry(first.filter())
-                .or_default()
-                .entry(first.detail())
-                .or_default() += 1;
+            let nodes_by_detail = self.counts.entry(first.filter()).or_default();
+            *nodes_by_detail.entry(first.detail()).or_default() += 1;
         }
         let mut cost = FixCost {
             fixes: 0,

@@ -120,6 +120,16 @@ fn is_lasting(reason: &FilterReason<'_>) -> bool {
     !reason.is_temporary()
 }
 
+/// How well a node suits as a new home. Ranks compare by their fields, in this order, and the lowest is best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NodeRank {
+    /// The node's position among the preferred nodes, or `usize::MAX` if it is not one of them.
+    preference: usize,
+    is_under_pressure: bool,
+    tasks: u64,
+    id: NodeId,
+}
+
 /// What a group asks of its home.
 struct Needs<'a, 'g> {
     group: &'g Group<'a>,
@@ -263,13 +273,17 @@ impl<'a, 'g> Needs<'a, 'g> {
             let preference = preferred.iter().position(|other| *other == id).unwrap_or(usize::MAX);
             // The groups that were given this node may have no task yet.
             let tasks = load.map_or(0, |load| load.active) + tables.node_homes(id).count() as u64;
-            // Nodes rank by preference, then by resource pressure, then by their number of tasks.
-            ranked.push((preference, node.status.pressure.is_any(), tasks, id));
+            ranked.push(NodeRank {
+                preference,
+                is_under_pressure: node.status.pressure.is_any(),
+                tasks,
+                id,
+            });
         }
         ranked.sort_unstable();
         let mut first_mismatch = None;
         let mut first_obstacle = None;
-        for node in ranked.into_iter().filter_map(|(.., id)| tables.node(id)) {
+        for node in ranked.into_iter().filter_map(|rank| tables.node(rank.id)) {
             if let Some(mismatch) = self.mismatch(node) {
                 first_mismatch.get_or_insert(mismatch);
             } else if let Some(obstacle) = self.obstacle(node, |_| true) {

@@ -2,10 +2,13 @@
 //!
 //! A task goes to the node with the fewest tasks of its service, then to one without resource pressure, then to the one
 //! with the fewest tasks overall. Nodes with no task of the service therefore come first, in an order that is the same
-//! for every service. That order is kept once per class of tasks with equal requirements, and a node that rejects a
-//! class is checked only once. Nodes only fill up during a pass, so a rejection stays valid until it ends. The store
-//! keeps the nodes ordered by load, so a pass visits only those that it fills or that reject its tasks, unless it
-//! spreads tasks by label or explains why one fits nowhere.
+//! for every service.
+//!
+//! Tasks with equal requirements form a *class*, and each class walks through that order once. Nodes only fill up
+//! during a pass, so a node that has rejected a class is not checked for it again.
+//!
+//! The store keeps the nodes ordered by load, so a pass visits only those that it fills or that reject its tasks. It
+//! visits all nodes to spread tasks by label, or to explain why a task fits nowhere.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -34,7 +37,7 @@ pub(super) struct NodeSet<'a> {
     placed: usize,
 }
 
-/// A node's weight and ID, which sort in that order.
+/// A node's weight and ID, which sort in that order. The weight is `(is under pressure, number of active tasks)`.
 type Load = (Weight, NodeId);
 
 /// The search state for tasks with equal requirements.
@@ -160,7 +163,8 @@ impl<'a> NodeSet<'a> {
     pub(super) fn place_better(&mut self, from: NodeId, task: &'a Task, now: Timestamp) -> Option<NodeId> {
         let from = self.visited.index_of(from)?;
         let nodes = self.visited.all();
-        let to = nodes[destination(task, from, nodes, now)?].node.id;
+        let to_index = destination(task, from, nodes, now)?;
+        let to = nodes[to_index].node.id;
         self.place_at(to, task).then_some(to)
     }
 

@@ -133,14 +133,7 @@ fn assess_stability<'a>(tables: &'a Tables, service: &Service, now: Timestamp) -
         if live.next().is_some() {
             leaving.push(oldest);
         }
-        is_stable &= oldest.status.state == TaskState::Running
-            && may_start_first(service, &oldest.spec)
-            && !has_data(tables, oldest)
-            && oldest.compose_container().is_none()
-            && !service.spec.has_home()
-            && !is_presumed_running(tables, service, oldest)
-            && !oldest.node.is_some_and(|node| is_disconnected(tables, node))
-            && is_current(tables, service, oldest);
+        is_stable &= is_movable(tables, service, oldest);
         tasks.push(oldest);
     }
     if is_stable && leaving.is_empty() {
@@ -148,6 +141,18 @@ fn assess_stability<'a>(tables: &'a Tables, service: &Service, now: Timestamp) -
     } else {
         Stability::Changing { leaving }
     }
+}
+
+/// Returns whether the task runs with the current spec on a reachable node, and nothing ties it to that node.
+fn is_movable(tables: &Tables, service: &Service, task: &Task) -> bool {
+    task.status.state == TaskState::Running
+        && may_start_first(service, &task.spec)
+        && !has_data(tables, task)
+        && task.compose_container().is_none()
+        && !service.spec.has_home()
+        && !is_presumed_running(tables, service, task)
+        && !task.node.is_some_and(|node| is_disconnected(tables, node))
+        && is_current(tables, service, task)
 }
 
 /// Returns whether the task exited on its own too recently for another move.
@@ -181,10 +186,13 @@ fn best_move<'a>(
     // A branch is the set of nodes with the same values for the spread labels. If its worst-placed task cannot move,
     // neither can its others, so only the first task of each branch is tried.
     let mut branches = BTreeSet::new();
-    let mut worst = placed
-        .into_iter()
-        .filter(|(_, index)| branches.insert(&scores[*index].path));
-    worst.find_map(|(task, from)| Some((task, better_node(task, from, &scores, nodes, now)?)))
+    for (task, from) in placed {
+        let is_first_of_branch = branches.insert(&scores[from].path);
+        if is_first_of_branch && let Some(to) = better_node(task, from, &scores, nodes, now) {
+            return Some((task, to));
+        }
+    }
+    None
 }
 
 /// Returns the source node if `next` is the replacement in a rebalancing move and the service has spread preferences.
@@ -198,11 +206,12 @@ pub(super) fn rebalance_source(tables: &Tables, next: &Task) -> Option<NodeId> {
     let is_being_moved = |task: &&&Arc<Task>| {
         is_live(task) && task.status.state == TaskState::Running && is_current(tables, service, task)
     };
-    let node = tables.node(tasks.iter().find(is_being_moved)?.node?)?;
+    let original = tasks.iter().find(is_being_moved)?;
+    let node = tables.node(original.node?)?;
     accepts_tasks(node).then_some(node.id)
 }
 
-/// Returns the best node for the task among those that are better than node `from`.
+/// Returns the best node for the task among those that are better than node `from`. Both are indexes into `nodes`.
 pub(super) fn destination(task: &Task, from: usize, nodes: &[Candidate<'_>], now: Timestamp) -> Option<usize> {
     better_node(task, from, &SpreadScore::all(&task.spec, nodes), nodes, now)
 }
@@ -256,11 +265,11 @@ impl SpreadScore {
                 *counts.entry(&path[..length]).or_default() += node.service_tasks;
             }
         }
-        let weights = |(path, node): (&Vec<String>, &Candidate<'_>)| {
-            let branches = (1..=path.len()).map(|length| counts[&path[..length]]);
-            branches.chain([node.service_tasks, node.load.active]).collect()
-        };
-        let weights: Vec<Vec<u64>> = paths.iter().zip(nodes).map(weights).collect();
+        let mut weights: Vec<Vec<u64>> = Vec::with_capacity(nodes.len());
+        for (path, node) in paths.iter().zip(nodes) {
+            let branch_counts = (1..=path.len()).map(|length| counts[&path[..length]]);
+            weights.push(branch_counts.chain([node.service_tasks, node.load.active]).collect());
+        }
         paths
             .into_iter()
             .zip(weights)

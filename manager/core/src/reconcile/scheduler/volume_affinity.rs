@@ -183,23 +183,20 @@ impl<'a> Search<'a, '_> {
             if lacks_volume(self.tables, self.task) {
                 self.check_no_standby()?;
             }
-            let found = self.node_of_newest(slot_copies)?;
-            let is_required = found
-                .as_ref()
-                .is_some_and(|found| found.is_required || self.will_fit(found.node));
-            return Ok(found.map(|found| DataNode { is_required, ..found }));
+            let Some(mut found) = self.node_of_newest(slot_copies)? else {
+                return Ok(None);
+            };
+            found.is_required = found.is_required || self.will_fit(found.node);
+            return Ok(Some(found));
         }
         if let Some(home) = home_of_binds(self.tables, self.task) {
             if lacks_volume(self.tables, self.task) {
                 self.check_no_standby()?;
             }
-            let removed = || {
-                VolumeAffinity::blocked(
-                    format!("its bind mounts are on the removed node {home}"),
-                    self.give_up(&slot_copies),
-                )
+            let Some(node) = self.tables.node(home) else {
+                let reason = format!("its bind mounts are on the removed node {home}");
+                return Err(VolumeAffinity::blocked(reason, self.give_up(&slot_copies)));
             };
-            let node = self.tables.node(home).ok_or_else(removed)?;
             return Ok(Some(DataNode::new(node, slot_copies, Tie::Binds)));
         }
         if let Some(node) = node_of_paths(self.tables, self.task).and_then(|node| self.tables.node(node))
@@ -281,7 +278,7 @@ impl<'a> Search<'a, '_> {
         let Some(home) = tables.home_of(&task.service_name) else {
             return Err(VolumeAffinity::blocked(
                 "its home has not been chosen yet".to_owned(),
-                "",
+                NO_REMEDY,
             ));
         };
         let Some(node) = tables.node(home.node) else {
@@ -306,7 +303,7 @@ impl<'a> Search<'a, '_> {
         let mut written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
         if groups::is_pruned(tables, &self.service.spec) && written.any(|mount| has_no_data_here(mount.name(task))) {
             let reason = "the running release removes its service, so it creates no volume".to_owned();
-            return Err(VolumeAffinity::blocked(reason, ""));
+            return Err(VolumeAffinity::blocked(reason, NO_REMEDY));
         }
         let slot_copies = records::needed_by(tables, task);
         let group = Group::of(tables, &task.service_name);
@@ -319,7 +316,7 @@ impl<'a> Search<'a, '_> {
         if let Some(away) = group.and_then(|group| self.member_away_from(&group, node.id)) {
             return Err(VolumeAffinity::blocked(
                 format!("waiting for task {} to stop on another node", away.id),
-                "",
+                NO_REMEDY,
             ));
         }
         Ok(Some(DataNode::new(node, slot_copies, Tie::Home(home))))
@@ -336,13 +333,11 @@ impl<'a> Search<'a, '_> {
             task: TaskSpec::clone(&task.spec),
             ..ServiceSpec::clone(newest)
         };
-        match Evidence::gather(
-            &Group {
-                tables,
-                members: vec![&spec],
-            },
-            None,
-        ) {
+        let this_task_alone = Group {
+            tables,
+            members: vec![&spec],
+        };
+        match Evidence::gather(&this_task_alone, None) {
             Ok(evidence) if !evidence.allows(home.id) => {
                 let reason = format!("{}, but its new home is {}", evidence.locations(), display_name(home));
                 Err(VolumeAffinity::blocked(reason, "finish the update, or roll it back"))
@@ -386,11 +381,8 @@ impl<'a> Search<'a, '_> {
     fn unused_copies(&self) -> Records {
         let Self { tables, task, .. } = *self;
         let written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
-        let copies = self.awaited(
-            written
-                .flat_map(|mount| records::unused_copies(tables, task, &mount.name(task)))
-                .collect(),
-        );
+        let unused = written.flat_map(|mount| records::unused_copies(tables, task, &mount.name(task)));
+        let copies = self.awaited(unused.collect());
         let is_allowed = |copy: &&Arc<VolumeRecord>| {
             tables
                 .node(copy.node)
@@ -443,7 +435,9 @@ impl<'a> Search<'a, '_> {
         let mut service_tasks = tables.active_on(self.task.service, node.id);
         for earlier in self.earlier_tasks(node.id).filter(|task| occupies(task)) {
             load.subtract(earlier);
-            service_tasks -= u64::from(earlier.service == self.task.service && is_active(earlier));
+            if earlier.service == self.task.service && is_active(earlier) {
+                service_tasks -= 1;
+            }
         }
         let candidate = Candidate {
             service_tasks,
@@ -500,22 +494,28 @@ impl<'a> Search<'a, '_> {
         } else if holder.phase.is_outcome() && holder.awaits(holder.home) {
             on_home("that node has not cleaned up after a move")
         } else {
-            if self.service.spec.has_home() {
-                // A release may have changed the mounts since the move began.
-                self.at_home()?;
-            }
-            let mut copies = self.awaited(records::needed_by(tables, task));
-            if self.waits() && copies.iter().any(|copy| copy.node != node.id) {
-                return Err(VolumeAffinity::blocked(self.locations(&copies), SEE_MOVES));
-            }
-            copies = records::slot_data(tables, task);
-            copies.retain(|copy| copy.node == node.id);
-            return Ok(Some(DataNode {
-                held_by: Some(holder),
-                ..DataNode::new(node, copies, Tie::Binds)
-            }));
+            return self.held_data(holder, node);
         };
         Err(VolumeAffinity::blocked(reason, SEE_MOVES))
+    }
+
+    /// Returns the slot's data on `node`, where a move holds it. Blocks a task that also waits for data elsewhere.
+    fn held_data(&self, holder: &'a Move, node: &'a Node) -> Found<'a> {
+        let Self { tables, task, .. } = *self;
+        if self.service.spec.has_home() {
+            // A release may have changed the mounts since the move began, so the checks of the home apply too.
+            self.at_home()?;
+        }
+        let needed = self.awaited(records::needed_by(tables, task));
+        if self.waits() && needed.iter().any(|copy| copy.node != node.id) {
+            return Err(VolumeAffinity::blocked(self.locations(&needed), SEE_MOVES));
+        }
+        let mut copies = records::slot_data(tables, task);
+        copies.retain(|copy| copy.node == node.id);
+        Ok(Some(DataNode {
+            held_by: Some(holder),
+            ..DataNode::new(node, copies, Tie::Binds)
+        }))
     }
 
     /// Checks that nothing else uses the data, and that the task's volumes can be recorded.
@@ -538,7 +538,7 @@ impl<'a> Search<'a, '_> {
         if !has_record && let Some(earlier) = self.task_kept_by_drain() {
             return Err(VolumeAffinity::blocked(
                 format!("waiting for task {} to stop", earlier.id),
-                "",
+                NO_REMEDY,
             ));
         }
         let Some(found) = found else {
@@ -571,7 +571,7 @@ impl<'a> Search<'a, '_> {
                     found.location(tables, &mounted),
                     earlier.id
                 );
-                return Err(VolumeAffinity::blocked(reason, ""));
+                return Err(VolumeAffinity::blocked(reason, NO_REMEDY));
             }
         }
         Ok(VolumeAffinity::Node(found))
@@ -618,6 +618,7 @@ impl<'a> Search<'a, '_> {
         locations(self.tables, copies)
     }
 
+    /// Tells the user how to start the task without these copies.
     fn give_up(&self, copies: &Records) -> String {
         advice::join([
             advice::remedy(self.tables, self.task),
@@ -634,6 +635,8 @@ impl<'a> Search<'a, '_> {
     }
 }
 
+/// The remedy for a wait that needs no action from the user.
+const NO_REMEDY: &str = "";
 const SEE_MOVES: &str = "see shoal move ls";
 
 /// Returns the node on which the slot has written to host paths, if that was its home or is in maintenance.
@@ -685,9 +688,13 @@ impl<'a> DataNode<'a> {
     /// Says what the task has on the node.
     fn location(&self, tables: &Tables, copies: &Records) -> String {
         let host = display_name(self.node);
+        if !copies.is_empty() {
+            return locations(tables, copies);
+        }
+        if self.held_by.is_some() {
+            return format!("a move keeps it on {host}");
+        }
         match self.tie {
-            _ if !copies.is_empty() => locations(tables, copies),
-            _ if self.held_by.is_some() => format!("a move keeps it on {host}"),
             Tie::Binds => format!("its bind mounts are on {host}"),
             Tie::AnonymousVolumes => format!("its anonymous volumes are on {host}"),
             Tie::Home(_) => format!("its home is {host}"),
@@ -761,13 +768,17 @@ impl<'a> DataNode<'a> {
             Tie::AnonymousVolumes | Tie::Migration => false,
             Tie::Binds => true,
         };
+        if !can_move {
+            return match rejection {
+                Some(FilterReason::Down) if is_assumed_lost(self.node) => {
+                    "back up the data, or use shared storage".to_owned()
+                }
+                Some(reason) if reason.filter() == PlacementFilter::Ready => reason.remedy(self.node),
+                _ => format!("make the task fit on {host}"),
+            };
+        }
         match rejection {
             Some(reason @ FilterReason::Rebooting) => reason.remedy(self.node),
-            Some(FilterReason::Down) if !can_move && is_assumed_lost(self.node) => {
-                "back up the data, or use shared storage".to_owned()
-            }
-            Some(reason) if !can_move && reason.filter() == PlacementFilter::Ready => reason.remedy(self.node),
-            _ if !can_move => format!("make the task fit on {host}"),
             Some(FilterReason::Down) if is_assumed_lost(self.node) => {
                 format!("back up the data, or use shared storage; before planned work, {move_it}")
             }

@@ -152,32 +152,37 @@ fn check_accessible<'a>(
         .description
         .csi_node(driver)
         .ok_or(ObstacleCause::NoPlugin(driver))?;
-    let node_has_segment = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
-    let other_volumes_of_plugin = || {
-        let on_node = tables
-            .node_volumes(node.id)
-            .chain(chosen.keys().filter_map(|id| tables.volume(*id)));
-        on_node
-            .filter(|other| other.id != volume.id && other.spec.driver == *driver)
-            .map(|other| other.id)
-            .collect::<BTreeSet<_>>()
-    };
     if volume.removed {
-        Err(ObstacleCause::Missing)
-    } else if !info.topologies.is_empty()
-        && !info
-            .topologies
-            .iter()
-            .any(|topology| topology.iter().all(node_has_segment))
-    {
-        Err(ObstacleCause::OutsideTopology)
-    } else if volume.spec.availability != Availability::Active {
-        Err(ObstacleCause::NotActive)
-    } else if plugin.volumes_max > 0 && other_volumes_of_plugin().len() as u64 >= plugin.volumes_max {
-        Err(ObstacleCause::NodeFull)
-    } else {
-        Ok(())
+        return Err(ObstacleCause::Missing);
     }
+    let node_has_segment = |(key, value)| plugin.topology.get::<String>(key) == Some(value);
+    let is_in_topology = info
+        .topologies
+        .iter()
+        .any(|topology| topology.iter().all(node_has_segment));
+    // A volume without topologies is accessible from every node.
+    if !info.topologies.is_empty() && !is_in_topology {
+        return Err(ObstacleCause::OutsideTopology);
+    }
+    if volume.spec.availability != Availability::Active {
+        return Err(ObstacleCause::NotActive);
+    }
+    if plugin.volumes_max > 0 && other_volume_count(tables, volume, node, chosen) >= plugin.volumes_max {
+        return Err(ObstacleCause::NodeFull);
+    }
+    Ok(())
+}
+
+/// Counts the other volumes of the same plugin that are on the node or among the `chosen` ones.
+fn other_volume_count(tables: &Tables, volume: &Volume, node: &Node, chosen: &VolumeChoice) -> u64 {
+    let newly_chosen = chosen.keys().filter_map(|id| tables.volume(*id));
+    let others: BTreeSet<VolumeId> = tables
+        .node_volumes(node.id)
+        .chain(newly_chosen)
+        .filter(|other| other.id != volume.id && other.spec.driver == volume.spec.driver)
+        .map(|other| other.id)
+        .collect();
+    others.len() as u64
 }
 
 /// Checks that the volume's access mode allows one more user on the node.
