@@ -76,25 +76,18 @@ fn allocate_endpoint(tables: &Tables, service: &Service, cursor: &mut AllocatorC
 /// Returns the requested ports with dynamic ones allocated, or `None` if any is unavailable.
 fn allocate_ports(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Option<Vec<PortConfig>> {
     let mut taken: BTreeSet<(PortProtocol, u16)> = BTreeSet::new();
-    let explicit = service
-        .spec
-        .endpoint
-        .ports
-        .iter()
-        .filter(|port| port.published_port != 0);
+    let requested_ports = &service.spec.endpoint.ports;
+    let explicit = requested_ports.iter().filter(|port| port.published_port != 0);
     taken.extend(explicit.map(|port| (port.protocol, port.published_port)));
     // A rollback may request a port that another service has taken in the meantime.
-    if service
-        .spec
-        .endpoint
-        .ports
+    if requested_ports
         .iter()
         .any(|port| is_taken_by_other_service(tables, service.id, port))
     {
         return None;
     }
     let mut ports = Vec::new();
-    for requested in &service.spec.endpoint.ports {
+    for requested in requested_ports {
         let mut port = requested.clone();
         if port.mode == PublishMode::Ingress && port.published_port == 0 {
             let kept = previously_allocated_port(service, requested)
@@ -110,19 +103,21 @@ fn allocate_ports(tables: &Tables, service: &Service, cursor: &mut AllocatorCurs
 /// Returns a virtual IP for each of the service's networks, or `None` if one is not available.
 fn virtual_ips(tables: &Tables, service: &Service, cursor: &mut AllocatorCursor) -> Option<Vec<VirtualIp>> {
     let mut pools = Pools::new(tables);
-    let allocate = |network: NetworkId| {
+    let mut allocated = Vec::new();
+    for network in vip_networks(tables, service) {
         let kept = service.endpoint.virtual_ips.iter().find(|vip| vip.network == network);
         if let Some(kept) = kept.filter(|vip| !is_superseded(tables, service, vip)) {
-            return Some(kept.clone());
+            allocated.push(kept.clone());
+            continue;
         }
         let stored = tables.network(network)?;
         let address = match chosen_ip(&service.spec, stored) {
             Some(chosen) => pools.claim(stored, chosen).ok()?,
             None => pools.take(network, cursor)?,
         };
-        Some(VirtualIp { network, address })
-    };
-    vip_networks(tables, service).map(allocate).collect()
+        allocated.push(VirtualIp { network, address });
+    }
+    Some(allocated)
 }
 
 /// Returns whether the service's labels now choose a different virtual IP on the network of `vip`.
@@ -157,6 +152,7 @@ fn is_fully_allocated(tables: &Tables, service: &Service) -> bool {
         && !held.iter().any(|vip| is_superseded(tables, service, vip))
 }
 
+/// Returns whether all ports of the service's current spec are allocated.
 fn has_ports(service: &Service) -> bool {
     if service.endpoint.spec != service.spec.endpoint {
         return false;
@@ -193,6 +189,7 @@ fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Optio
         .filter(|number| *number != 0)
 }
 
+/// Returns the next free dynamic port after the last allocated one, wrapping around, and advances the cursor.
 fn free_port(
     tables: &Tables,
     service: ServiceId,
@@ -293,9 +290,9 @@ fn attachments(
     pools: &mut Pools<'_>,
     cursor: &mut AllocatorCursor,
 ) -> Result<Vec<NetworkAttachment>, String> {
-    let published = needs_ingress(service);
+    // Each network, with the task's aliases on it.
     let mut networks: Vec<(&Network, &[String])> = Vec::new();
-    if published {
+    if needs_ingress(service) {
         let ingress = tables
             .ingress()
             .ok_or("service needs ingress network, but no ingress network is present")?;

@@ -75,11 +75,13 @@ impl MembersView {
                 reachable += 1;
             }
         }
-        match remaining {
-            0 => Err(RemovalError::Last),
-            _ if reachable < remaining / 2 + 1 => Err(RemovalError::Quorum),
-            _ => Ok(()),
+        if remaining == 0 {
+            return Err(RemovalError::Last);
         }
+        if reachable < remaining / 2 + 1 {
+            return Err(RemovalError::Quorum);
+        }
+        Ok(())
     }
 
     /// Returns the best target for a leadership transfer: the reachable voter, other than the leader, with the least
@@ -110,18 +112,22 @@ pub fn decide(tables: &Tables, members: &MembersView) -> Option<MembershipStep> 
         return Some(MembershipStep::Promote(*raft_id));
     }
     let member_ids = members.learners.keys().chain(members.voters.keys());
-    let is_removable = |raft_id: &&u64| !is_wanted(raft_id) && members.can_remove(**raft_id).is_ok();
     // Remove other members first, so that leadership moves at most once.
-    let is_leader = |id: &&u64| **id == members.own;
-    let removable_follower = member_ids.clone().filter(|id| !is_leader(id)).find(is_removable);
-    let leaving_id = removable_follower.or_else(|| member_ids.filter(is_leader).find(is_removable))?;
-    if *leaving_id == members.own {
+    let mut must_leader_leave = false;
+    for &raft_id in member_ids {
+        if is_wanted(&raft_id) || members.can_remove(raft_id).is_err() {
+            continue;
+        }
+        if raft_id != members.own {
+            let node = tables.manager(raft_id).map(|node| node.id);
+            return Some(MembershipStep::Remove { raft_id, node });
+        }
+        must_leader_leave = true;
+    }
+    if must_leader_leave {
         return members.transfer_target().map(MembershipStep::Transfer);
     }
-    Some(MembershipStep::Remove {
-        raft_id: *leaving_id,
-        node: tables.manager(*leaving_id).map(|node| node.id),
-    })
+    None
 }
 
 impl fmt::Display for MembershipStep {

@@ -37,14 +37,8 @@ impl FaultReports {
         if faults == PathFaults::default() {
             return;
         }
-        let since = |hosts: &BTreeSet<NodeId>, known: BTreeMap<NodeId, Timestamp>| -> BTreeMap<NodeId, Timestamp> {
-            hosts
-                .iter()
-                .map(|host| (*host, known.get(host).copied().unwrap_or(now)))
-                .collect()
-        };
-        let unreachable_since = since(&faults.unreachable, known.unreachable_since);
-        let tunnel_unreachable_since = since(&faults.tunnel_unreachable, known.tunnel_unreachable_since);
+        let unreachable_since = first_reported(&faults.unreachable, &known.unreachable_since, now);
+        let tunnel_unreachable_since = first_reported(&faults.tunnel_unreachable, &known.tunnel_unreachable_since, now);
         self.by_node.insert(
             reporter,
             FaultReport {
@@ -119,17 +113,14 @@ impl FaultReports {
         let grace = liveness::heartbeat_timeout(tables.cluster().map(AsRef::as_ref));
         let min_duration = (grace + Duration::from_secs(1)).min(PATH_FAULT_DELAY_MAX);
         let port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
-        let message = |(reporter, report): (&NodeId, &FaultReport)| {
-            (
-                *reporter,
-                report.message(tables, &self.last_heard, now, min_duration, port),
-            )
-        };
-        self.by_node
-            .iter()
-            .map(message)
-            .filter(|(_, text)| !text.is_empty())
-            .collect()
+        let mut messages = BTreeMap::new();
+        for (reporter, report) in &self.by_node {
+            let message = report.message(tables, &self.last_heard, now, min_duration, port);
+            if !message.is_empty() {
+                messages.insert(*reporter, message);
+            }
+        }
+        messages
     }
 }
 
@@ -172,12 +163,8 @@ impl FaultReport {
                 "no reply to overlay packets from {hosts}, which the managers can reach: allow UDP port {port} between the hosts"
             ));
         }
-        if let Some(hosts) = names(
-            self.faults
-                .on_fallback_port
-                .difference(&self.faults.unreachable)
-                .filter_map(ready_node),
-        ) {
+        let reached_by_fallback = self.faults.on_fallback_port.difference(&self.faults.unreachable);
+        if let Some(hosts) = names(reached_by_fallback.filter_map(ready_node)) {
             let fallback_port = port.saturating_sub(3);
             parts.push(format!(
                 "overlay packets to {hosts} use the slower fallback UDP port {fallback_port} because {port} is blocked: allow it between the hosts"
@@ -228,6 +215,18 @@ impl FaultReport {
         }
         parts.join("; ")
     }
+}
+
+/// Returns when each of `hosts` was first reported: at its time in `known`, or else now.
+fn first_reported(
+    hosts: &BTreeSet<NodeId>,
+    known: &BTreeMap<NodeId, Timestamp>,
+    now: Timestamp,
+) -> BTreeMap<NodeId, Timestamp> {
+    hosts
+        .iter()
+        .map(|host| (*host, known.get(host).copied().unwrap_or(now)))
+        .collect()
 }
 
 /// Lists the first few hostnames, or returns `None` if there are none.

@@ -11,8 +11,12 @@ use crate::store::Tables;
 
 /// Returns a network that overlaps the subnet, and the overlapping subnet of that network.
 pub(crate) fn overlapping_network<'a>(tables: &'a Tables, subnet: &Cidr) -> Option<(&'a Network, Cidr)> {
-    let shared = |network: &'a Network| Some((network, network.subnets().find(|other| other.overlaps(subnet))?));
-    tables.networks().find_map(|network| shared(network))
+    for network in tables.networks() {
+        if let Some(overlapping) = network.subnets().find(|other| other.overlaps(subnet)) {
+            return Some((&**network, overlapping));
+        }
+    }
+    None
 }
 
 pub(crate) fn floating_address_in(tables: &Tables, subnet: &Cidr) -> Option<IpAddr> {
@@ -50,7 +54,7 @@ pub fn free_subnet(tables: &Tables) -> Option<Cidr> {
             configured_size
         }
     };
-    free_avoiding_routes(tables, &prefix_length).or_else(|| free_in_pools(tables, &prefix_length, &|_| None))
+    free_avoiding_routes(tables, &prefix_length).or_else(|| free_in_pools(tables, &prefix_length, &ignore_routes))
 }
 
 /// Returns the subnet for the ingress network: the default, unless it is outside the swarm's pools or a host has a
@@ -112,6 +116,12 @@ fn free_avoiding_routes(tables: &Tables, size: PrefixLength<'_>) -> Option<Cidr>
 /// Returns the external address range, if any, that a candidate subnet conflicts with.
 type ConflictCheck<'a> = &'a dyn Fn(&Cidr) -> Option<Cidr>;
 
+/// The [`ConflictCheck`] that accepts every subnet.
+fn ignore_routes(_: &Cidr) -> Option<Cidr> {
+    None
+}
+
+/// Returns the lowest free subnet of the first IPv4 pool that has one.
 fn free_in_pools(tables: &Tables, size: PrefixLength<'_>, taken: ConflictCheck<'_>) -> Option<Cidr> {
     let cluster = tables.cluster()?;
     let (address, prefix) = DEFAULT_POOL;
@@ -133,7 +143,8 @@ fn free_in_pools(tables: &Tables, size: PrefixLength<'_>, taken: ConflictCheck<'
 /// Returns the lowest unused IPv6 subnet in the swarm's pool.
 #[must_use]
 pub fn free_ipv6_subnet(tables: &Tables) -> Option<Cidr> {
-    free_in(tables, &ipv6_pool(tables.cluster()?.id), IPV6_SUBNET_SIZE, &|_| None)
+    let pool = ipv6_pool(tables.cluster()?.id);
+    free_in(tables, &pool, IPV6_SUBNET_SIZE, &ignore_routes)
 }
 
 /// Returns the swarm's unique local address pool (RFC 4193): `fd` followed by 40 bits of its random ID. It does not

@@ -99,25 +99,30 @@ fn holder(volume: &Volume, node: NodeId) -> Option<NodeId> {
 /// Returns the pending CSI controller operations. The operations for one volume may run in any order.
 #[must_use]
 pub fn controller_operations(tables: &Tables) -> Vec<(CsiVolume, VolumeOperation)> {
-    let for_publication = |(node, publication): (&NodeId, &Publication)| {
-        let node = *node;
-        let handle = publication.node_handle.clone();
-        match publication.state {
-            PublicationState::PendingPublish => Some(VolumeOperation::Publish { node, handle }),
-            PublicationState::PendingUnpublish => Some(VolumeOperation::Unpublish { node, handle }),
-            PublicationState::Published | PublicationState::PendingNodeUnpublish => None,
-        }
-    };
-    let for_volume = |volume: &Volume| match volume.info {
-        // Create even a removed volume: it may be half created, and deleting it requires its handle.
-        None => vec![VolumeOperation::Create],
-        Some(_) if volume.removed && volume.publications.is_empty() => vec![VolumeOperation::Delete],
-        Some(_) => volume.publications.iter().filter_map(for_publication).collect(),
-    };
     let mut operations = Vec::new();
     for volume in tables.volumes() {
-        for operation in for_volume(volume) {
+        for operation in pending_operations(volume) {
             operations.push((plugin_view(tables, volume), operation));
+        }
+    }
+    operations
+}
+
+fn pending_operations(volume: &Volume) -> Vec<VolumeOperation> {
+    // Create even a removed volume: it may be half created, and deleting it requires its handle.
+    if volume.info.is_none() {
+        return vec![VolumeOperation::Create];
+    }
+    if volume.removed && volume.publications.is_empty() {
+        return vec![VolumeOperation::Delete];
+    }
+    let mut operations = Vec::new();
+    for (&node, publication) in &volume.publications {
+        let handle = publication.node_handle.clone();
+        match publication.state {
+            PublicationState::PendingPublish => operations.push(VolumeOperation::Publish { node, handle }),
+            PublicationState::PendingUnpublish => operations.push(VolumeOperation::Unpublish { node, handle }),
+            PublicationState::Published | PublicationState::PendingNodeUnpublish => {}
         }
     }
     operations
@@ -153,18 +158,16 @@ pub(crate) fn publish_delay(tables: &Tables, task: &Task) -> Option<(String, Str
     let volume = tables.task_volumes(task).find(|volume| !is_published(volume))?;
     let name = &volume.spec.name;
     let driver = &volume.spec.driver;
-    Some(match holder(volume, node).map(|other| node_name(tables, other)) {
-        _ if !volume.error.is_empty() => (
-            format!("waiting for volume {name}: {}", volume.error),
-            format!("check plugin {driver} on the leader's host"),
-        ),
-        Some(other) => (
-            format!("waiting for {other} to release volume {name}"),
-            format!("if {other} is permanently down: node rm --force {other}"),
-        ),
-        None => (
-            format!("waiting for plugin {driver} to attach volume {name}"),
-            String::new(),
-        ),
-    })
+    if !volume.error.is_empty() {
+        let reason = format!("waiting for volume {name}: {}", volume.error);
+        let fix = format!("check plugin {driver} on the leader's host");
+        return Some((reason, fix));
+    }
+    if let Some(other) = holder(volume, node).map(|other| node_name(tables, other)) {
+        let reason = format!("waiting for {other} to release volume {name}");
+        let fix = format!("if {other} is permanently down: node rm --force {other}");
+        return Some((reason, fix));
+    }
+    let reason = format!("waiting for plugin {driver} to attach volume {name}");
+    Some((reason, String::new()))
 }

@@ -66,35 +66,50 @@ impl<'a> Pools<'a> {
             );
         }
         let ranges = allocatable_ranges(stored);
-        let reserved: Vec<u32> = reserved_addresses(stored).map(address_tail).collect();
+        let reserved_tails: Vec<u32> = reserved_addresses(stored).map(address_tail).collect();
+        for range in &ranges {
+            if self.full.contains(&(network, range.first)) {
+                continue;
+            }
+            let Some(address) = self.next_free(network, range, &ranges, &reserved_tails, cursor) else {
+                self.full.insert((network, range.first));
+                continue;
+            };
+            cursor.addresses.insert(network, address);
+            self.allocated.insert((network, address));
+            return Some(Cidr {
+                address,
+                prefix: range.subnet.prefix,
+            });
+        }
+        None
+    }
+
+    /// Searches `range`, starting after the cursor, for an address whose tail is free in all ranges of the network.
+    fn next_free(
+        &self,
+        network: NetworkId,
+        range: &AddressRange,
+        all_ranges: &[AddressRange],
+        reserved_tails: &[u32],
+        cursor: &AllocatorCursor,
+    ) -> Option<IpAddr> {
         let is_held = |address: IpAddr| {
             self.tables.addresses().is_held(network, address)
                 || self.allocated.contains(&(network, address))
                 || self.chosen.as_ref().is_some_and(|chosen| chosen.contains(&address))
         };
-        let same_tail = |address: IpAddr| ranges.iter().filter_map(move |part| part.subnet.with_tail_of(address));
-        let is_free = |address: &IpAddr| {
-            !reserved.contains(&address_tail(*address))
-                && !is_held(*address)
-                && !same_tail(*address).any(|other| is_held(other.address))
-        };
         let last_allocated = cursor.addresses.get(&network).copied();
-        let found = ranges.iter().find_map(|range| {
-            if self.full.contains(&(network, range.first)) {
-                return None;
+        for address in range.after(last_allocated) {
+            if reserved_tails.contains(&address_tail(address)) || is_held(address) {
+                continue;
             }
-            let Some(address) = range.after(last_allocated).find(is_free) else {
-                self.full.insert((network, range.first));
-                return None;
-            };
-            Some(Cidr {
-                address,
-                prefix: range.subnet.prefix,
-            })
-        })?;
-        cursor.addresses.insert(network, found.address);
-        self.allocated.insert((network, found.address));
-        Some(found)
+            let mut same_tail = all_ranges.iter().filter_map(|other| other.subnet.with_tail_of(address));
+            if !same_tail.any(|other| is_held(other.address)) {
+                return Some(address);
+            }
+        }
+        None
     }
 
     /// Allocates a specific address, or explains why it is unavailable.
@@ -148,10 +163,10 @@ impl<'a> Pools<'a> {
 }
 
 impl AddressRange {
-    /// Iterates over the whole range, starting after `last` if it is in this subnet.
-    fn after(&self, last: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
-        let last = last.filter(|last| self.subnet.contains(*last));
-        let next = last.map_or(self.first, |address| number_of(address) + 1);
+    /// Iterates over the whole range, starting after `previous` if it is in this subnet.
+    fn after(&self, previous: Option<IpAddr>) -> impl Iterator<Item = IpAddr> {
+        let previous = previous.filter(|address| self.subnet.contains(*address));
+        let next = previous.map_or(self.first, |address| number_of(address) + 1);
         let to_end = next.max(self.first)..=self.last;
         let wrapped_around = self.first..next.min(self.last + 1);
         let numbers = to_end.chain(wrapped_around);
@@ -167,21 +182,23 @@ fn allocatable_ranges(network: &Network) -> Vec<AddressRange> {
             .subnet
             .is_some_and(|first| first.address.is_ipv4() == subnet.address.is_ipv4())
     };
-    let range_of = |subnet: Cidr| {
-        let (lowest, highest) = subnet.bounds();
-        let mut first = lowest.checked_add(1)?;
-        let mut last = highest.checked_sub(1)?;
-        if let Some((low, high)) = network.range(subnet).map(|range| range.bounds()) {
-            first = first.max(low);
-            last = last.min(high);
-        }
-        (first <= last).then_some(AddressRange { subnet, first, last })
-    };
     network
         .subnets()
         .filter(is_primary_family)
-        .filter_map(range_of)
+        .filter_map(|subnet| allocatable_range(network, subnet))
         .collect()
+}
+
+/// Returns the subnet's host addresses within its configured IP range, or `None` if there are none.
+fn allocatable_range(network: &Network, subnet: Cidr) -> Option<AddressRange> {
+    let (lowest, highest) = subnet.bounds();
+    let mut first = lowest.checked_add(1)?;
+    let mut last = highest.checked_sub(1)?;
+    if let Some((low, high)) = network.range(subnet).map(|range| range.bounds()) {
+        first = first.max(low);
+        last = last.min(high);
+    }
+    (first <= last).then_some(AddressRange { subnet, first, last })
 }
 
 /// Returns the addresses in `shoal.virtual-ips`.
@@ -203,7 +220,9 @@ fn reserved_addresses(network: &Network) -> impl Iterator<Item = IpAddr> {
 fn size(network: &Network) -> u128 {
     let range_size = |part: &AddressRange| {
         let reserved: BTreeSet<u128> = reserved_addresses(network).map(number_of).collect();
-        part.last - part.first + 1 - reserved.range(part.first..=part.last).count() as u128
+        let total = part.last - part.first + 1;
+        let reserved_count = reserved.range(part.first..=part.last).count();
+        total - reserved_count as u128
     };
     allocatable_ranges(network).iter().map(range_size).sum()
 }
