@@ -131,28 +131,30 @@ pub(crate) fn replace_lost<F: ReconcileTarget>(target: &mut F, services: BTreeSe
         }
     }
     run_allocator(target, allocator::decide_tasks)?;
-    reconcile_homes(target, BTreeSet::new(), true)?;
+    let will_schedule = true;
+    reconcile_homes(target, BTreeSet::new(), will_schedule)?;
     // Schedule again for as long as a pass places tasks with cluster volumes, because one pass may not place them all.
     loop {
-        let count_waiting = |target: &F| {
-            target
-                .tables()
-                .unplaced_tasks()
-                .filter(|task| task.has_cluster_volumes())
-                .count()
-        };
-        let waiting_before = count_waiting(target);
+        let waiting_before = count_unplaced_volume_tasks(target.tables());
         let plan = scheduler::decide(target.tables(), target.cache(), target.now());
         target.perform(plan)?;
-        if count_waiting(target) == waiting_before {
+        if count_unplaced_volume_tasks(target.tables()) == waiting_before {
             return Ok(());
         }
     }
 }
 
+fn count_unplaced_volume_tasks(tables: &Tables) -> usize {
+    tables
+        .unplaced_tasks()
+        .filter(|task| task.has_cluster_volumes())
+        .count()
+}
+
 /// Builds the first volume records when that is due, and compares the records with the nodes' reports.
 fn reconcile_volume_records<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
-    if std::mem::take(&mut dirty.volume_upgrade) && reports::is_upgrade_due(target.tables(), &target.cache().volumes) {
+    let may_need_upgrade = std::mem::take(&mut dirty.volume_upgrade);
+    if may_need_upgrade && reports::is_upgrade_due(target.tables(), &target.cache().volumes) {
         let plan = upgrade::decide(target.tables());
         target.perform(plan)?;
         dirty.volume_nodes.extend(target.cache().volumes.nodes());
@@ -251,7 +253,7 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
         return Ok(true);
     }
     let service = if service.cron_state.is_some() {
-        schedule(target, &service)?
+        start_due_runs(target, &service)?
     } else {
         service
     };
@@ -274,7 +276,7 @@ pub(crate) fn slots_to_examine(tables: &Tables, service: ServiceId) -> usize {
 }
 
 /// Starts the runs of a job that are due. Returns the updated service.
-fn schedule<F: ReconcileTarget>(target: &mut F, service: &Arc<Service>) -> Result<Arc<Service>, F::Stop> {
+fn start_due_runs<F: ReconcileTarget>(target: &mut F, service: &Arc<Service>) -> Result<Arc<Service>, F::Stop> {
     let Some(wall) = target.wall_clock() else {
         return Ok(service.clone());
     };

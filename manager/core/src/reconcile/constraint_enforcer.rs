@@ -37,25 +37,25 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
         let satisfies_constraints =
             satisfies_all(constraints, node) || satisfies_all(&task.spec.placement.constraints, node);
         let reserved = task.spec.resources.reservations;
-        let take_generic = |free: &mut GenericResources| {
-            task.generic
-                .iter()
-                .all(|(kind, amount)| free.get_mut(kind).is_some_and(|free| free.take(amount)))
-        };
+        if satisfies_constraints && fits(reserved, free) {
+            let has_generic = take_generic(&mut free_generic, task);
+            if has_generic {
+                free.nano_cpus -= reserved.nano_cpus;
+                free.memory_bytes -= reserved.memory_bytes;
+                continue;
+            }
+        }
         // An at-most-one task gets no replacement here, because it must be known to have stopped first.
         let gets_replacement =
-            || !task.is_at_most_one() && service.is_some_and(|service| needs_replacement(tables, service, task));
-        if satisfies_constraints && fits(reserved, free) && take_generic(&mut free_generic) {
-            free.nano_cpus -= reserved.nano_cpus;
-            free.memory_bytes -= reserved.memory_bytes;
-        } else if is_live(task) && task.is_leased() && !gets_replacement() {
+            !task.is_at_most_one() && service.is_some_and(|service| needs_replacement(tables, service, task));
+        if is_live(task) && task.is_leased() && !gets_replacement {
             // A task with a lease is asked to stop instead of being marked as rejected. Only the worker's report or
             // the expiry of the lease proves that it has stopped.
             plan.push(Step::SetDesired {
                 task: task.id,
                 state: TaskState::Shutdown,
             });
-        } else if gets_replacement() {
+        } else if gets_replacement {
             plan.push(Step::SetError {
                 task: task.id,
                 reason: TaskReason::Evicted,
@@ -82,6 +82,20 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
         }
     }
     plan
+}
+
+/// Subtracts the task's generic resources from `free`. Stops and returns false at the first kind that is lacking.
+fn take_generic(free: &mut GenericResources, task: &Task) -> bool {
+    for (kind, amount) in &task.generic {
+        let Some(available) = free.get_mut(kind) else {
+            return false;
+        };
+        let is_taken = available.take(amount);
+        if !is_taken {
+            return false;
+        }
+    }
+    true
 }
 
 /// Returns whether the task has started, serves its slot alone, and may be replaced on another node.

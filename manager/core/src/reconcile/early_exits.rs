@@ -1,4 +1,5 @@
-//! Decides which exits an atomic release accepts, so that a program may exit until its database listens.
+//! Decides which task exits fail an *atomic release*, a deploy of a stack that is reverted as a whole if it fails.
+//! Early exits are accepted, because many programs keep exiting until their database listens.
 //!
 //! While such a release runs, the rolling update leaves these exits to the restart policy, and the release judges them
 //! with [`is_fatal`]. Everything is derived from the tasks, so a new leader reaches the same verdict.
@@ -64,18 +65,27 @@ pub(crate) fn is_fatal(
         return true;
     }
     let failed_after_monitor_period = |start: Timestamp| task.status.timestamp >= start + release.policy.monitor;
-    // A task that was created before another one started may have been unable to reach it.
-    let started_long_before = |other: &Arc<Task>| {
-        started_at(other).is_some_and(|at| task.meta.created_at >= at && failed_after_monitor_period(at))
-    };
-    let others = tables
+    if !failed_after_monitor_period(since) {
+        return false;
+    }
+    let awaited_services = tables
         .stack_services(&release.stack)
         .filter(|other| may_be_awaited(tables, service, other));
-    // The program may also have been waiting for a migration that has just completed.
-    let is_relevant = |other: &&Arc<Task>| is_live(other) || other.status.state == TaskState::Complete;
-    let is_placed = |other: &&Arc<Task>| other.status.state >= TaskState::Assigned && !is_lost(tables, other);
-    let tasks = others.flat_map(|other| tables.service_tasks(other.id));
-    failed_after_monitor_period(since) && tasks.filter(is_relevant).filter(is_placed).all(started_long_before)
+    for other in awaited_services.flat_map(|awaited| tables.service_tasks(awaited.id)) {
+        // The program may also have been waiting for a database migration that has just completed.
+        let is_relevant = is_live(other) || other.status.state == TaskState::Complete;
+        if !is_relevant || other.status.state < TaskState::Assigned || is_lost(tables, other) {
+            continue;
+        }
+        let Some(other_started_at) = started_at(other) else {
+            return false;
+        };
+        // A task that was created before another one started may have been unable to reach it.
+        if task.meta.created_at < other_started_at || !failed_after_monitor_period(other_started_at) {
+            return false;
+        }
+    }
+    true
 }
 
 /// Returns whether `service` may be waiting for `other` to start.
@@ -91,15 +101,14 @@ fn may_be_awaited(tables: &Tables, service: &Service, other: &Service) -> bool {
         .service_tasks(other.id)
         .filter(|task| task.spec_version == other.spec_version);
     let keeps_exiting = current_tasks.filter(|task| has_failed(task)).nth(1).is_some();
-    let is_dependency = || {
-        let dependencies = service.spec.dependencies().unwrap_or_default();
-        dependencies.iter().any(|(name, _)| *name == other.spec.name)
-    };
-    if keeps_exiting {
-        may_exit_early(tables, other) && is_dependency()
-    } else {
-        true
+    if !keeps_exiting {
+        return true;
     }
+    if !may_exit_early(tables, other) {
+        return false;
+    }
+    let dependencies = service.spec.dependencies().unwrap_or_default();
+    dependencies.iter().any(|(name, _)| *name == other.spec.name)
 }
 
 /// Returns whether `joiner` runs in a namespace of `owner`, directly or not. It is then restarted whenever `owner`

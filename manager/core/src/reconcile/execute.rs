@@ -168,47 +168,47 @@ fn roll_back(pending: &mut PendingState, service: ServiceId, mut status: UpdateS
 
 /// Replaces the service's spec with its previous one, and ends any canary. Does nothing if there is no previous spec.
 fn restore_previous_spec(service: &mut Service, status: UpdateStatus, new_version: Version) {
-    if let (Some(previous), Some(version)) = (service.previous_spec.take(), service.previous_spec_version.take()) {
-        let mut spec = (*previous).clone();
-        returning::keep_data(&service.spec, &mut spec);
-        // A task with the service's spec version counts as up to date. If `keep_data` has changed the task spec, it
-        // therefore needs a new version, so that the tasks with the previous one are replaced.
-        service.spec_version = if spec.task == previous.task {
-            version
-        } else {
-            new_version
-        };
-        let abandoned_image = std::mem::replace(&mut service.spec, spec).task.container.image;
-        let reason = if service.canary.is_some() {
-            UpdateReason::CanaryFailed
-        } else {
-            UpdateReason::Failed
-        };
-        service.canary = None;
-        scale::follow_spec(service, 0);
-        service.update_status = Some(UpdateStatus {
-            abandoned_image,
-            ..status.caused_by(reason)
-        });
-    }
+    let previous = service.previous_spec.take();
+    let version = service.previous_spec_version.take();
+    let (Some(previous), Some(version)) = (previous, version) else {
+        return;
+    };
+    let mut spec = (*previous).clone();
+    returning::keep_data(&service.spec, &mut spec);
+    // A task with the service's spec version counts as up to date. If `keep_data` has changed the task spec, it
+    // therefore needs a new version, so that the tasks with the previous one are replaced.
+    service.spec_version = if spec.task == previous.task {
+        version
+    } else {
+        new_version
+    };
+    let abandoned_spec = std::mem::replace(&mut service.spec, spec);
+    let abandoned_image = abandoned_spec.task.container.image;
+    let reason = if service.canary.is_some() {
+        UpdateReason::CanaryFailed
+    } else {
+        UpdateReason::Failed
+    };
+    service.canary = None;
+    scale::follow_spec(service, 0);
+    service.update_status = Some(UpdateStatus {
+        abandoned_image,
+        ..status.caused_by(reason)
+    });
 }
 
-fn put_home(pending: &mut PendingState, random: &mut Random, home: Home) {
-    let home = match pending.tables().home_of(&home.service) {
-        Some(known) => Home {
-            id: known.id,
-            meta: known.meta,
-            ..home
-        },
-        None => Home {
-            id: random.id(),
-            meta: Meta {
-                created_at: pending.now(),
-                ..Meta::default()
-            },
-            ..home
-        },
-    };
+/// Stores a service's home. If the service already has one, the record keeps its ID and metadata.
+fn put_home(pending: &mut PendingState, random: &mut Random, mut home: Home) {
+    if let Some(known) = pending.tables().home_of(&home.service) {
+        home.id = known.id;
+        home.meta = known.meta;
+    } else {
+        home.id = random.id();
+        home.meta = Meta {
+            created_at: pending.now(),
+            ..Meta::default()
+        };
+    }
     pending.put(home);
 }
 

@@ -42,8 +42,12 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
     let home = tables.home_of(name);
     // The service may not exist yet, because a release creates it late if it takes over another service's port. Its
     // group then follows from the spec in that release.
-    let awaited = || Some(Group::around(tables, awaited_spec(tables, Some(&home?.stack), name)?));
-    let Some(group) = Group::of(tables, name).or_else(awaited) else {
+    let future_group = || {
+        let stack = &home?.stack;
+        let spec = awaited_spec(tables, Some(stack), name)?;
+        Some(Group::around(tables, spec))
+    };
+    let Some(group) = Group::of(tables, name).or_else(future_group) else {
         if let Some(home) = home
             && is_obsolete(tables, home)
         {
@@ -139,7 +143,12 @@ fn evict(tables: &Tables, name: &str) -> Vec<Step> {
         let can_restart = tables.node(home.node).is_some_and(|node| accepts_tasks(node));
         task.is_leased() != needs_lease && can_restart && is_current(tables, service, task)
     };
-    let is_misplaced = |task: &Task| task.node != Some(home.node) || has_wrong_lease(task);
-    let wrong = placed.filter(|task| is_misplaced(task) && tables.move_holding(task).is_none());
-    wrong.flat_map(|task| changes::replace(tables, task)).collect()
+    let mut steps = Vec::new();
+    for task in placed {
+        let needs_replacement = task.node != Some(home.node) || has_wrong_lease(task);
+        if needs_replacement && tables.move_holding(task).is_none() {
+            steps.extend(changes::replace(tables, task));
+        }
+    }
+    steps
 }

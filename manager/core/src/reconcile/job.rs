@@ -4,6 +4,8 @@
 //! A job has one execution at a time, started by its creation and by each update. A scheduled job has one execution per
 //! run, and runs may overlap. Each execution fills its slots independently and ignores the tasks of the others.
 //! No task is created while a task of an execution that has been superseded is still stopping.
+//!
+//! The variable `run` identifies an execution: it is the `job_iteration` of that execution's tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +32,8 @@ pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64
             .saturating_sub(progress.running)
             .min(progress.missing(total));
         let free = (1..=total).filter(|number| !progress.taken.contains(number));
-        for number in free.take(usize::try_from(to_start).unwrap_or(usize::MAX).min(PLAN_STEPS)) {
+        let batch_size = usize::try_from(to_start).unwrap_or(usize::MAX).min(PLAN_STEPS);
+        for number in free.take(batch_size) {
             let slot = Slot::Number(number);
             let run = Some(run);
             plan.push(Step::Create {

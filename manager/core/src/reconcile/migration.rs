@@ -231,6 +231,7 @@ pub(crate) fn is_paused(service: &Service) -> bool {
 }
 
 /// Describes the progress of a drain or of the preparation for a reboot, or returns `None` if there is neither.
+/// `is_handing_over` says that the node has yet to pass a floating address to another node.
 pub(super) fn drain_status(tables: &Tables, node: &Node, is_handing_over: bool) -> Option<String> {
     if node.spec.availability != Availability::Drain && !is_in_maintenance(node) {
         return None;
@@ -259,9 +260,9 @@ pub(super) fn drain_status(tables: &Tables, node: &Node, is_handing_over: bool) 
         .take(DRAIN_BLOCKED_NAMES)
         .map(|(task, _)| format!("{}.{}", task.service_name, task.slot));
     let names = named.collect::<Vec<_>>().join(", ");
-    let more = stuck.len().saturating_sub(DRAIN_BLOCKED_NAMES);
-    let more = if more > 0 {
-        format!(" and {more} more")
+    let unnamed_count = stuck.len().saturating_sub(DRAIN_BLOCKED_NAMES);
+    let more = if unnamed_count > 0 {
+        format!(" and {unnamed_count} more")
     } else {
         String::new()
     };
@@ -281,11 +282,9 @@ fn migration_blocker(tables: &Tables, task: &Task) -> Option<String> {
         return Some(next.status.error.clone());
     }
     // A task whose desired state is `Ready` is waiting out the restart delay, so also look at the attempt before it.
-    let tried = tasks
-        .iter()
-        .rev()
-        .take(if next.desired == TaskState::Ready { 2 } else { 1 });
-    let failed = tried
+    let attempt_count = if next.desired == TaskState::Ready { 2 } else { 1 };
+    let recent_attempts = tasks.iter().rev().take(attempt_count);
+    let failed = recent_attempts
         .take_while(|tried| tried.id != task.id)
         .find(|tried| exited_on_its_own(tried))?;
     let why = if failed.status.error.is_empty() {

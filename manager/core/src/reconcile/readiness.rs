@@ -80,9 +80,8 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
         let serves = |task: &Task| {
             condition == Condition::Started || !(has_closed_route(tables, task) || has_unchecked_route(tables, task))
         };
-        if live.clone().all(|task| is_current(tables, service, task))
-            && live.any(|task| meets(task, condition) && serves(task))
-        {
+        let is_up_to_date = live.clone().all(|task| is_current(tables, service, task));
+        if is_up_to_date && live.any(|task| meets(task, condition) && serves(task)) {
             ready_slots += 1;
         } else if is_live(newest) && !newest.status.error.is_empty() {
             obstacle = format!(": {}", newest.status.error);
@@ -152,8 +151,8 @@ fn is_on_trial(tables: &Tables, task: &Task) -> bool {
     let is_released = tables
         .watching_release(&service.spec)
         .is_some_and(|release| release.state != RevisionState::Reverting);
-    let is_stable = service.canary.is_some() && !service.is_canary_slot(task.slot);
-    (is_updating || is_released) && !is_stable && is_current(tables, service, task)
+    let runs_beside_canary = service.canary.is_some() && !service.is_canary_slot(task.slot);
+    (is_updating || is_released) && !runs_beside_canary && is_current(tables, service, task)
 }
 
 /// Returns whether the task's worker has found the port of one of its service's routes closed.
@@ -279,12 +278,10 @@ pub(crate) fn dependencies(tables: &Tables, spec: &ServiceSpec) -> Readiness {
     let compose_release = last_compose_release(tables, spec);
     // If a release of Compose failed before it reached this service, the service stays held until the next command,
     // even if its dependencies recover.
-    if let Some(release) = compose_release
-        .as_ref()
-        .filter(|release| release.state == RevisionState::Failed)
-        && tables
-            .entry_named(release.id, &spec.name)
-            .is_some_and(|entry| !entry.is_applied())
+    if let Some(release) = &compose_release
+        && release.state == RevisionState::Failed
+        && let Some(entry) = tables.entry_named(release.id, &spec.name)
+        && !entry.is_applied()
     {
         let not_released = || failure(&spec.name, "it was not released");
         return Readiness::Failed(release.failure.clone().unwrap_or_else(not_released));

@@ -89,13 +89,8 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     let mut resumed = slots_with_data(tables, service, &dead, kept);
     resumed.extend(resumable);
     let other_free_slots = free_slots(tables, service, &dead, kept).filter(|slot| !resumed.contains(slot));
-    for slot in resumed
-        .iter()
-        .copied()
-        .chain(other_free_slots)
-        .filter(is_replica)
-        .take(missing)
-    {
+    let candidates = resumed.iter().copied().chain(other_free_slots);
+    for slot in candidates.filter(is_replica).take(missing) {
         let desired = if must_wait(tables, service, slot) {
             TaskState::Ready
         } else {
@@ -128,6 +123,7 @@ fn free_slots(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, kept: u
     // Both sequences are in ascending order, so one pass over the taken slots yields the free numbers.
     let mut taken = taken_from(first_candidate).peekable();
     (first_candidate..).map(Slot::Number).filter(move |slot| {
+        // Skip the taken slots below this one. This one is free unless it comes next.
         while taken.next_if(|taken| taken < slot).is_some() {}
         taken.next_if_eq(slot).is_none()
     })
@@ -138,23 +134,15 @@ fn slots_with_data(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, ke
     let mut slots = BTreeSet::new();
     if !service.spec.task.container.mounts.is_empty() {
         for slot in dead.iter().copied() {
-            if tables
-                .slot_tasks((service.id, slot))
-                .iter()
-                .any(|task| task.desired == TaskState::Shutdown)
-            {
+            let tasks = tables.slot_tasks((service.id, slot));
+            if tasks.iter().any(|task| task.desired == TaskState::Shutdown) {
                 slots.insert(slot);
             }
         }
     }
     if kept == 0 && slots.is_empty() {
-        slots.extend(
-            service
-                .scale
-                .as_ref()
-                .and_then(|scale| scale.last_slot)
-                .map(Slot::Number),
-        );
+        let slot_before_sleep = service.scale.as_ref().and_then(|scale| scale.last_slot);
+        slots.extend(slot_before_sleep.map(Slot::Number));
     }
     slots
 }
@@ -162,18 +150,17 @@ fn slots_with_data(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, ke
 /// Returns whether a new task must wait for an earlier task of its slot to stop. A request may wake a service, or a
 /// user start it, while its last task is still stopping, and the two must not write to the same data.
 fn must_wait(tables: &Tables, service: &Service, slot: Slot) -> bool {
-    let writes = |task: &Task| {
-        task.spec
-            .container
-            .mounts
-            .iter()
-            .any(|mount| !mount.read_only && !matches!(mount.kind, MountKind::Tmpfs { .. }))
-    };
-    let is_awaited = |task: &Task| service.scale.is_some() || task.desired == TaskState::Shutdown;
-    let tasks = tables.slot_tasks((service.id, slot));
-    tasks.iter().any(|task| {
-        is_awaited(task) && is_stopping(tables, task) && (writes(task) || task.compose_container().is_some())
+    tables.slot_tasks((service.id, slot)).iter().any(|task| {
+        let is_awaited = service.scale.is_some() || task.desired == TaskState::Shutdown;
+        is_awaited && is_stopping(tables, task) && writes_lasting_data(task)
     })
+}
+
+/// Returns whether the task can write data that outlives it, in a mount or in the files of a Compose container.
+fn writes_lasting_data(task: &Task) -> bool {
+    let mut mounts = task.spec.container.mounts.iter();
+    let has_writable_mount = mounts.any(|mount| !mount.read_only && !matches!(mount.kind, MountKind::Tmpfs { .. }));
+    has_writable_mount || task.compose_container().is_some()
 }
 
 type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);

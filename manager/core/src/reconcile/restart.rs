@@ -145,26 +145,29 @@ impl SlotView<'_> {
                 task: task.id,
                 state: TaskState::Shutdown,
             });
-            let is_replaced = self.tasks[index + 1..].iter().any(|newer| is_live(newer));
-            // A global service gets no replacement on a node that tasks must leave.
-            let is_global_evacuation = displaced && matches!(self.slot, Slot::Node(_));
-            let is_active_run = |run| self.service.active_iterations().any(|execution| execution == run);
-            let is_of_ended_run = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(is_active_run);
-            // A task that stops through no fault of its own is replaced whatever its restart policy says. The exception
-            // is a Compose container that has already exited: it follows its policy, even if its node is evacuated.
-            let has_run_once = task.has_compose_life_cycle() && exited_on_its_own(task);
-            let is_blameless = (displaced && !has_run_once) || stopped_with_owner(task);
-            let may_be_replaced =
-                (is_blameless && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
-            if !is_replaced
-                && !is_global_evacuation
-                && !is_of_ended_run
-                && may_be_replaced
-                && !self.is_served_by_earlier_task(index)
-            {
+            if self.needs_replacement(index, displaced) {
                 self.create_replacement(task, plan);
             }
         }
+    }
+
+    /// Returns whether the task at `index`, which is being shut down, gets a replacement. `displaced` says that it must
+    /// leave its node.
+    fn needs_replacement(&self, index: usize, displaced: bool) -> bool {
+        let task = self.tasks[index];
+        let is_replaced = self.tasks[index + 1..].iter().any(|newer| is_live(newer));
+        // A global service gets no replacement on a node that tasks must leave.
+        let is_global_evacuation = displaced && matches!(self.slot, Slot::Node(_));
+        let is_active_run = |run| self.service.active_iterations().any(|execution| execution == run);
+        let is_of_ended_run = self.service.spec.mode.is_job() && !task.job_iteration.is_some_and(is_active_run);
+        // A task that stops through no fault of its own is replaced whatever its restart policy says. The exception
+        // is a Compose container that has already exited: it follows its policy, even if its node is evacuated.
+        let has_run_once = task.has_compose_life_cycle() && exited_on_its_own(task);
+        let is_blameless = (displaced && !has_run_once) || stopped_with_owner(task);
+        let may_be_replaced =
+            (is_blameless && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
+        let is_unwanted = is_replaced || is_global_evacuation || is_of_ended_run;
+        !is_unwanted && may_be_replaced && !self.is_served_by_earlier_task(index)
     }
 
     /// Returns whether an earlier, up-to-date task runs in the slot or is about to. The task at `index` was then only a
@@ -188,10 +191,8 @@ impl SlotView<'_> {
                 .all(|other| other.id == task.id || is_live(other) || is_stopped(self.tables, other))
         };
         let at_once = stopped && self.restarts_immediately(task) && others_have_stopped();
-        let desired = initial_desired_state(
-            self.service,
-            if at_once { self.final_state() } else { TaskState::Ready },
-        );
+        let wanted_state = if at_once { self.final_state() } else { TaskState::Ready };
+        let desired = initial_desired_state(self.service, wanted_state);
         let run = task.job_iteration;
         plan.push(Step::Create {
             service: self.service.id,
@@ -301,7 +302,8 @@ impl SlotView<'_> {
         } else {
             1
         };
-        let until = since + grace.fold(STOP_GRACE, Duration::max).saturating_mul(periods) + STOP_WAIT_MARGIN;
+        let longest_grace = grace.fold(STOP_GRACE, Duration::max);
+        let until = since + longest_grace.saturating_mul(periods) + STOP_WAIT_MARGIN;
         let stopping: Vec<TaskId> = stopping_tasks.map(|other| other.id).collect();
         if now >= until || stopping.is_empty() {
             return None;

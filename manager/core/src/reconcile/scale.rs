@@ -33,7 +33,8 @@ pub(crate) fn follow_spec(service: &mut Service, running: u64) {
         reason: "autoscaling was turned on".to_owned(),
         ..Scale::default()
     };
-    let current = service.scale.get_or_insert_with(|| Box::new(initial_scale())).replicas;
+    let scale = service.scale.get_or_insert_with(|| Box::new(initial_scale()));
+    let current = scale.replicas;
     let AutoscaleSettings { min, max, .. } = settings;
     if !(min..=max).contains(&current) {
         set(service, current.clamp(min, max), &format!("the range is {min}-{max}"));

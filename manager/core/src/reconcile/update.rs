@@ -368,11 +368,12 @@ impl<'a> SlotView<'a> {
 impl Update<'_> {
     /// Stops old tasks that have been replaced, and starts updating as many slots as the parallelism allows.
     fn roll(&self, plan: &mut Plan) {
-        let conflicts: Vec<String> = self
-            .slots
-            .iter()
-            .filter_map(|slot| self.stop_old_tasks(slot, plan))
-            .collect();
+        let mut conflicts: Vec<String> = Vec::new();
+        for slot in &self.slots {
+            if let Some(conflict) = self.stop_old_tasks(slot, plan) {
+                conflicts.push(conflict);
+            }
+        }
         if let Some(conflict) = conflicts.first() {
             self.status().record_conflict(conflict, plan);
         }
@@ -390,18 +391,7 @@ impl Update<'_> {
                 .any(|task| task.status.effective_state() == TaskState::Running)
         };
         waiting.sort_by_key(has_running_old_task);
-        // One old task keeps serving until a new one runs. Any others come from superseded updates or from a node that
-        // has returned.
-        let keeps_old_task = |slot: &&SlotView<'_>| slot.current.is_empty() || self.waits_for_new_task(slot);
-        for slot in self.slots.iter().filter(keeps_old_task) {
-            let kept = slot.serving().map(|task| task.id);
-            for old in slot.old.iter().filter(|old| Some(old.id) != kept) {
-                plan.push(Step::SetDesired {
-                    task: old.id,
-                    state: TaskState::Shutdown,
-                });
-            }
-        }
+        self.stop_surplus_old_tasks(plan);
         let monitor_ends = self.monitor_ends();
         for (position, slot) in waiting.into_iter().take(limit).enumerate() {
             // The slots whose new task is still being monitored use up part of the limit. A slot without a running task
@@ -413,6 +403,21 @@ impl Update<'_> {
             }
         }
         self.schedule_wake(plan);
+    }
+
+    /// Stops all old tasks but one in each slot that still needs an old task to serve. The others come from superseded
+    /// updates or from a node that has returned.
+    fn stop_surplus_old_tasks(&self, plan: &mut Plan) {
+        let keeps_old_task = |slot: &&SlotView<'_>| slot.current.is_empty() || self.waits_for_new_task(slot);
+        for slot in self.slots.iter().filter(keeps_old_task) {
+            let kept = slot.serving().map(|task| task.id);
+            for old in slot.old.iter().filter(|old| Some(old.id) != kept) {
+                plan.push(Step::SetDesired {
+                    task: old.id,
+                    state: TaskState::Shutdown,
+                });
+            }
+        }
     }
 
     /// Wakes at the next end of an update delay, or of a monitor period that an early exit has made necessary.
@@ -477,22 +482,21 @@ impl Update<'_> {
     /// The list is empty if nothing needs to wait: the new spec is proven, exits do not stop the update, or this is a
     /// rollback, which returns to a spec that has run before.
     fn monitor_ends(&self) -> Vec<Timestamp> {
-        let monitor_end = |slot: &SlotView<'_>| {
-            let running = slot
-                .current
-                .iter()
-                .find(|task| task.status.state == TaskState::Running)?;
-            Some(running.status.timestamp + self.config.monitor)
-        };
         let is_rollback = update_state(self.service) == Some(UpdateState::RollbackStarted);
         let ignores_exits = self.is_unmonitored || self.config.failure_action == FailureAction::Continue;
         if is_rollback || self.is_proven || ignores_exits {
             return Vec::new();
         }
-        let is_watched = |slot: &&SlotView<'_>| {
-            !slot.is_in_progress(self) && !slot.new_tasks(self).any(|task| is_failure(self.config, task))
-        };
-        self.slots.iter().filter(is_watched).filter_map(monitor_end).collect()
+        let mut ends = Vec::new();
+        for slot in &self.slots {
+            if slot.is_in_progress(self) || slot.new_tasks(self).any(|task| is_failure(self.config, task)) {
+                continue;
+            }
+            if let Some(running) = slot.current.iter().find(|task| task.status.state == TaskState::Running) {
+                ends.push(running.status.timestamp + self.config.monitor);
+            }
+        }
+        ends
     }
 
     /// Returns the configured order, or stop-first if the new task continues the container of an old one.
@@ -529,14 +533,12 @@ impl Update<'_> {
         let starts_first = order == UpdateOrder::StartFirst || slot.old.is_empty();
         // A task that an earlier update stopped may still be in its grace period.
         let must_wait = order == UpdateOrder::StopFirst && slot.tasks.iter().any(|task| is_stopping(self.tables, task));
-        let desired = initial_desired_state(
-            self.service,
-            if starts_first && !must_wait {
-                TaskState::Running
-            } else {
-                TaskState::Ready
-            },
-        );
+        let wanted_state = if starts_first && !must_wait {
+            TaskState::Running
+        } else {
+            TaskState::Ready
+        };
+        let desired = initial_desired_state(self.service, wanted_state);
         plan.push(Step::Create {
             service,
             slot: slot_id,
@@ -673,7 +675,8 @@ impl Update<'_> {
         }
     }
 
-    /// Applies the failure action. Returns `None` if the failure ratio is within the limit.
+    /// Applies the failure action. Returns `None` if the update goes on: the action is to continue, the failure ratio
+    /// is within the limit, or there is no spec to roll back to.
     fn handle_failures(&self, rolling_back: bool) -> Option<Plan> {
         if self.config.failure_action == FailureAction::Continue {
             return None;
@@ -703,24 +706,21 @@ impl Update<'_> {
         if has_closed_route(self.tables, last_failed) && !last_failed.status.error.is_empty() {
             cause = format!("{cause}: {}", last_failed.status.error);
         }
+        let status = self.status();
+        let asks_for_rollback = self.config.failure_action == FailureAction::Rollback;
+        let step = if rolling_back {
+            // A failed rollback always pauses. The failure action only chooses the wording.
+            let subject = if asks_for_rollback { "rollback" } else { "update" };
+            status.set(UpdateState::RollbackPaused, format!("{subject} paused {cause}"))
+        } else if !asks_for_rollback {
+            status.set(UpdateState::Paused, format!("update paused {cause}"))
+        } else if self.service.previous_spec.is_some() {
+            status.roll_back(&cause)
+        } else {
+            return None;
+        };
         let mut plan = Plan::default();
-        match (rolling_back, self.config.failure_action) {
-            (false, FailureAction::Rollback) if self.service.previous_spec.is_some() => {
-                plan.push(self.status().roll_back(&cause))
-            }
-            (false, FailureAction::Rollback) => return None,
-            (false, _) => plan.push(self.status().set(UpdateState::Paused, format!("update paused {cause}"))),
-            (true, FailureAction::Rollback) => {
-                plan.push(
-                    self.status()
-                        .set(UpdateState::RollbackPaused, format!("rollback paused {cause}")),
-                );
-            }
-            (true, _) => plan.push(
-                self.status()
-                    .set(UpdateState::RollbackPaused, format!("update paused {cause}")),
-            ),
-        }
+        plan.push(step);
         Some(plan)
     }
 

@@ -1,5 +1,7 @@
-//! Judges services as `docker compose up` does: a container counts once it has started, whatever becomes of it, and one
-//! that must be healthy fails its dependents as soon as it exits or is unhealthy.
+//! Decides whether a service is ready by the rules of `docker compose up`.
+//!
+//! A container counts as started even if it has exited since. If other services need it to be healthy, they fail as
+//! soon as it exits or becomes unhealthy.
 
 use std::sync::Arc;
 

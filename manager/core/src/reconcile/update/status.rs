@@ -41,13 +41,9 @@ impl StatusWriter<'_> {
 
     /// Records why old tasks stop first despite a start-first order. Only the first conflict is kept.
     pub(super) fn record_conflict(&self, conflict: &str, plan: &mut Plan) {
-        let without_conflict = self
-            .service
-            .update_status
-            .as_ref()
-            .filter(|status| status.stopped_first.is_empty());
-        let Some(status) = without_conflict.cloned() else {
-            return;
+        let status = match &self.service.update_status {
+            Some(status) if status.stopped_first.is_empty() => status.clone(),
+            Some(_) | None => return,
         };
         let message = with_conflict(status.message.clone(), conflict);
         plan.push(self.store(UpdateStatus {
@@ -59,11 +55,8 @@ impl StatusWriter<'_> {
 
     /// Records why a new task cannot be scheduled. An empty `obstacle` clears the reason.
     pub(super) fn record_obstacle(&self, obstacle: &str, plan: &mut Plan) {
-        if let Some(status) = self
-            .service
-            .update_status
-            .as_ref()
-            .filter(|status| status.pending_reason != obstacle)
+        if let Some(status) = &self.service.update_status
+            && status.pending_reason != obstacle
         {
             plan.push(self.store(UpdateStatus {
                 pending_reason: obstacle.to_owned(),
@@ -78,7 +71,7 @@ impl StatusWriter<'_> {
     /// That wait begins with the first call after `monitored_until`, the end of the monitor period. It is not measured
     /// from `monitored_until` itself, because for a promoted canary that time is long past.
     pub(super) fn complete(&self, rolling_back: bool, lagging: &[NodeId], monitored_until: Timestamp, plan: &mut Plan) {
-        let (state, waiting_state, text) = if rolling_back {
+        let (state, waiting_state, headline) = if rolling_back {
             (
                 UpdateState::RollbackCompleted,
                 UpdateState::RollbackStarted,
@@ -93,7 +86,7 @@ impl StatusWriter<'_> {
             .as_ref()
             .map(|cause| format!(": {}", cause.text))
             .unwrap_or_default();
-        let mut text = format!("{text}{suffix}");
+        let mut text = format!("{headline}{suffix}");
         if !lagging.is_empty() {
             let names = node_names(self.tables, lagging);
             let stored_since = self
@@ -138,11 +131,10 @@ impl StatusWriter<'_> {
                 && self.now.since(node.status.since) < ORPHAN_AFTER
         };
         let is_published = !self.service.spec.endpoint.ports.is_empty();
-        self.tables
-            .nodes()
-            .filter(|node| is_published && is_unreachable(node))
-            .map(|node| node.id)
-            .collect()
+        if !is_published {
+            return Vec::new();
+        }
+        self.tables.nodes().filter(is_unreachable).map(|node| node.id).collect()
     }
 
     /// Builds a status that keeps the stored conflict and the stored abandoned image.
