@@ -62,7 +62,8 @@ pub(crate) fn returning_secrets<'a>(
                 continue;
             };
             // The secret has been replaced if a newer one is mounted at its path, or has its name.
-            let mounted = current.and_then(|spec| tables.secret_or_config(counterpart(spec, reference)?.id));
+            let at_same_path = current.and_then(|spec| counterpart(spec, reference));
+            let mounted = at_same_path.and_then(|other| tables.secret_or_config(other.id));
             let mut others = mounted
                 .into_iter()
                 .chain(tables.secret_or_config_named(reference.kind, &reference.name));
@@ -145,17 +146,16 @@ pub(crate) fn canary_warning(tables: &Tables, stable: &ServiceSpec, new: &Servic
     if !has_canaries {
         return None;
     }
-    let secrets = returning_secrets(tables, [(Some(new), stable)])?;
+    let old_secrets = returning_secrets(tables, [(Some(new), stable)])?;
     let name = &new.name;
-    let is_rotated =
-        self::secrets(new).any(|secret| counterpart(stable, secret).is_some_and(|old| old.id != secret.id));
+    let is_rotated = secrets(new).any(|secret| counterpart(stable, secret).is_some_and(|old| old.id != secret.id));
     if skips_canary(stable, new) {
         Some(format!(
             "Service {name} is updated without a canary, because only its secrets change."
         ))
     } else if is_rotated {
         Some(format!(
-            "WARNING: the stable tasks of {name} keep {secrets} until the canary is promoted, and for good if it is rolled back; `shoal service promote {name}` ends the wait"
+            "WARNING: the stable tasks of {name} keep {old_secrets} until the canary is promoted, and for good if it is rolled back; `shoal service promote {name}` ends the wait"
         ))
     } else {
         None

@@ -9,7 +9,8 @@ use shoal_proto::codec;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     CANARY, ControlError, ControlErrorKind, ControlReply, EntryStage, ErrorCode, PRE_START, Release, ReleaseTarget,
-    RevisionEntry, RevisionOrigin, RevisionState, RevisionView, ServiceSpec, StackRevision, Timestamp, UpdateState,
+    RevisionEntry, RevisionOrigin, RevisionState, RevisionView, Service, ServiceSpec, StackRevision, Timestamp,
+    UpdateState,
 };
 
 use super::apply::{self, Direction};
@@ -218,11 +219,11 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
             ));
         }
     } else {
-        warnings.extend(
-            changes()
-                .filter_map(|(before, after)| Some(rollback_warnings(before?, after)))
-                .flatten(),
-        );
+        for (before, after) in changes() {
+            if let Some(before) = before {
+                warnings.extend(rollback_warnings(before, after));
+            }
+        }
         if !revision.policy.keeps_secrets
             && let Some(secrets) = returning_secrets(tables, changes())
         {
@@ -256,13 +257,30 @@ fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -
             .entry_named(active.id, &entry.name)
             .is_some_and(|known| known.after == entry.after && known.stage == entry.stage)
     };
-    entries.iter().all(is_known)
-        && tables
-            .entries_of(active.id)
-            .iter()
-            .filter(|known| is_open(tables, active, known))
-            .count()
-            == entries.len()
+    if !entries.iter().all(is_known) {
+        return false;
+    }
+    let active_entries = tables.entries_of(active.id);
+    let open_count = active_entries
+        .iter()
+        .filter(|known| is_open(tables, active, known))
+        .count();
+    open_count == entries.len()
+}
+
+/// Returns the spec to which a revert would return the service, if a release gives it the spec `after`. It must be the
+/// same spec as for the rollback of a canary.
+fn spec_to_revert_to<'a>(service: &'a Service, after: Option<&ServiceSpec>) -> &'a ServiceSpec {
+    if after == Some(&service.spec) {
+        return &service.spec;
+    }
+    let asks_for_canary = after.is_some_and(|after| after.labels.contains_key(CANARY));
+    let (spec, _version) = if asks_for_canary {
+        baseline(service)
+    } else {
+        service.stable_spec()
+    };
+    spec
 }
 
 /// Returns an entry for each service that the release changes, or takes over from the unfinished revision.
@@ -281,12 +299,9 @@ fn entries(
             is_open(pending.tables(), active, entry).then(|| Arc::clone(entry))
         });
         let current = service.as_ref().map(|service| &service.spec);
-        // Choose the spec to which a revert would return. It must be the same spec as for the rollback of a canary.
-        let stable = match (&service, after) {
-            _ if current == after.as_ref() => current,
-            (Some(service), Some(after)) if after.labels.contains_key(CANARY) => Some(baseline(service).0),
-            (service, _) => service.as_ref().map(|service| service.stable_spec().0),
-        };
+        let stable = service
+            .as_deref()
+            .map(|service| spec_to_revert_to(service, after.as_ref()));
         let before = inherited.as_ref().map_or(stable, |entry| entry.before.as_deref());
         let status = service.as_ref().and_then(|service| service.update_status.as_ref());
         let is_paused = status.is_some_and(|status| status.state == UpdateState::Paused);

@@ -1,4 +1,7 @@
-//! Moves a release on: applies the entries whose turn has come, watches the services, and reverts them if one fails.
+//! Advances a release: changes each service once its dependencies are ready, and then monitors the services.
+//!
+//! A release is stored as a *revision*, with one *entry* for each service that it changes. If a service fails, an
+//! *atomic* release is reverted. Any other release leaves its changes in place.
 //!
 //! A revert writes every earlier spec in one log entry, so no leader ever finds half of one. It leaves out only the
 //! services that [`newer_data`] finds.
@@ -57,9 +60,20 @@ pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, i
 /// a fraction of a second, so the release is woken instead of waiting for its next poll.
 pub(crate) fn release_to_wake(tables: &Tables, change: &Change) -> Option<RevisionId> {
     let revision = match change {
-        Change::Task(task) => tables.active_revision(task.after.as_ref()?.service_labels.get(STACK_LABEL)?)?,
-        Change::Service(service) => tables.active_revision(service.after.as_ref()?.spec.stack()?)?,
-        Change::RevisionEntry(entry) => tables.revision(entry.after.as_ref()?.revision)?,
+        Change::Task(difference) => {
+            let task = difference.after.as_ref()?;
+            let stack = task.service_labels.get(STACK_LABEL)?;
+            tables.active_revision(stack)?
+        }
+        Change::Service(difference) => {
+            let service = difference.after.as_ref()?;
+            let stack = service.spec.stack()?;
+            tables.active_revision(stack)?
+        }
+        Change::RevisionEntry(difference) => {
+            let entry = difference.after.as_ref()?;
+            tables.revision(entry.revision)?
+        }
         _ => return None,
     };
     revision.policy.is_compose.then_some(revision.id)
@@ -175,14 +189,9 @@ impl ReleaseStep<'_> {
             let failed = tables
                 .service_named(name)
                 .and_then(|service| last_failed_task(tables, service, start));
-            let task = failed.map(|task| task.id);
-            self.fail(
-                None,
-                ReleaseFailure {
-                    task,
-                    ..failure(name, &format!("timed out after {timeout:?}: {detail}"))
-                },
-            );
+            let mut cause = failure(name, &format!("timed out after {timeout:?}: {detail}"));
+            cause.task = failed.map(|task| task.id);
+            self.fail(None, cause);
             if !policy.is_atomic {
                 self.give_up();
             }
@@ -310,12 +319,8 @@ impl ReleaseStep<'_> {
             if keeps_secrets {
                 keep_secrets(self.pending.tables(), entry.after.as_deref(), &mut before);
             }
-            if self
-                .pending
-                .tables()
-                .service_named(&entry.name)
-                .is_some_and(|service| service.spec == before)
-            {
+            let current = self.pending.tables().service_named(&entry.name);
+            if current.is_some_and(|service| service.spec == before) {
                 // The service has its earlier spec already, so only its secrets need to be reinstated.
                 reinstate(self.pending, &before);
             } else if let Err(error) = apply::write(self.pending, self.random, id, &before, Direction::Revert) {

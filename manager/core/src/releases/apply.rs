@@ -1,4 +1,4 @@
-//! Gives one service of a revision a spec, or removes it.
+//! Applies a release's change to one service: creates, updates or removes it. A release is stored as a *revision*.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -132,7 +132,8 @@ fn write_spec(
     Ok(())
 }
 
-/// Returns whether `earlier` is a command that ends, such as a migration, although the service is not a job.
+/// Returns whether the service's tasks show that the spec `earlier` runs a command to completion, such as a database
+/// migration. Returns false for a job, which the caller handles separately.
 fn has_completed(tables: &Tables, service: &Service, earlier: &ServiceSpec) -> bool {
     if earlier.mode.is_job() || earlier.task.restart.condition == RestartCondition::Any {
         return false;
@@ -213,21 +214,13 @@ fn take_ports(pending: &mut PendingState, revision: RevisionId, spec: &ServiceSp
             &entry.after
         };
         let is_given_up = |port: &PortConfig| {
-            wanted.contains(&key(port))
-                && (uses_ingress || port.mode == PublishMode::Ingress)
-                && !final_spec
-                    .iter()
-                    .flat_map(|spec| &spec.endpoint.ports)
-                    .any(|kept| key(kept) == key(port))
+            // Two host-mode ports can have the same number on different nodes.
+            let collides = wanted.contains(&key(port)) && (uses_ingress || port.mode == PublishMode::Ingress);
+            let mut final_ports = final_spec.iter().flat_map(|spec| &spec.endpoint.ports);
+            collides && !final_ports.any(|kept| key(kept) == key(port))
         };
-        if holder
-            .spec
-            .endpoint
-            .ports
-            .iter()
-            .chain(&holder.endpoint.ports)
-            .any(is_given_up)
-        {
+        let mut held_ports = holder.spec.endpoint.ports.iter().chain(&holder.endpoint.ports);
+        if held_ports.any(is_given_up) {
             pending.change(holder.id, |holder| {
                 holder.spec.endpoint.ports.retain(|port| !is_given_up(port));
                 holder.endpoint.ports.retain(|port| !is_given_up(port));

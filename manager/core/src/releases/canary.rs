@@ -62,6 +62,7 @@ pub(crate) fn put_updated(
         .partition(|task| before.is_canary_slot(task.slot));
     let (stable, stable_version) = baseline(before);
     let differs_from_stable = replaces(tables, &service, stable, &stable_tasks);
+    // A running canary continues if the update would replace the stable tasks, but not the canary's own.
     let continues =
         differs_from_stable && old_canary.is_some() && !replaces(tables, &service, &before.spec, &canary_tasks);
     let has_replicas = service.mode().replicas() != Some(0) && !service.spec.is_stopped();
@@ -138,9 +139,8 @@ pub(crate) fn add_slots(tables: &Tables, service: &mut Service) {
     } else {
         canary.share
     };
-    let wanted = (replicas * u64::from(share.0))
-        .div_ceil(Share::ALL.0.into())
-        .clamp(1, CANARY_TASKS_MAX);
+    let share_of_replicas = (replicas * u64::from(share.0)).div_ceil(Share::ALL.0.into());
+    let wanted = share_of_replicas.clamp(1, CANARY_TASKS_MAX);
     let mut empty = (1..).filter(|slot| tables.slot_tasks((service.id, Slot::Number(*slot))).is_empty());
     while (canary.slots.len() as u64) < wanted {
         canary.slots.extend(empty.next());
@@ -182,6 +182,7 @@ pub(crate) fn is_running(tables: &Tables, service: ServiceId, slot: u64) -> bool
 }
 
 /// Lets the running canary tasks take the place of old ones. The rolling update replaces the rest.
+/// `detail` is appended to the status message "canary promoted", and must bring its own separator.
 pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step> {
     let Some(service) = tables.service(id) else {
         return Vec::new();
@@ -246,11 +247,8 @@ pub(crate) fn roll_back(
 
 /// Removes the canary's tasks, and marks its revisions as failed, so that `stack rollback` does not choose them.
 fn discard(tables: &Tables, service: &Service, reason: &str) -> Vec<Step> {
-    let mut steps = remove_slots(
-        tables,
-        service.id,
-        service.canary.iter().flat_map(|canary| canary.slots.clone()),
-    );
+    let canary_slots = service.canary.iter().flat_map(|canary| canary.slots.clone());
+    let mut steps = remove_slots(tables, service.id, canary_slots);
     let spec = &service.spec;
     let revisions = spec
         .stack()

@@ -81,22 +81,8 @@ pub(crate) fn update(
     let after = stored(pending)?;
     if rollback != Rollback::No {
         pending.change(id, |service| service.is_held = false);
-        if before.canary.is_some()
-            && let Some(step) = fail_release(
-                pending.tables(),
-                &before,
-                failure(&before.spec.name, "the canary was rolled back by hand"),
-            )
-        {
-            execute(pending, random, step);
-            if rollback == Rollback::KeepSecrets
-                && let Some(release) = before
-                    .spec
-                    .stack()
-                    .and_then(|stack| pending.tables().active_revision(stack))
-            {
-                pending.change(release.id, |release| release.policy.keeps_secrets = true);
-            }
+        let reverts_release = revert_canary_release(pending, random, &before, rollback);
+        if reverts_release {
             return Ok(reply);
         }
     } else if before.spec.task != after.spec.task {
@@ -115,6 +101,31 @@ pub(crate) fn update(
     };
     record(pending, random, Some(earlier), Some(&after.spec));
     Ok(reply)
+}
+
+/// Starts the revert of the release that gave the service its canary. Returns false if the service has no canary, or no
+/// such release is in progress.
+fn revert_canary_release(
+    pending: &mut PendingState,
+    random: &mut Random,
+    service: &Service,
+    rollback: Rollback,
+) -> bool {
+    if service.canary.is_none() {
+        return false;
+    }
+    let cause = failure(&service.spec.name, "the canary was rolled back by hand");
+    let Some(step) = fail_release(pending.tables(), service, cause) else {
+        return false;
+    };
+    execute(pending, random, step);
+    if rollback == Rollback::KeepSecrets
+        && let Some(stack) = service.spec.stack()
+        && let Some(release) = pending.tables().active_revision(stack)
+    {
+        pending.change(release.id, |release| release.policy.keeps_secrets = true);
+    }
+    true
 }
 
 /// Removes a service.
@@ -174,12 +185,12 @@ fn check_manual_scaling(service: &Service, seen: Version, spec: &ServiceSpec) ->
 }
 
 fn changes_only_mode(before: &ServiceSpec, after: &ServiceSpec) -> bool {
-    before.mode != after.mode
-        && *after
-            == ServiceSpec {
-                mode: after.mode.clone(),
-                ..before.clone()
-            }
+    if before.mode == after.mode {
+        return false;
+    }
+    let mut with_new_mode = before.clone();
+    with_new_mode.mode.clone_from(&after.mode);
+    *after == with_new_mode
 }
 
 /// Holds the service's tasks back if its dependencies are not ready, and releases them otherwise.
@@ -213,10 +224,11 @@ fn record(pending: &mut PendingState, random: &mut Random, before: Option<&Servi
     {
         override_release(pending, &active, &entry, before, after);
     }
-    if before == after
-        || before
-            .zip(after)
-            .is_some_and(|(before, after)| only_stops_or_starts(before, after))
+    if before == after {
+        return;
+    }
+    if let (Some(before), Some(after)) = (before, after)
+        && only_stops_or_starts(before, after)
     {
         return;
     }

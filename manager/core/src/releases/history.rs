@@ -1,4 +1,7 @@
 //! Starts and ends revisions, and keeps a stack's history within its bound.
+//!
+//! A *revision* records one release of a stack. It has an *entry* for each service that the release changes, with the
+//! specs before and after.
 
 use std::sync::Arc;
 
@@ -81,15 +84,12 @@ pub(super) fn set_state(pending: &mut PendingState, revision: RevisionId, state:
 /// Ends a revert. If it has left a service on its new spec, the revision counts as failed instead of reverted.
 pub(super) fn end_revert(pending: &mut PendingState, revision: RevisionId) {
     let is_partial = pending.tables().entries_of(revision).iter().any(|entry| entry.is_kept);
-    set_state(
-        pending,
-        revision,
-        if is_partial {
-            RevisionState::Failed
-        } else {
-            RevisionState::Reverted
-        },
-    );
+    let state = if is_partial {
+        RevisionState::Failed
+    } else {
+        RevisionState::Reverted
+    };
+    set_state(pending, revision, state);
 }
 
 /// Ends a release in favour of a newer revision with the entries `next`.
@@ -98,22 +98,24 @@ pub(super) fn supersede(pending: &mut PendingState, revision: &StackRevision, ne
         return end_revert(pending, revision.id);
     }
     for entry in pending.tables().entries_of(revision.id) {
-        match (next.iter().find(|next| next.name == entry.name), entry.stage) {
-            (None, _) => abandon(pending, &entry),
-            (Some(next), EntryStage::Hook { job, .. }) if next.stage != entry.stage => one_off::stop_hook(pending, job),
-            (Some(_), _) => {}
+        let Some(successor) = next.iter().find(|newer| newer.name == entry.name) else {
+            abandon(pending, &entry);
+            continue;
+        };
+        // A running `pre_start` step goes on only if the newer entry has taken it over.
+        if let EntryStage::Hook { job, .. } = entry.stage
+            && successor.stage != entry.stage
+        {
+            one_off::stop_hook(pending, job);
         }
     }
     let is_done = revision.state == RevisionState::Monitoring && !revision.policy.is_atomic;
-    set_state(
-        pending,
-        revision.id,
-        if is_done {
-            RevisionState::Succeeded
-        } else {
-            RevisionState::Superseded
-        },
-    );
+    let state = if is_done {
+        RevisionState::Succeeded
+    } else {
+        RevisionState::Superseded
+    };
+    set_state(pending, revision.id, state);
 }
 
 /// Cleans up after an entry that will not be applied. It removes the job of the `pre_start` steps, and also a service
@@ -138,14 +140,10 @@ pub(crate) fn trim(pending: &mut PendingState, stack: &str) {
     let tables = pending.tables();
     let revisions = tables.stack_revisions(stack);
     let stack_exists = tables.active_revision(stack).is_some() || tables.stack_services(stack).next().is_some();
-    let excess = revisions
-        .len()
-        .saturating_sub(if stack_exists { REVISIONS_KEPT } else { 0 });
-    for revision in revisions
-        .iter()
-        .filter(|revision| !revision.state.is_active())
-        .take(excess)
-    {
+    let limit = if stack_exists { REVISIONS_KEPT } else { 0 };
+    let excess = revisions.len().saturating_sub(limit);
+    let finished = revisions.iter().filter(|revision| !revision.state.is_active());
+    for revision in finished.take(excess) {
         for entry in pending.tables().entries_of(revision.id) {
             pending.remove(ObjectKey::RevisionEntry(entry.id));
         }

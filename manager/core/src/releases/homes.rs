@@ -1,5 +1,7 @@
 //! The part of a release's admission that concerns data: external volumes, the homes of its groups, and renamed
 //! services.
+//!
+//! A *group* is a set of services that share data, and its *home* is the node on which all of them run.
 
 use std::collections::BTreeSet;
 

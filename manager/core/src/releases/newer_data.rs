@@ -158,6 +158,7 @@ fn healthy_task<'a>(
         let looks_healthy = is_first_attempt || has_run_for(task, service.spec.update.monitor, now);
         looks_healthy && !has_failed_release
     };
+    // `None` is less than any `Some`, so all tasks count as newer if none has the old image.
     let newer = tables
         .service_tasks(service.id)
         .filter(|task| Some(task.meta.created_at) > last_old_created_at);

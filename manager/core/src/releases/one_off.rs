@@ -135,10 +135,11 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
         }
         container.image.clone_from(image);
     }
-    for (field, value) in [(&mut container.user, user), (&mut container.dir, dir)] {
-        if !value.is_empty() {
-            *field = Some(value.clone());
-        }
+    if !user.is_empty() {
+        container.user = Some(user.clone());
+    }
+    if !dir.is_empty() {
+        container.dir = Some(dir.clone());
     }
     if !command.is_empty() {
         container.command.clone_from(command);
@@ -198,7 +199,7 @@ pub(crate) fn job_spec(parent: &ServiceSpec, name: String, one_off: &OneOff) -> 
     }
 }
 
-/// Turns a volume that stands for an anonymous one into a real one, which is deleted with its container.
+/// Makes a mount anonymous again after it was given a volume name, so that its volume is deleted with its container.
 fn make_anonymous(mount: &mut Mount) {
     if let MountKind::Volume { source, options } = &mut mount.kind {
         source.clear();

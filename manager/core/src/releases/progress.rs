@@ -17,7 +17,8 @@ use crate::reconcile::readiness::{
 };
 use crate::store::Tables;
 
-/// Returns whether the entry's stage is over.
+/// Judges one service's entry in a revision. `Ready` means that its current stage is over: the wait for its
+/// dependencies, a `pre_start` step, or the start of its new tasks.
 pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> Readiness {
     let service = tables.service_named(&entry.name);
     if revision.state == RevisionState::Reverting {
@@ -33,10 +34,10 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
         (EntryStage::Waiting, _) => dependencies(tables, after),
         (EntryStage::Hook { index, job }, _) => {
             let step = format!("pre_start step {}/{}", index + 1, entry.hooks.len());
-            match tables
+            let job_state = tables
                 .service(job)
-                .map(|job| readiness(tables, job, Condition::Completed))
-            {
+                .map(|job| readiness(tables, job, Condition::Completed));
+            match job_state {
                 Some(Readiness::Ready) => Readiness::Ready,
                 Some(Readiness::Pending(detail)) => Readiness::Pending(format!("{step}: {detail}")),
                 Some(Readiness::Failed(cause)) => Readiness::Failed(ReleaseFailure {
@@ -143,13 +144,15 @@ pub(super) fn unplaceable(tables: &Tables, entry: &RevisionEntry, now: Timestamp
 /// Finds a service that the release has broken without changing it: a task that was stable before the release has
 /// failed, and its replacements still fail some time after the changed services were ready.
 pub(super) fn broken_bystander(tables: &Tables, revision: &StackRevision) -> Option<ReleaseFailure> {
-    let mut disturbed = tables
-        .stack_services(&revision.stack)
-        .filter(|service| is_disturbed(tables, revision, service));
-    disturbed.find_map(|service| {
-        let task = last_failed_task(tables, service, revision.since)?;
-        is_fatal(tables, revision, service, task, revision.since).then(|| task_failure(task))
-    })
+    for service in tables.stack_services(&revision.stack) {
+        if is_disturbed(tables, revision, service)
+            && let Some(task) = last_failed_task(tables, service, revision.since)
+            && is_fatal(tables, revision, service, task, revision.since)
+        {
+            return Some(task_failure(task));
+        }
+    }
+    None
 }
 
 /// Returns whether a task of the service that was stable before the release has exited since.

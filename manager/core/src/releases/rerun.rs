@@ -12,8 +12,8 @@ use crate::predicates::{has_run_for, is_live};
 use crate::reconcile::readiness::{Readiness, compose, readiness};
 use crate::store::Tables;
 
-/// Sets the counters of `services`. Returns the services that the release must wait for even if it does not change
-/// them.
+/// Sets `force_update` in `services`, which maps each name to its new spec, or to `None` for a removal. Returns the
+/// services that the release must wait for even if it does not change them.
 pub(super) fn set_counters(
     tables: &Tables,
     now: Timestamp,

@@ -137,8 +137,7 @@ pub(super) fn update_service(
             service.spec = resolved;
         }
         Rollback::No => {
-            service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, resolved)));
-            service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, new_version));
+            replace_spec(&mut service, resolved, new_version);
             service.update_status = None;
         }
         Rollback::Previous | Rollback::KeepSecrets => roll_back(&mut service, pending_state, rollback)?,
@@ -175,6 +174,14 @@ pub(super) fn update_service(
     };
     canary::put_updated(pending_state, random, &stored, service, kind)?;
     Ok(ControlReply::Done)
+}
+
+/// Gives the service a new spec, and keeps the current one as the target of a rollback.
+fn replace_spec(service: &mut Service, spec: ServiceSpec, version: Version) {
+    let previous_spec = std::mem::replace(&mut service.spec, spec);
+    service.previous_spec = Some(Box::new(previous_spec));
+    service.previous_spec_version = Some(service.spec_version);
+    service.spec_version = version;
 }
 
 /// Returns whether a route leads to a port of the tasks that no route led to before. Such a change counts as an update
@@ -216,8 +223,8 @@ pub(crate) fn promote_service(
 pub(super) fn preserve_list_order(requested: &mut ContainerSpec, current: &ContainerSpec) {
     fn keep<T: PartialEq + Clone>(requested: &mut Vec<T>, current: &[T], key: fn(&T) -> &str) {
         // If two entries have the same key, the last one wins.
-        let [requested_by_key, current_by_key] =
-            [requested, current].map(|list| list.iter().map(|item| (key(item), item)).collect::<BTreeMap<_, _>>());
+        let requested_by_key: BTreeMap<&str, &T> = requested.iter().map(|item| (key(item), item)).collect();
+        let current_by_key: BTreeMap<&str, &T> = current.iter().map(|item| (key(item), item)).collect();
         if requested.len() == current.len() && requested_by_key == current_by_key {
             current.clone_into(requested);
         }
@@ -287,14 +294,15 @@ pub(crate) fn only_scales_or_restarts(tables: &Tables, current: &ServiceSpec, re
 /// Returns whether an update is in progress and `spec` changes only the replica count (and possibly labels).
 fn is_scaling_during_update(service: &Service, spec: &ServiceSpec) -> bool {
     let current = &service.spec;
-    update_state(service) == Some(UpdateState::Updating)
-        && spec.mode != current.mode
-        && *current
-            == ServiceSpec {
-                mode: current.mode.clone(),
-                labels: current.labels.clone(),
-                ..spec.clone()
-            }
+    if update_state(service) != Some(UpdateState::Updating) || spec.mode == current.mode {
+        return false;
+    }
+    let without_scaling = ServiceSpec {
+        mode: current.mode.clone(),
+        labels: current.labels.clone(),
+        ..spec.clone()
+    };
+    *current == without_scaling
 }
 
 /// Reruns an updated job. A scheduled job waits for its next run, unless the update is forced.
@@ -352,8 +360,7 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
     // Another service may have taken the previous spec's ports in the meantime.
     check_service(pending_state.tables(), Some(service), &spec)?;
     let abandoned_image = service.spec.task.container.image.clone();
-    service.previous_spec = Some(Box::new(std::mem::replace(&mut service.spec, spec)));
-    service.previous_spec_version = Some(std::mem::replace(&mut service.spec_version, version));
+    replace_spec(service, spec, version);
     // A job is rerun rather than updated in place, so it has no update status.
     service.update_status = (!service.spec.mode.is_job()).then(|| UpdateStatus {
         abandoned_image,
@@ -374,6 +381,11 @@ fn roll_back(service: &mut Service, pending_state: &PendingState, rollback: Roll
 fn changes_only_incidental_labels(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     let mut before = before.clone();
     let mut after = after.clone();
-    let differs = [DEPENDS_ON, CONFINED].map(|label| before.labels.remove(label) != after.labels.remove(label));
-    differs.contains(&true) && before == after
+    let mut has_changed_label = false;
+    for label in [DEPENDS_ON, CONFINED] {
+        let old_value = before.labels.remove(label);
+        let new_value = after.labels.remove(label);
+        has_changed_label |= old_value != new_value;
+    }
+    has_changed_label && before == after
 }

@@ -1,6 +1,8 @@
-//! Turns the target of a release into the spec that each of its services should have.
+//! Works out the spec that each service of a stack should have after a release. The release names its *target*: new
+//! specs for a deploy, or an earlier revision for a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use shoal_proto::model::{
     ControlError, ControlErrorKind, OneOff, Release, ReleaseTarget, RevisionOrigin, RevisionState, STACK_LABEL,
@@ -24,6 +26,7 @@ pub(super) struct Target {
     pub(super) origin: RevisionOrigin,
     /// `None` removes the service. Those that are not named stay as they are.
     pub(super) services: BTreeMap<String, Option<ServiceSpec>>,
+    /// The `pre_start` steps, by service name.
     pub(super) hooks: BTreeMap<String, Vec<OneOff>>,
     /// What was done to networks, secrets and configs.
     pub(super) actions: Vec<String>,
@@ -51,11 +54,8 @@ pub(super) fn resolve(
             let mut target = of_revision(tables, stack, *number)?;
             for spec in target.services.values_mut().flatten() {
                 if release.policy.keeps_secrets {
-                    keep_secrets(
-                        tables,
-                        tables.service_named(&spec.name).map(|service| &service.spec),
-                        spec,
-                    );
+                    let current_spec = tables.service_named(&spec.name).map(|service| &service.spec);
+                    keep_secrets(tables, current_spec, spec);
                 }
                 check_not_removed(tables, spec)?;
             }
@@ -139,16 +139,13 @@ fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, 
         spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
         resolve_network_names(tables, &mut spec);
         for reference in &mut spec.task.container.secrets_and_configs {
-            let missing = || {
-                invalid(format!(
+            let Some(stored) = tables.secret_or_config_named(reference.kind, &reference.name) else {
+                return Err(invalid(format!(
                     "service {name}: {} {} not found: create it first",
                     reference.kind, reference.name
-                ))
+                )));
             };
-            reference.id = tables
-                .secret_or_config_named(reference.kind, &reference.name)
-                .ok_or_else(missing)?
-                .id;
+            reference.id = stored.id;
         }
         if services.insert(name.clone(), Some(spec)).is_some() {
             return Err(invalid(format!("service {name} is listed twice: remove one of them")));
@@ -212,7 +209,22 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
             chosen.number
         )));
     }
-    // A service's spec at that revision is the `before` of the next revision that changed it.
+    Ok(Target {
+        origin: RevisionOrigin::Rollback(chosen.number),
+        services: specs_at(tables, &revisions, &chosen),
+        hooks: BTreeMap::new(),
+        actions: Vec::new(),
+        awaited: BTreeSet::new(),
+    })
+}
+
+/// Returns the specs as of the `chosen` revision, for the services that it or a later revision has changed. If it did
+/// not change a service itself, the spec is the `before` of the next revision that did.
+fn specs_at(
+    tables: &Tables,
+    revisions: &[Arc<StackRevision>],
+    chosen: &StackRevision,
+) -> BTreeMap<String, Option<ServiceSpec>> {
     let mut services = BTreeMap::new();
     for revision in revisions.iter().filter(|revision| revision.number >= chosen.number) {
         for entry in tables.entries_of(revision.id) {
@@ -233,11 +245,5 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
             }
         }
     }
-    Ok(Target {
-        origin: RevisionOrigin::Rollback(chosen.number),
-        services,
-        hooks: BTreeMap::new(),
-        actions: Vec::new(),
-        awaited: BTreeSet::new(),
-    })
+    services
 }

@@ -1,4 +1,5 @@
-//! Builds the views of revisions that clients get, with a line of status for each entry.
+//! Describes a stack's revisions for clients. A revision has one *entry* for each service that it changes, and each
+//! entry gets a line of status.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use super::progress;
 use crate::reconcile::readiness::Readiness;
 use crate::store::Tables;
 
-/// Returns one revision of a stack, or all. The status of a canary includes the leader's evidence.
+/// Returns one revision of a stack, or all. `with_evidence` returns a copy of a service whose update status includes
+/// its canary's request counts, which only the leader knows.
 pub(crate) fn list(
     tables: &Tables,
     with_evidence: &dyn Fn(&Service) -> Service,
