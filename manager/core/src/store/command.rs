@@ -26,6 +26,7 @@ pub struct Command {
     pub authors: Vec<(ObjectKey, String)>,
 }
 
+/// Defines [`Write`], with one variant for each kind of stored object that `with_kinds!` lists.
 macro_rules! define_write {
     ($($(#[$serde:meta])* $kind:ident($id:ident) $row:tt)+) => {
         /// One write. `expected` is the version that it replaces; `None` means that the object must not exist.

@@ -85,7 +85,10 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     where
         V: Default,
     {
-        let at = self.find(&key).unwrap_or_else(|at| self.add(at, key, V::default()));
+        let at = match self.find(&key) {
+            Ok(occupied) => occupied,
+            Err(vacant) => self.add(vacant, key, V::default()),
+        };
         self.at(at)
     }
 
@@ -95,9 +98,9 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         self.len -= 1;
         let entries = Arc::make_mut(&mut self.chunks[chunk].entries);
         let (_, value) = entries.remove(offset);
-        let left = entries.len();
-        let can_merge = || chunk > 0 && self.chunks[chunk - 1].entries.len() + left <= CHUNK_ENTRIES / 2;
-        if left == 0 {
+        let remaining = entries.len();
+        let can_merge = || chunk > 0 && self.chunks[chunk - 1].entries.len() + remaining <= CHUNK_ENTRIES / 2;
+        if remaining == 0 {
             self.chunks.remove(chunk);
         } else if can_merge()
             && let Some(merged) = self.chunks.remove(chunk)
@@ -164,17 +167,11 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         // Skip whole blocks of `JUMP` smaller keys, and then scan one block. Such a jump search has no dependent memory
         // loads, so it takes half the time of a binary search.
         const JUMP: usize = CHUNK_ENTRIES.isqrt();
-        let skipped = found
-            .entries
-            .chunks_exact(JUMP)
-            .take_while(|part| part[JUMP - 1].0 < *key)
-            .count()
-            * JUMP;
-        let offset = skipped
-            + found.entries[skipped..]
-                .iter()
-                .take_while(|(other, _)| other < key)
-                .count();
+        let blocks = found.entries.chunks_exact(JUMP);
+        let skipped_blocks = blocks.take_while(|block| block[JUMP - 1].0 < *key).count();
+        let block_start = skipped_blocks * JUMP;
+        let rest = &found.entries[block_start..];
+        let offset = block_start + rest.iter().take_while(|(other, _)| other < key).count();
         let is_there = found.entries.get(offset).is_some_and(|(other, _)| other == key);
         if is_there {
             Ok((chunk, offset))
@@ -183,6 +180,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         }
     }
 
+    /// Returns the value at a position for writing, which copies its chunk if that is shared.
     fn at(&mut self, (chunk, offset): Position) -> &mut V {
         &mut Arc::make_mut(&mut self.chunks[chunk].entries)[offset].1
     }

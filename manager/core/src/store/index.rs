@@ -27,7 +27,7 @@ pub(super) struct TaskIndex {
     /// The live `Pending` tasks with a preassigned node.
     pub(super) bound: CowMap<TaskId, Arc<Task>>,
     /// The live `Pending` tasks without a node, ordered so that each scheduling batch is contiguous. The first part of
-    /// the key is false for a task with local data, so that those come first.
+    /// the key is false for a task with local data, so that those come first. The `u64` is the slot number.
     pub(super) unplaced: CowMap<(bool, ServiceId, Version, u64, TaskId), Arc<Task>>,
     /// The running tasks that are about to be stopped.
     pub(super) leaving: CowMap<TaskId, Arc<Task>>,
@@ -52,7 +52,7 @@ type Versions<'a> = [Option<&'a Arc<Task>>; 2];
 type Key<K> = fn(&Task) -> Option<K>;
 
 impl TaskIndex {
-    /// Builds empty indexes in bulk. It is equivalent to calling `update` for each task, but faster.
+    /// Fills empty indexes in bulk. It is equivalent to calling `update` for each task, but faster.
     pub(super) fn fill(&mut self, tasks: &[Arc<Task>]) {
         fn index_by<K: Ord + Clone>(tasks: &[Arc<Task>], key: Key<K>) -> CowMap<K, Arc<Task>> {
             tasks
@@ -71,12 +71,12 @@ impl TaskIndex {
             .iter()
             .filter_map(|task| Some(((task.node?, task.id), ())))
             .collect();
-        for (task, node) in tasks
-            .iter()
-            .filter(|task| occupies(task))
-            .filter_map(|task| Some((task, task.node?)))
-        {
-            self.loads.entry(node).add(task);
+        for task in tasks {
+            if occupies(task)
+                && let Some(node) = task.node
+            {
+                self.loads.entry(node).add(task);
+            }
         }
         self.by_load = self
             .by_load
@@ -131,10 +131,14 @@ impl TaskIndex {
         {
             return;
         }
-        if let Some((task, node)) = old.and_then(|task| Some((task, task.node?))) {
+        if let Some(task) = old
+            && let Some(node) = task.node
+        {
             self.unload(node, task);
         }
-        if let Some((task, node)) = new.and_then(|task| Some((task, task.node?))) {
+        if let Some(task) = new
+            && let Some(node) = task.node
+        {
             let load = self.loads.entry(node);
             let before = load.active;
             load.add(task);
@@ -276,7 +280,7 @@ fn move_task<K: Ord + Clone>(index: &mut CowMap<K, Arc<Task>>, versions: Version
     }
 }
 
-/// Addresses in use, by network.
+/// Addresses in use, by network, each with its number of holders.
 #[derive(Debug, Clone, Default)]
 #[cfg_attr(test, derive(PartialEq))]
 pub struct Addresses(CowMap<(NetworkId, IpAddr), u32>);

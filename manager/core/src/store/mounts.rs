@@ -30,8 +30,7 @@ impl<'a> LocalMount<'a> {
         let MountKind::Volume { source, options } = &mount.kind else {
             return None;
         };
-        let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
-        if is_per_task || !matches!(options.driver.as_str(), "" | "local") {
+        if is_per_task(source) || !matches!(options.driver.as_str(), "" | "local") {
             return None;
         }
         let device = match VolumeStorage::from_options(&options.driver_options) {
@@ -111,17 +110,17 @@ pub(crate) fn shared_volumes(spec: &TaskSpec) -> impl Iterator<Item = LocalMount
 
 /// Returns the writable volumes of any driver that outlive the task.
 pub(crate) fn written_volumes(spec: &TaskSpec) -> impl Iterator<Item = &str> {
-    spec.container
-        .mounts
-        .iter()
-        .filter(|mount| !mount.read_only)
-        .filter_map(|mount| {
-            let (MountKind::Volume { source, .. } | MountKind::Cluster { source }) = &mount.kind else {
-                return None;
-            };
-            let is_per_task = source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name");
-            (!is_per_task).then_some(source.as_str())
-        })
+    let writable = spec.container.mounts.iter().filter(|mount| !mount.read_only);
+    let sources = writable.filter_map(|mount| match &mount.kind {
+        MountKind::Volume { source, .. } | MountKind::Cluster { source } => Some(source.as_str()),
+        MountKind::Bind { .. } | MountKind::Image { .. } | MountKind::Tmpfs { .. } => None,
+    });
+    sources.filter(|source| !is_per_task(source))
+}
+
+/// Returns whether each task gets a new volume from this source: it is anonymous, or its template names the task.
+fn is_per_task(source: &str) -> bool {
+    source.is_empty() || source.contains(".Task.ID") || source.contains(".Task.Name")
 }
 
 /// Returns whether the spec mounts a named volume that takes over an anonymous one.
@@ -180,12 +179,13 @@ pub(crate) fn host_paths(spec: &TaskSpec) -> impl Iterator<Item = HostPath<'_>> 
 
 /// Returns the host paths that may hold data. The managers know a socket or a device only by its name.
 pub(crate) fn file_paths(spec: &TaskSpec) -> impl Iterator<Item = HostPath<'_>> {
-    let is_runtime = |source: &str| {
-        // Desktops mount removable disks in /run/media.
-        let is_below = |path: &str| Path::new(source).starts_with(path);
-        source.ends_with(".sock") || (RUNTIME_PATHS.into_iter().any(is_below) && !is_below("/run/media"))
-    };
-    host_paths(spec).filter(move |path| !is_runtime(path.source))
+    host_paths(spec).filter(|path| !is_socket_or_device(path.source))
+}
+
+fn is_socket_or_device(source: &str) -> bool {
+    let is_below = |path: &str| Path::new(source).starts_with(path);
+    // Desktops mount removable disks in /run/media.
+    source.ends_with(".sock") || (RUNTIME_PATHS.into_iter().any(is_below) && !is_below("/run/media"))
 }
 
 /// Returns the host paths in which tasks may keep data.

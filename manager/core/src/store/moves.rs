@@ -1,5 +1,7 @@
 //! The table of moves, indexed by ID and by what they hold. A move *holds* a slot, or the member services of a group,
 //! while it decides on which node their tasks may run.
+//!
+//! A *move* transfers volumes to another node. The services of a *group* share data on one node, their *home*.
 
 use std::sync::Arc;
 
@@ -12,7 +14,9 @@ use super::{Slot, Tables, fold_case};
 #[derive(Debug, Clone, Default)]
 pub(super) struct Moves {
     by_id: CowMap<MoveId, Arc<Move>>,
+    /// The moves of single slots, by service and slot number.
     by_held_slot: CowMap<((ServiceId, u64), MoveId), ()>,
+    /// The moves of groups, by the lowercase name of each member.
     by_held_member: CowMap<(String, MoveId), ()>,
 }
 

@@ -1,6 +1,6 @@
 //! Tracks the resources that tasks use on each node, so that the scheduler need not sum them for every placement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use shoal_proto::model::{
@@ -61,6 +61,19 @@ pub fn occupies(task: &Task) -> bool {
 /// egress, so the scheduler counts them per node.
 pub(crate) fn is_bridged(task: &Task) -> bool {
     !task.attachments.is_empty() || task.spec.networks.is_empty()
+}
+
+/// Picks `count` of the `free` units, beginning with the `named` ones. Returns `None` if there are too few, or a named
+/// unit is not free.
+fn pick_named(free: &GenericAmount, named: &BTreeSet<String>, count: u64) -> Option<GenericAmount> {
+    let GenericAmount::Names(free) = free else { return None };
+    if !named.is_subset(free) {
+        return None;
+    }
+    let limit = usize::try_from(count).ok()?;
+    let units = named.iter().chain(free.difference(named)).take(limit);
+    let picked = GenericAmount::Names(units.cloned().collect());
+    (picked.count() == count).then_some(picked)
 }
 
 impl NodeLoad {
@@ -139,41 +152,30 @@ impl NodeLoad {
     /// or a named unit is not free.
     #[must_use]
     pub fn pick_generic(&self, node: &Node, wanted: &Resources) -> Option<GenericResources> {
+        let mut picked = GenericResources::new();
+        for (kind, count) in wanted.generic_counts().filter(|(_, count)| *count > 0) {
+            let free = self.free_generic(node, kind)?;
+            let amount = match wanted.named_generic.get(kind) {
+                Some(named) => pick_named(&free, named, count)?,
+                None => free.first_n(count)?,
+            };
+            picked.insert(kind.clone(), amount);
+        }
+        Some(picked)
+    }
+
+    /// Returns the unused part of a generic resource, or `None` if the node does not declare that kind.
+    fn free_generic(&self, node: &Node, kind: &str) -> Option<GenericAmount> {
         let nothing = GenericUsage::default();
-        let pick = |(kind, count): (&String, u64)| {
-            let usage = self.generic.get(kind).unwrap_or(&nothing);
-            let free = match node.description.generic.get(kind)? {
-                GenericAmount::Count(all) => GenericAmount::Count(all.saturating_sub(usage.count)),
-                GenericAmount::Names(all) => GenericAmount::Names(
-                    all.iter()
-                        .filter(|name| !usage.names.contains_key(*name))
-                        .cloned()
-                        .collect(),
-                ),
-            };
-            let picked = match (wanted.named_generic.get(kind), &free) {
-                (None, _) => free.first_n(count)?,
-                (Some(named), GenericAmount::Names(free)) if named.is_subset(free) => {
-                    // Take the named units first, and fill up with other free ones.
-                    let units = named
-                        .iter()
-                        .chain(free.difference(named))
-                        .take(usize::try_from(count).ok()?);
-                    let picked = GenericAmount::Names(units.cloned().collect());
-                    if picked.count() != count {
-                        return None;
-                    }
-                    picked
-                }
-                (Some(_), _) => return None,
-            };
-            Some((kind.clone(), picked))
+        let usage = self.generic.get(kind).unwrap_or(&nothing);
+        let free = match node.description.generic.get(kind)? {
+            GenericAmount::Count(all) => GenericAmount::Count(all.saturating_sub(usage.count)),
+            GenericAmount::Names(all) => {
+                let unused = all.iter().filter(|name| !usage.names.contains_key(*name));
+                GenericAmount::Names(unused.cloned().collect())
+            }
         };
-        wanted
-            .generic_counts()
-            .filter(|(_, count)| *count > 0)
-            .map(pick)
-            .collect()
+        Some(free)
     }
 
     /// Returns whether no resources are in use.

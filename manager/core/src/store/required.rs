@@ -430,21 +430,15 @@ fn for_mount(kind: &MountKind) -> FormatVersion {
         // A volume's labels may name an image that fills it. An older manager would not keep that image, and an older
         // worker would create the volume empty.
         MountKind::Volume { options, .. } => for_rows(&options.labels, Object::Volume, |row| row.worker_format),
-        MountKind::Tmpfs {
-            options:
-                TmpfsOptions {
-                    uid,
-                    gid,
-                    size_bytes: _,
-                    mode: _,
-                    exec: _,
-                },
-        } => {
-            if uid.is_some() || gid.is_some() {
-                V3
-            } else {
-                V1
-            }
+        MountKind::Tmpfs { options } => {
+            let TmpfsOptions {
+                uid,
+                gid,
+                size_bytes: _,
+                mode: _,
+                exec: _,
+            } = options;
+            if uid.is_some() || gid.is_some() { V3 } else { V1 }
         }
     }
 }

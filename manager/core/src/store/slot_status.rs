@@ -42,9 +42,13 @@ struct SlotSummary<'a> {
 
 impl<'a> SlotSummary<'a> {
     fn add(&mut self, task: &'a Arc<Task>) {
-        let age = |task: &Task| (task.meta.created_at, task.id);
-        self.live += usize::from(task.desired <= TaskState::Complete);
-        if self.newest.is_none_or(|newest| age(task) >= age(newest)) {
+        let creation_order = |task: &Task| (task.meta.created_at, task.id);
+        let is_live = task.desired <= TaskState::Complete;
+        self.live += usize::from(is_live);
+        if self
+            .newest
+            .is_none_or(|newest| creation_order(task) >= creation_order(newest))
+        {
             self.newest = Some(task);
         }
     }
@@ -76,8 +80,9 @@ impl SlotStatusIndex {
             while let Some((_, task)) = tasks.next_if(|(owner, _)| *owner == slot) {
                 summary.add(task);
             }
+            let (service, _) = slot;
             match summary.status() {
-                SlotStatus::Steady(version) => *steady.entry((slot.0, version)) += 1,
+                SlotStatus::Steady(version) => *steady.entry((service, version)) += 1,
                 SlotStatus::Open | SlotStatus::Vacant => open.push((slot, ())),
             }
         }
@@ -91,16 +96,17 @@ impl SlotStatusIndex {
         if old_status == new_status {
             return;
         }
+        let (service, _) = slot;
         match old_status {
             SlotStatus::Vacant => {}
             SlotStatus::Open => {
                 self.open.remove(&slot);
             }
             SlotStatus::Steady(version) => {
-                let count = self.steady.entry((slot.0, version));
+                let count = self.steady.entry((service, version));
                 *count -= 1;
                 if *count == 0 {
-                    self.steady.remove(&(slot.0, version));
+                    self.steady.remove(&(service, version));
                 }
             }
         }
@@ -109,7 +115,7 @@ impl SlotStatusIndex {
             SlotStatus::Open => {
                 self.open.insert(slot, ());
             }
-            SlotStatus::Steady(version) => *self.steady.entry((slot.0, version)) += 1,
+            SlotStatus::Steady(version) => *self.steady.entry((service, version)) += 1,
         }
     }
 }

@@ -302,14 +302,19 @@ impl Tables {
 
     /// Returns the non-empty slots of a service from `first` onward.
     pub fn slots_from(&self, first: SlotKey) -> impl Iterator<Item = SlotKey> {
-        let mut last = None;
-        let of_service = self.slot_entries(first).map(|(key, _)| key);
-        of_service
-            .take_while(move |key| key.0 == first.0)
-            // Keep each slot once, although it has an entry for each of its tasks.
-            .filter(move |key| last.replace(*key) != Some(*key))
+        let (service, _) = first;
+        let keys = self.slot_entries(first).map(|(key, _)| key);
+        let of_service = keys.take_while(move |(owner, _)| *owner == service);
+        // Keep each slot once, although it has an entry for each of its tasks.
+        let mut previous = None;
+        of_service.filter(move |key| {
+            let is_new_slot = previous != Some(*key);
+            previous = Some(*key);
+            is_new_slot
+        })
     }
 
+    /// Returns each task with its slot, starting at `from`. It continues into the following services.
     fn slot_entries(&self, from: SlotKey) -> impl Iterator<Item = (SlotKey, &Arc<Task>)> {
         let first = (from, TaskId::from_random(0));
         self.task_index
