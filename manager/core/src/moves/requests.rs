@@ -1,4 +1,7 @@
 //! Creates, cancels and shows moves.
+//!
+//! A *move* transfers a standalone container, or the volumes of a slot or a group, from a source node to a target node.
+//! Its *home* is the node whose copy of the data counts. The *commit* changes the home from the source to the target.
 
 use std::sync::Arc;
 
@@ -46,11 +49,8 @@ pub(crate) fn create(
         }
     };
     let record = insert(pending_state, random, admitted, confinement);
-    Ok(ControlReply::Move(Box::new(view(
-        pending_state.tables(),
-        &ReportedMoves::default(),
-        &record,
-    ))))
+    let view = view(pending_state.tables(), &ReportedMoves::default(), &record);
+    Ok(ControlReply::Move(Box::new(view)))
 }
 
 /// Returns the limits that the source node enforces on a move that a non-administrator has requested. They are needed
@@ -151,11 +151,8 @@ pub(crate) fn list(tables: &Tables, reports: &ReportedMoves) -> Vec<MoveView> {
 
 /// Describes one move.
 pub(crate) fn get(tables: &Tables, reports: &ReportedMoves, reference: &str) -> Result<ControlReply, ControlError> {
-    Ok(ControlReply::Move(Box::new(view(
-        tables,
-        reports,
-        find_move(tables, reference)?,
-    ))))
+    let record = find_move(tables, reference)?;
+    Ok(ControlReply::Move(Box::new(view(tables, reports, record))))
 }
 
 fn view(tables: &Tables, reports: &ReportedMoves, record: &Move) -> MoveView {
@@ -191,14 +188,12 @@ fn start_obstacle(tables: &Tables, record: &Move) -> Option<String> {
     if record.subject.members().is_empty() {
         return slot_obstacle(tables, record, slots.first().map_or(&[], Vec::as_slice));
     }
-    let mut awaited = slots.iter().filter(|tasks| is_awaited(record, tasks));
-    awaited.find_map(|tasks| {
-        Some(format!(
-            "{}: {}",
-            tasks[0].service_name,
-            slot_obstacle(tables, record, tasks)?
-        ))
-    })
+    for tasks in slots.iter().filter(|tasks| is_awaited(record, tasks)) {
+        if let Some(obstacle) = slot_obstacle(tables, record, tasks) {
+            return Some(format!("{}: {obstacle}", tasks[0].service_name));
+        }
+    }
+    None
 }
 
 /// Explains why one slot does not run on the target: a task has failed since the move's last change, no task can be

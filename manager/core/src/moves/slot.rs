@@ -300,14 +300,20 @@ fn other_user(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> Option
     if let Some(task) = records::tasks_on_copy(tables, record).find(is_other) {
         return Some(task.name());
     }
-    let others = tables
+    // No other task is on the copy now. Look at the slots that have data in it.
+    let records_with_data = tables
         .copy_records(record.node, &record.name)
         .filter(|other| records::has_data(other));
-    let expected = others.filter_map(|other| records::next_task(tables, other.user.as_ref()?, other.node));
-    let mut tasks = expected
-        .flat_map(|task| tables.slot_tasks((task.service, Slot::of(&task))))
-        .filter(is_other);
-    tasks
-        .find(|task| is_live(task) && is_mounted(tables, task, record))
-        .map(|task| task.name())
+    for other in records_with_data {
+        let Some(user) = &other.user else { continue };
+        let Some(next) = records::next_task(tables, user, other.node) else {
+            continue;
+        };
+        for task in tables.slot_tasks((next.service, Slot::of(&next))) {
+            if is_other(&task) && is_live(task) && is_mounted(tables, task, record) {
+                return Some(task.name());
+            }
+        }
+    }
+    None
 }

@@ -248,7 +248,9 @@ pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
 
 /// Like [`remedy`], for the slot that uses a volume.
 pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<String> {
-    remedy(tables, &records::next_task(tables, record.user.as_ref()?, record.node)?)
+    let user = record.user.as_ref()?;
+    let next = records::next_task(tables, user, record.node)?;
+    remedy(tables, &next)
 }
 
 /// Like [`remedy`], but only for a standby copy that has a volume or a directory of the task.

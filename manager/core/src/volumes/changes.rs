@@ -71,20 +71,12 @@ fn use_copy(tables: &Tables, task: &Task, record: VolumeRecord) -> Step {
     match slot_record.or_else(without_user) {
         Some(stored) => {
             // The stored record keeps what is known about the data. Everything else comes from the new record.
-            let is_written = stored.is_written || record.is_written;
-            let VolumeRecord {
-                id,
-                meta,
-                identity,
-                fault,
-                ..
-            } = **stored;
             set(VolumeRecord {
-                id,
-                meta,
-                is_written,
-                identity,
-                fault,
+                id: stored.id,
+                meta: stored.meta,
+                is_written: stored.is_written || record.is_written,
+                identity: stored.identity,
+                fault: stored.fault,
                 ..record.clone()
             })
         }
@@ -121,23 +113,21 @@ fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, assig
     if node_has_data {
         return Vec::new();
     }
-    let leave = |copy: Arc<VolumeRecord>| {
+    let mut steps = Vec::new();
+    for copy in unused_copies(tables, task, &assigned.name) {
         let left_behind = VolumeRecord {
             user: assigned.user.clone(),
             is_current: false,
             ..VolumeRecord::clone(&copy)
         };
-        // The record of another service stays, because that service may be created again.
         if copy.user.is_none() {
-            set(left_behind)
+            steps.push(set(left_behind));
         } else {
-            Step::CreateVolumeRecord(Box::new(left_behind))
+            // The record of another service stays, because that service may be created again.
+            steps.push(Step::CreateVolumeRecord(Box::new(left_behind)));
         }
-    };
-    unused_copies(tables, task, &assigned.name)
-        .into_iter()
-        .map(leave)
-        .collect()
+    }
+    steps
 }
 
 /// Makes the records and the homes follow a move's change from `before` to `after`.

@@ -244,10 +244,10 @@ impl<'a> Evidence<'a> {
                 has_paths = true;
             }
         }
-        for task in tables
-            .slots_of(service.id)
-            .filter_map(|slot| last_started(tables, slot))
-        {
+        for slot in tables.slots_of(service.id) {
+            let Some(task) = last_started(tables, slot) else {
+                continue;
+            };
             let Some(node) = task.node.and_then(|node| tables.node(node)) else {
                 continue;
             };
@@ -309,13 +309,12 @@ impl<'a> Evidence<'a> {
             Some(_) => host_name(self.tables, *node),
             None => format!("the removed node {}", host_name(self.tables, *node)),
         };
-        let describe = |(name, part): (&String, &Part)| {
-            format!(
-                "{name} is on {}",
-                name_list(part.copies.keys().map(location).collect()).replace(", ", " and on ")
-            )
-        };
-        name_list(self.parts.iter().map(describe).collect())
+        let mut clauses = Vec::new();
+        for (name, part) in &self.parts {
+            let hosts = name_list(part.copies.keys().map(location).collect());
+            clauses.push(format!("{name} is on {}", hosts.replace(", ", " and on ")));
+        }
+        name_list(clauses)
     }
 
     /// Says how to get the data onto one node. Separate copies come first, because no move can merge them.
@@ -345,13 +344,13 @@ impl<'a> Evidence<'a> {
         }
         // The commands are sorted, so `shoal service` comes before `shoal volume`. That is also the order in which they
         // must run.
-        advice::join(by_node.into_iter().map(|(node, commands)| {
+        let mut remedies = Vec::new();
+        for (node, commands) in by_node {
+            let host = host_name(self.tables, node);
             let commands = Vec::from_iter(commands).join(", then ");
-            Some(format!(
-                "to give up the data on {}: {commands}",
-                host_name(self.tables, node)
-            ))
-        }))
+            remedies.push(format!("to give up the data on {host}: {commands}"));
+        }
+        remedies.join("; ")
     }
 }
 

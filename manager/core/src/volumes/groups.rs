@@ -182,12 +182,12 @@ impl<'a> Group<'a> {
         let paths = self.paths();
         // Only the services that write to a path keep it in their records. Any other record of the group's paths would
         // be out of date after a failover, so those entries are dropped.
-        let is_outside_group = |_, path: &str| !paths.iter().any(|written| Path::new(path).starts_with(written));
+        let is_outside_group = |path: &str| !paths.iter().any(|written| Path::new(path).starts_with(written));
         let mut homes = Vec::new();
         for spec in &self.members {
             let mut earlier = tables.home_of(&spec.name).map(|known| Home::clone(known));
             if let Some(earlier) = &mut earlier {
-                earlier.retain_paths(&is_outside_group);
+                earlier.retain_paths(&|_node, path| is_outside_group(path));
             }
             homes.push(new_home(tables, spec, node, earlier.as_ref()));
         }
@@ -206,7 +206,7 @@ impl<'a> Group<'a> {
             let spec = awaited_spec(tables, Some(&home.stack), &home.service).or(stored);
             let writes = |path: &str| spec.is_some_and(|spec| data_paths(&spec.task).any(|written| written == path));
             let mut home = Home::clone(home);
-            home.retain_paths(&|node, path| is_outside_group(node, path) || writes(path));
+            home.retain_paths(&|_node, path| is_outside_group(path) || writes(path));
             homes.push(home);
         }
         homes.retain(|home| !is_stored(tables, home));
@@ -279,7 +279,7 @@ pub(crate) fn write_same_data(one: &TaskSpec, other: &TaskSpec) -> bool {
         || data_paths(one).any(|own| data_paths(other).any(|path| overlap(own, path)))
 }
 
-/// Returns the spec with a home that a running release has yet to give the service.
+/// Returns the spec that a running release has yet to give the service, if that spec asks for a home.
 pub(crate) fn awaited_spec<'a>(tables: &'a Tables, stack: Option<&str>, service: &str) -> Option<&'a ServiceSpec> {
     let revision = tables
         .active_revision(stack?)
@@ -312,7 +312,7 @@ pub(crate) fn is_pruned(tables: &Tables, spec: &ServiceSpec) -> bool {
         .is_some_and(|entry| entry.after.is_none())
 }
 
-/// Returns the spec with a home that a release is about to give the service, or else its stored spec.
+/// Returns the service's [`awaited_spec`], or else its stored spec.
 fn planned_spec<'a>(tables: &'a Tables, service: &'a Service) -> &'a ServiceSpec {
     awaited_spec(tables, service.spec.stack(), &service.spec.name).unwrap_or(&service.spec)
 }
@@ -343,11 +343,8 @@ pub(crate) fn earlier_home(tables: &Tables, task: &Task) -> Option<NodeId> {
 /// removed.
 pub(crate) fn move_homes(tables: &Tables, services: &[String], node: NodeId) -> Vec<Step> {
     let mut steps = Vec::new();
-    for home in services
-        .iter()
-        .filter_map(|name| tables.home_of(name))
-        .filter(|home| home.node != node)
-    {
+    let homes = services.iter().filter_map(|name| tables.home_of(name));
+    for home in homes.filter(|home| home.node != node) {
         // A move copies no host path. With a spec that has none, `new_home` leaves every recorded path on its node.
         let without_paths = ServiceSpec {
             name: home.service.clone(),

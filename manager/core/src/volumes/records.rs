@@ -73,15 +73,20 @@ pub(crate) fn unused_copies(tables: &Tables, task: &Task, name: &str) -> Records
         return Vec::new();
     }
     let mut seen_nodes = BTreeSet::new();
-    let copies = tables
-        .named_volume_records(name)
-        .filter(|record| has_data(record) && seen_nodes.insert(record.node));
-    let is_used = |copy: &VolumeRecord| {
-        tables
+    let mut unused = Vec::new();
+    for copy in tables.named_volume_records(name).filter(|record| has_data(record)) {
+        let is_first_on_node = seen_nodes.insert(copy.node);
+        if !is_first_on_node {
+            continue;
+        }
+        let is_used = tables
             .copy_records(copy.node, name)
-            .any(|record| has_data(record) && is_in_use(tables, record))
-    };
-    copies.filter(|copy| !is_used(copy)).cloned().collect()
+            .any(|record| has_data(record) && is_in_use(tables, record));
+        if !is_used {
+            unused.push(Arc::clone(copy));
+        }
+    }
+    unused
 }
 
 /// Returns the task that the slot would get now, or `None` if no service has the user's name. The task is never stored,

@@ -1,5 +1,6 @@
 //! Finds the slots whose data is moved, copied and replaced together: one slot, or every slot of a group.
 //!
+//! A *group* is a set of services, its *members*, that share data and therefore run on one node, their *home*.
 //! The tasks of a global service have slot 0. They never count as slots of a group's member.
 
 use std::collections::BTreeSet;
