@@ -254,7 +254,9 @@ struct Seconds(Timestamp);
 
 impl fmt::Display for Seconds {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}.{:03}", self.0.0 / 1_000_000_000, self.0.0 / 1_000_000 % 1000)
+        let Timestamp(nanos) = self.0;
+        let millis = nanos / 1_000_000;
+        write!(out, "{}.{:03}", millis / 1000, millis % 1000)
     }
 }
 
@@ -276,17 +278,17 @@ impl fmt::Display for Step {
             Step::DeleteTask { task } => write!(out, "delete {task}"),
             Step::Publish { service, endpoint } => {
                 write!(out, "publish {service}")?;
-                endpoint.ports.iter().try_for_each(|port| {
+                for port in &endpoint.ports {
                     write!(
                         out,
                         " {}->{}/{:?}/{:?}",
                         port.published_port, port.target_port, port.protocol, port.mode
-                    )
-                })?;
-                endpoint
-                    .virtual_ips
-                    .iter()
-                    .try_for_each(|held| write!(out, " vip {}", held.address))
+                    )?;
+                }
+                for vip in &endpoint.virtual_ips {
+                    write!(out, " vip {}", vip.address)?;
+                }
+                Ok(())
             }
             Step::SetUpdateStatus { service, status } => {
                 write!(out, "update {service} {:?}: {}", status.state, status.text())

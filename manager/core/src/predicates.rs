@@ -1,4 +1,7 @@
 //! Predicates on tasks, services and nodes that the layers above the store share.
+//!
+//! A *leased* task may run only while its node holds a lease from the leader, so it is known to have stopped when the
+//! lease expires. A task has *shared data* if a task on another node can write to the same data, as on a network share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,12 +73,12 @@ pub(crate) fn is_disconnected(tables: &Tables, node: NodeId) -> bool {
 
 /// Returns whether the task's node is down or removed, or is disconnected and the task gets no grace period.
 pub(crate) fn is_lost(tables: &Tables, task: &Task) -> bool {
-    task.node
-        .is_some_and(|node| match tables.node(node).map(|node| node.status.state) {
-            None | Some(NodeState::Down) => true,
-            Some(NodeState::Disconnected) => !gets_grace(tables, task),
-            Some(NodeState::Ready | NodeState::Unknown) => false,
-        })
+    let Some(node) = task.node else { return false };
+    match tables.node(node).map(|node| node.status.state) {
+        None | Some(NodeState::Down) => true,
+        Some(NodeState::Disconnected) => !gets_grace(tables, task),
+        Some(NodeState::Ready | NodeState::Unknown) => false,
+    }
 }
 
 /// Returns whether the node's tunnel for encrypted networks outlives its daemon.
@@ -126,16 +129,17 @@ pub(crate) fn is_on_evacuated_node(tables: &Tables, task: &Task) -> bool {
 /// Returns whether nothing needs to wait for the task to stop: it is terminal, was never assigned, or its node has gone
 /// away. If the host is known to be up, a task with shared data is still awaited.
 pub(crate) fn is_stopped(tables: &Tables, task: &Task) -> bool {
-    let has_gone = |node: NodeId| {
-        tables.node(node).map(|node| &node.status).is_none_or(|status| {
-            if status.state == NodeState::Disconnected || status.is_shutting_down() {
-                !may_share_data(&task.spec)
-            } else {
-                status.state == NodeState::Down
-            }
-        })
-    };
-    task.status.state.is_terminal() || task.status.state < TaskState::Assigned || task.node.is_some_and(has_gone)
+    if task.status.state.is_terminal() || task.status.state < TaskState::Assigned {
+        return true;
+    }
+    let Some(node_id) = task.node else { return false };
+    let Some(node) = tables.node(node_id) else { return true };
+    let is_host_still_up = node.status.state == NodeState::Disconnected || node.status.is_shutting_down();
+    if is_host_still_up {
+        !may_share_data(&task.spec)
+    } else {
+        node.status.state == NodeState::Down
+    }
 }
 
 /// Returns whether the task has been asked to stop and has not exited yet.
@@ -298,6 +302,7 @@ pub(crate) fn is_stuck(tables: &Tables, service: &Service) -> bool {
         .new_tasks()
         .chain(tables.unassigned_tasks())
         .filter(|task| is_blocked(task));
+    // `nth` finds an item only if there are at least `BLOCKED_TASKS_MAX`. Small services skip the costlier search.
     let is_large = tables.service_tasks(service.id).nth(BLOCKED_TASKS_MAX - 1).is_some();
     is_large && blocked.nth(BLOCKED_TASKS_MAX - 1).is_some()
 }

@@ -70,6 +70,7 @@ pub(crate) fn node_conflict(current: &NodeSpec, sent: &NodeSpec) -> String {
     )
 }
 
+/// Returns `; WHAT FIELD, FIELD` for appending to an error, or an empty string if no field differs.
 fn describe_differences<T>(what: &str, fields: &[FieldComparison<T>], one: &T, other: &T) -> String {
     let names: Vec<&str> = fields
         .iter()

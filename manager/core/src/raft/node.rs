@@ -40,7 +40,7 @@ pub(crate) struct RaftNode {
     unpersisted: u64,
     /// The number of the newest `Ready` that is durable.
     persisted: u64,
-    /// The bytes of committed entries that may still be applied in this call.
+    /// The bytes of committed entries that may still be applied in this call into the manager's core.
     apply_budget: usize,
 }
 
@@ -137,6 +137,7 @@ impl RaftNode {
 
     /// Creates a node whose store starts from a snapshot of the log up to the index `covered`.
     fn with_log(config: &PlaneConfig, log: MemoryLog, covered: u64, mut random: Random) -> Result<Self, RestoreError> {
+        // The election timeout is drawn from 1 to 1.5 times the configured number of ticks.
         let bounds = config.election_ticks..config.election_ticks + config.election_ticks / 2 + 1;
         let raft_config = settings(config, covered);
         raft_config.validate()?;
@@ -246,6 +247,8 @@ impl RaftNode {
         self.node.report_snapshot(id, status);
     }
 
+    /// Returns this member's role. A new leader counts as a follower without a leader until it has applied an entry of
+    /// its own term, because its store may lack committed entries until then.
     pub(crate) fn role(&self) -> Role {
         let raft = &self.node.raft;
         let caught_up = || raft.raft_log.term(self.applied).is_ok_and(|term| term == raft.term);

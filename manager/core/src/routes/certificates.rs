@@ -173,7 +173,6 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
             Some(CertificateSource::Acme(Some(acme))) => (acme.subject(), acme.directory),
             Some(CertificateSource::Secret(_) | CertificateSource::Acme(None)) | None => continue,
         };
-        let is_ready = |stored: &Certificate| stored.issuer == issuer && stored.issued.is_some();
         let name = if issuer.is_empty() {
             host.clone()
         } else {
@@ -182,9 +181,9 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
         // A public CA issues a wildcard only after a DNS challenge.
         let has_challenge = issuer.is_empty() || !name.starts_with('*') || has_provider(tables, &name);
         if has_challenge
-            && tables
-                .certificate_of(&prerequisite)
-                .is_some_and(|stored| is_ready(stored))
+            && let Some(stored) = tables.certificate_of(&prerequisite)
+            && stored.issuer == issuer
+            && stored.issued.is_some()
         {
             wanted.insert(CertificateSubject::Host(name), issuer);
         }
@@ -251,6 +250,7 @@ pub fn record_test(tables: &Tables, certificate: &mut Certificate, result: SelfT
 
 /// Records a repeated test if it got further than the last one, and then ends the wait. Returns whether it did.
 pub fn record_later_test(certificate: &mut Certificate, result: SelfTest, now: Timestamp) -> bool {
+    // Results are ordered by how far the test got.
     if certificate.self_test >= Some(result) {
         return false;
     }
@@ -324,10 +324,14 @@ pub enum Failure {
     SelfTest,
 }
 
+/// Returns the back-off after this many earlier failures. The last delay in the list repeats.
+fn delay(delays_in_seconds: [u64; 6], earlier_failures: u32) -> Duration {
+    let index = (earlier_failures as usize).min(delays_in_seconds.len() - 1);
+    Duration::from_secs(delays_in_seconds[index])
+}
+
 /// Records a failed attempt, and chooses the time of the next.
 pub fn record_failure(certificate: &mut Certificate, failure: Failure, error: String, now: Timestamp) {
-    // The delay after `count` earlier failures. The last one in the list repeats.
-    let delay = |delays: [u64; 6], count: u32| Duration::from_secs(delays[(count as usize).min(delays.len() - 1)]);
     let outages = std::mem::take(&mut certificate.outages);
     certificate.error = truncate_middle(error);
     if matches!(failure, Failure::Outage | Failure::Throttled(_)) && has_failed_test(certificate) {

@@ -85,8 +85,9 @@ fn read<T>(secret: &SecretOrConfigSpec, parse: fn(&[u8]) -> Result<T, String>) -
 /// Fails with a message for the user if its secret is unusable.
 pub fn external_account(tables: &Tables) -> Result<Option<ExternalAccount>, String> {
     let name = tables.cluster().and_then(|cluster| cluster.spec.labels.get(ACME_EAB));
-    name.map(|name| read(&swarm_secret(tables, name)?.spec, ExternalAccount::parse))
-        .transpose()
+    let Some(name) = name else { return Ok(None) };
+    let secret = swarm_secret(tables, name)?;
+    read(&secret.spec, ExternalAccount::parse).map(Some)
 }
 
 /// Returns whether the host's certificate is obtained by DNS-01.
@@ -119,23 +120,26 @@ pub(crate) fn no_provider(host: &str) -> String {
 /// stack. If the wildcard cannot be obtained, its hosts soon order their own certificates. A wildcard certificate that
 /// a user supplies is never shared.
 pub(crate) fn certified_name(tables: &Tables, host: &str) -> String {
-    let is_usable = |wildcard: &String| {
-        let stored = tables.certificate_of(&CertificateSubject::Host(wildcard.clone()));
-        let is_routed = || matches!(certificate_source(tables, wildcard), Some(CertificateSource::Acme(_)));
-        match stored {
-            Some(stored) if stored.issued.is_some() && !stored.issuer.is_empty() => {
-                stored.refusals < WILDCARD_REFUSALS_MAX
-            }
-            Some(stored) => {
-                let is_brief_outage = (1..WILDCARD_OUTAGES_MAX).contains(&stored.outages);
-                let may_succeed = stored.error.is_empty() || is_brief_outage;
-                is_routed() && may_succeed
-            }
-            None => is_routed(),
-        }
+    match Route::wildcard_of(host) {
+        Some(wildcard) if has_provider(tables, &wildcard) && is_wildcard_usable(tables, &wildcard) => wildcard,
+        Some(_) | None => host.to_owned(),
+    }
+}
+
+/// Returns whether the wildcard has a certificate from an ACME CA that keeps renewing it, or is likely to get one soon.
+fn is_wildcard_usable(tables: &Tables, wildcard: &str) -> bool {
+    let is_routed = || matches!(certificate_source(tables, wildcard), Some(CertificateSource::Acme(_)));
+    let subject = CertificateSubject::Host(wildcard.to_owned());
+    let Some(stored) = tables.certificate_of(&subject) else {
+        return is_routed();
     };
-    let wildcard = Route::wildcard_of(host).filter(|wildcard| has_provider(tables, wildcard) && is_usable(wildcard));
-    wildcard.unwrap_or_else(|| host.to_owned())
+    let is_issued_by_acme = stored.issued.is_some() && !stored.issuer.is_empty();
+    if is_issued_by_acme {
+        return stored.refusals < WILDCARD_REFUSALS_MAX;
+    }
+    let is_brief_outage = (1..WILDCARD_OUTAGES_MAX).contains(&stored.outages);
+    let may_succeed = stored.error.is_empty() || is_brief_outage;
+    is_routed() && may_succeed
 }
 
 /// Returns the issued certificate that the host serves. While a new one is being ordered, the host's own or its

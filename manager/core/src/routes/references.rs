@@ -57,12 +57,13 @@ pub(crate) fn named_object<'a>(
     kind: SecretOrConfigKind,
     name: &str,
 ) -> Option<&'a Arc<SecretOrConfig>> {
-    let in_stack = service.stack().and_then(|stack| {
-        let found = tables.secret_or_config_named(kind, &format!("{stack}_{name}"))?;
-        let is_foreign = found.spec.labels.get(STACK_LABEL).is_some_and(|owner| owner != stack);
-        if is_foreign { None } else { Some(found) }
-    });
-    in_stack.or_else(|| tables.secret_or_config_named(kind, name))
+    if let Some(stack) = service.stack()
+        && let Some(found) = tables.secret_or_config_named(kind, &format!("{stack}_{name}"))
+        && found.spec.labels.get(STACK_LABEL).is_none_or(|owner| owner == stack)
+    {
+        return Some(found);
+    }
+    tables.secret_or_config_named(kind, name)
 }
 
 /// Returns the config with the swarm's error page, if its defaults name one that exists.
@@ -77,20 +78,22 @@ pub(crate) fn default_error_page(tables: &Tables) -> Option<&Arc<SecretOrConfig>
 /// Finds the service that the `forward-auth` option of the service `user` names. In a stack, the stack's own comes
 /// first.
 ///
-/// A deployer's route may use a service outside its stack only with an allowance. That is checked on every lookup,
-/// because services come and go while routes name them.
+/// A service with the label [`CONFINED`], which a non-administrator has deployed, may use one outside its stack only if
+/// `shoal stack allow` permits it. Every lookup checks that, because services come and go while routes name them.
 pub(crate) fn named_service<'a>(tables: &'a Tables, user: &ServiceSpec, name: &str) -> Option<&'a Arc<Service>> {
     let Some(stack) = user.stack() else {
         return tables.service_named(name);
     };
-    let is_own = |service: &&Arc<Service>| service.spec.stack() == Some(stack);
-    let may_use = |service: &&Arc<Service>| {
-        is_own(service)
-            || !user.labels.contains_key(CONFINED)
-            || is_allowed(tables, stack, Allowance::ForwardAuth, name)
-    };
-    let in_stack = tables.service_named(&format!("{stack}_{name}")).filter(is_own);
-    in_stack.or_else(|| tables.service_named(name).filter(may_use))
+    if let Some(service) = tables.service_named(&format!("{stack}_{name}"))
+        && service.spec.stack() == Some(stack)
+    {
+        return Some(service);
+    }
+    let service = tables.service_named(name)?;
+    let may_use = service.spec.stack() == Some(stack)
+        || !user.labels.contains_key(CONFINED)
+        || is_allowed(tables, stack, Allowance::ForwardAuth, name);
+    may_use.then_some(service)
 }
 
 /// Returns the sign-in service of a route.

@@ -1,5 +1,8 @@
 //! Feeds the nodes' load reports to the judges of canaries and to the scalers, and turns their decisions into steps.
 //!
+//! A *canary* runs a service's new spec beside the old one, and its [`Judge`] decides from their requests whether to
+//! promote it. A [`Scaler`] chooses the number of replicas of one autoscaled service.
+//!
 //! A service *sleeps* when it has been scaled to zero for lack of requests. It then has no scaler, and causes no work
 //! here until a request for it is reported.
 
@@ -107,18 +110,16 @@ impl Controller {
 
     /// Creates, keeps or drops the service's scaler and its comparison. `service` is `None` if it has been removed.
     fn track(&mut self, id: ServiceId, service: Option<&Service>, now: Timestamp) {
-        match service
-            .filter(|service| !service.spec.is_stopped())
-            .and_then(|service| service.scale.as_ref())
+        if let Some(service) = service
+            && !service.spec.is_stopped()
+            && let Some(scale) = &service.scale
+            && scale.replicas > 0
         {
-            Some(scale) if scale.replicas > 0 => {
-                self.scalers
-                    .entry(id)
-                    .or_insert_with(|| Scaler::new(scale.replicas, now));
-            }
-            _ => {
-                self.scalers.remove(&id);
-            }
+            self.scalers
+                .entry(id)
+                .or_insert_with(|| Scaler::new(scale.replicas, now));
+        } else {
+            self.scalers.remove(&id);
         }
         let previous = self.comparisons.remove(&id);
         let Some(canary) = service.and_then(|service| service.canary.as_ref()) else {

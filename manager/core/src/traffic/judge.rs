@@ -231,7 +231,8 @@ impl Judge {
     /// label says.
     fn actual_share(&self) -> f64 {
         let canary = self.total.canary.requests as f64;
-        (canary + self.share.percent()) / (canary + self.total.stable.requests as f64 + 100.0)
+        let stable = self.total.stable.requests as f64;
+        (canary + self.share.percent()) / (canary + stable + 100.0)
     }
 
     /// Returns what the evidence so far allows. A suspect canary needs more requests and more time to be promoted.
@@ -274,13 +275,15 @@ impl Judge {
             grouped(stable.errors),
             grouped(stable.requests)
         );
-        for (fault, noun) in [
+        let other_faults = [
             (RequestFault::ClientError, "4xx response"),
             (RequestFault::Stall, "hung request"),
-        ] {
+        ];
+        for (fault, noun) in other_faults {
             if self.faults[fault as usize].is_worse(&self.total) {
-                let [canary, stable] = [canary, stable].map(|counts| grouped(counts.faults(fault).count));
-                text += &format!(", and {} against {stable}", counted(canary, noun));
+                let canary_count = grouped(canary.faults(fault).count);
+                let stable_count = grouped(stable.faults(fault).count);
+                text += &format!(", and {} against {stable_count}", counted(canary_count, noun));
             }
         }
         if self.latency.ratio() > 1.0 {

@@ -19,8 +19,8 @@ use crate::store::mounts::has_local_volumes;
 /// The concurrent requests that each proxy has reported, and the CPU use of each task.
 #[derive(Debug, Default)]
 pub(super) struct Samples {
-    /// For each node, the time of its last report and each service's concurrent requests, in thousandths.
-    proxies: BTreeMap<NodeId, (Timestamp, BTreeMap<ServiceId, u64>)>,
+    /// The last report of each node's proxy.
+    proxies: BTreeMap<NodeId, ProxySample>,
     tasks: BTreeMap<TaskId, TaskSample>,
     /// The sums of `proxies` as of the last refresh.
     requests: BTreeMap<ServiceId, f64>,
@@ -28,6 +28,13 @@ pub(super) struct Samples {
     silent_proxy: Option<NodeId>,
     /// The time of the oldest report in `proxies` as of the last refresh.
     oldest_report: Timestamp,
+}
+
+#[derive(Debug)]
+struct ProxySample {
+    at: Timestamp,
+    /// Each service's concurrent requests, in thousandths.
+    requests: BTreeMap<ServiceId, u64>,
 }
 
 #[derive(Debug)]
@@ -43,7 +50,7 @@ impl Samples {
     pub(super) fn add(&mut self, tables: &Tables, node: NodeId, mut report: LoadReport, now: Timestamp) {
         if let Some(mut requests) = report.requests {
             requests.retain(|service, _| tables.service(*service).is_some());
-            self.proxies.insert(node, (now, requests));
+            self.proxies.insert(node, ProxySample { at: now, requests });
         }
         for (id, millicores) in report.cpu {
             if tables.task(id).is_some_and(|task| task.node == Some(node)) {
@@ -62,10 +69,10 @@ impl Samples {
 
     /// Drops the old samples, and adds up the others.
     pub(super) fn refresh(&mut self, tables: &Tables, now: Timestamp) {
-        self.proxies.retain(|_, (at, _)| now.since(*at) < SAMPLE_AGE_MAX);
+        self.proxies.retain(|_, sample| now.since(sample.at) < SAMPLE_AGE_MAX);
         self.tasks.retain(|_, sample| now.since(sample.at) < SAMPLE_AGE_MAX);
         self.requests.clear();
-        for (service, thousandths) in self.proxies.values().flat_map(|(_, requests)| requests) {
+        for (service, thousandths) in self.proxies.values().flat_map(|sample| &sample.requests) {
             *self.requests.entry(*service).or_default() += *thousandths as f64 / 1000.0;
         }
         let settings = settings(tables);
@@ -75,10 +82,10 @@ impl Samples {
         self.silent_proxy = expected
             .map(|node| node.id)
             .find(|node| !self.proxies.contains_key(node));
-        self.oldest_report = self.proxies.values().map(|(at, _)| *at).min().unwrap_or_default();
+        self.oldest_report = self.proxies.values().map(|sample| sample.at).min().unwrap_or_default();
     }
 
-    /// Returns the service's load, and why it must not shrink or sleep.
+    /// Returns the service's load, and why it must not shrink or sleep (scale to zero).
     pub(super) fn load(
         &self,
         tables: &Tables,

@@ -12,6 +12,7 @@ use crate::limits::{HIGH_LOAD, LOW_LOAD, SCALE_DOWN_WINDOW, SCALE_UP_DELAY, SURG
 /// The load of all tasks of a service.
 #[derive(Debug, Clone, Default)]
 pub struct Load {
+    /// The number of concurrent requests.
     pub requests: f64,
     pub cores: f64,
     /// Every proxy has reported the requests until this time.
@@ -26,7 +27,8 @@ impl Load {
     /// Returns how many tasks this load needs if each of them works exactly at its target.
     fn tasks(&self, settings: &AutoscaleSettings) -> f64 {
         let for_requests = settings.requests.map_or(0.0, |target| self.requests / target);
-        for_requests.max(settings.cpu.map_or(0.0, |target| self.cores / target))
+        let for_cpu = settings.cpu.map_or(0.0, |target| self.cores / target);
+        for_requests.max(for_cpu)
     }
 
     /// Describes the load that the settings have a target for.
@@ -125,6 +127,7 @@ impl Scaler {
         self.needed
             .retain(|(at, earlier)| *earlier > needed && now.since(*at) < SCALE_DOWN_WINDOW);
         self.needed.push_back((now, needed));
-        self.needed[0].1
+        let (_, peak) = self.needed[0];
+        peak
     }
 }
