@@ -113,30 +113,34 @@ async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
     sleep(SELF_TEST_INTERVAL).await;
     let Some(tables) = manager.tables().await else { return };
     let tables = &tables;
-    let test = |mut certificate: Certificate| async move {
-        let CertificateSubject::Host(host) = certificate.subject.clone() else {
-            return;
-        };
-        let (result, _) = self_test::run(tables, &host).await;
-        // If the wait has ended meanwhile, a job may be running. A write here would change the record's version, and
-        // the job could then not store its result.
-        if certificate.retry_at <= now() {
-            return;
-        }
-        let must_store = record_later_test(&mut certificate, result, now());
-        if !must_store {
-            return;
-        }
-        let request = ControlRequest::PutCertificate {
-            certificate: Box::new(certificate),
-        };
-        if let Err(error) = manager.call(request).await {
-            tracing::debug!(host, %error, "failed to store the result of a challenge's test");
-        }
-    };
     stream::iter(waiting)
-        .for_each_concurrent(CERTIFICATE_JOBS_MAX, test)
+        .for_each_concurrent(CERTIFICATE_JOBS_MAX, |certificate| {
+            repeat_test(manager, tables, certificate)
+        })
         .await;
+}
+
+/// Repeats one certificate's self-test, and stores the result if it ends the wait.
+async fn repeat_test(manager: &ManagerHandle, tables: &crate::Tables, mut certificate: Certificate) {
+    let CertificateSubject::Host(host) = certificate.subject.clone() else {
+        return;
+    };
+    let (result, _) = self_test::run(tables, &host).await;
+    // If the wait has ended meanwhile, a job may be running. A write here would change the record's version, and
+    // the job could then not store its result.
+    if certificate.retry_at <= now() {
+        return;
+    }
+    let must_store = record_later_test(&mut certificate, result, now());
+    if !must_store {
+        return;
+    }
+    let request = ControlRequest::PutCertificate {
+        certificate: Box::new(certificate),
+    };
+    if let Err(error) = manager.call(request).await {
+        tracing::debug!(host, %error, "failed to store the result of a challenge's test");
+    }
 }
 
 /// Ends the wait of the hosts' certificates, as far as the CA's rate limit allows. Returns a name and the time of the
@@ -235,7 +239,8 @@ async fn obtain(job: &mut Job<'_>) {
 /// # Errors
 /// Fails with a message for the user.
 pub async fn swarm_ca(manager: &ManagerHandle, tables: crate::Tables) -> Result<String, String> {
-    let certificate = starting_point(&tables, &CertificateSubject::SwarmCa, "");
+    let no_acme_issuer = "";
+    let certificate = starting_point(&tables, &CertificateSubject::SwarmCa, no_acme_issuer);
     let mut job = Job {
         manager,
         tables,

@@ -53,7 +53,7 @@ pub(crate) struct Driver {
     pub(crate) log: Box<dyn LogStore>,
     pub(crate) peers: Peers,
     pub(crate) plugins: Plugins,
-    /// The run of the floating command that the control plane is waiting for.
+    /// The run of the user's command in `shoal.floating.command` that the control plane is waiting for.
     pub(crate) floating_command: watch::Sender<WantedRun>,
     /// The update of the DNS address records that the control plane is waiting for.
     pub(crate) address_records: watch::Sender<WantedRun>,
@@ -341,7 +341,8 @@ impl Driver {
             view.voters = voters;
             has_changed
         });
-        if std::mem::take(&mut self.state.swarm_info_changed) {
+        if self.state.swarm_info_changed {
+            self.state.swarm_info_changed = false;
             self.publish_swarm_info();
         }
         // Reply last, so that a caller can observe the effect of its request in everything that this manager publishes.

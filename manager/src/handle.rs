@@ -480,13 +480,13 @@ impl ManagerHandle {
         F: Fn(LeaderLocation, Duration) -> Fut,
         Fut: Future<Output = Attempt<T>>,
     {
-        let until = Instant::now() + REQUEST_TIMEOUT;
+        let request_deadline = Instant::now() + REQUEST_TIMEOUT;
         let mut leadership = self.0.leadership.clone();
         // Set once an attempt has ended without a reply, and so may have taken effect.
         let mut lost = false;
         let mut leaderless_since = None;
         loop {
-            let remaining = until.saturating_duration_since(Instant::now());
+            let remaining = request_deadline.saturating_duration_since(Instant::now());
             let leader = match &*leadership.borrow_and_update() {
                 Leadership::Leader => Some(LeaderLocation::Local),
                 Leadership::Follower { leader: Some(leader) } => Some(LeaderLocation::Remote(leader.address.clone())),
@@ -529,7 +529,10 @@ impl ManagerHandle {
                     lost,
                 });
             }
-            let deadline = leaderless_since.map_or(until, |since| until.min(since + LEADER_WAIT));
+            let deadline = match leaderless_since {
+                Some(since) => request_deadline.min(since + LEADER_WAIT),
+                None => request_deadline,
+            };
             if Instant::now() + CALL_RETRY >= deadline {
                 return Err(RequestFailure { error, lost });
             }

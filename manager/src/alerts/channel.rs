@@ -107,14 +107,20 @@ fn kind_of(url: &Url) -> ChannelKind {
         host.strip_suffix(domain)
             .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     };
+    if is_smtp(url) {
+        return ChannelKind::Email;
+    }
+    if is_under("discord.com") || is_under("discordapp.com") {
+        return ChannelKind::Discord;
+    }
+    if is_under("logic.azure.com") || is_under("api.powerplatform.com") {
+        return ChannelKind::Teams;
+    }
     match host {
-        _ if is_smtp(url) => ChannelKind::Email,
         "hooks.slack.com" | "hooks.slack-gov.com" => ChannelKind::Slack,
         "api.telegram.org" => ChannelKind::Telegram,
         "ntfy.sh" => ChannelKind::Ntfy,
         "events.pagerduty.com" | "events.eu.pagerduty.com" => ChannelKind::PagerDuty,
-        _ if is_under("discord.com") || is_under("discordapp.com") => ChannelKind::Discord,
-        _ if is_under("logic.azure.com") || is_under("api.powerplatform.com") => ChannelKind::Teams,
         _ => ChannelKind::Webhook,
     }
 }

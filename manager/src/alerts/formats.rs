@@ -200,11 +200,14 @@ fn webhook(message: &Message, item: &Item) -> Value {
         fix,
         caused_by: _,
     } = &item.problem;
-    let kind = match item.resolution() {
-        _ if message.purpose == Purpose::Test => "test",
-        None if rule.is_event() => "event",
-        None => "problem.started",
-        Some(_) => "problem.ended",
+    let kind = if message.purpose == Purpose::Test {
+        "test"
+    } else if item.resolution().is_some() {
+        "problem.ended"
+    } else if rule.is_event() {
+        "event"
+    } else {
+        "problem.started"
     };
     json!({
         "type": kind,

@@ -246,7 +246,9 @@ fn lifetime(now: Timestamp, life: Duration) -> Result<(OffsetDateTime, OffsetDat
     let now = i128::from(now.0);
     // A duration always fits. The fallback only has to keep the sum below from overflowing.
     let life = i128::try_from(life.as_nanos()).unwrap_or(i128::MAX / 2);
-    Ok((at(now - CERTIFICATE_BACKDATE.as_nanos() as i128)?, at(now + life)?))
+    let not_before = at(now - CERTIFICATE_BACKDATE.as_nanos() as i128)?;
+    let not_after = at(now + life)?;
+    Ok((not_before, not_after))
 }
 
 /// Returns a random 127-bit serial number, which is always positive in DER and practically unique.

@@ -133,7 +133,9 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
             });
         }
     }
-    let request = for_host(host)?.serialize_request(&KeyPair::from_pem(&key.0)?)?;
+    let parameters = for_host(host)?;
+    let key_pair = KeyPair::from_pem(&key.0)?;
+    let request = parameters.serialize_request(&key_pair)?;
     let chain = match finish(&mut order, kind, request.der()).await {
         Ok(chain) => chain,
         Err(error) if order.state().status == OrderStatus::Invalid => {
@@ -245,7 +247,8 @@ async fn challenge_error(account: &Account, url: &str) -> Option<String> {
 
 /// Returns the identifier by which the CA knows the issued certificate (RFC 9773).
 fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static>> {
-    let leaf = CertificateDer::from_pem_slice(certificate.issued.as_ref()?.public.as_bytes()).ok()?;
+    let issued = certificate.issued.as_ref()?;
+    let leaf = CertificateDer::from_pem_slice(issued.public.as_bytes()).ok()?;
     CertificateIdentifier::try_from(&leaf)
         .ok()
         .map(CertificateIdentifier::into_owned)
@@ -261,7 +264,8 @@ pub(super) async fn check_renewal(job: &mut Job<'_>) {
     let certificate = &mut job.certificate;
     match account.renewal_info(&id).await {
         Ok((info, pause)) => {
-            let [start, end] = [info.suggested_window.start, info.suggested_window.end].map(timestamp);
+            let start = timestamp(info.suggested_window.start);
+            let end = timestamp(info.suggested_window.end);
             let chosen = start + end.since(start).mul_f64(rand::random());
             // A window that is always in the past must not cause one order after another. A renewal that moves into the
             // past therefore waits for a pause after the last order, unless it was due sooner anyway.

@@ -151,19 +151,7 @@ impl Services {
             expiry,
         };
         let now = wall_clock();
-        let certificate_pem = signer
-            .sign(request_pem, &issuance, now)
-            .await
-            .map_err(|error| match error {
-                SigningError::Ca(
-                    error @ CaError::Read {
-                        what: "certificate request",
-                        ..
-                    },
-                ) => Status::invalid_argument(format!("{error}")),
-                SigningError::Ca(error) => Status::internal(format!("{error}")),
-                error => Status::unavailable(shoal_fs::chain(&error)),
-            })?;
+        let certificate_pem = signer.sign(request_pem, &issuance, now).await.map_err(signing_status)?;
         let unlock_key = if role == Role::Manager {
             cluster.unlock_key.as_ref()
         } else {
@@ -183,6 +171,20 @@ impl Services {
     fn cluster_settings(&self) -> Result<std::sync::Arc<Cluster>, Status> {
         let cluster = self.manager.view().cluster.clone();
         cluster.ok_or_else(|| Status::unavailable("this manager has not caught up with the others yet; try again"))
+    }
+}
+
+/// Converts a signing error to a status. Only an unreadable CSR is the caller's fault.
+fn signing_status(error: SigningError) -> Status {
+    let SigningError::Ca(cause) = &error else {
+        return Status::unavailable(shoal_fs::chain(&error));
+    };
+    match cause {
+        CaError::Read {
+            what: "certificate request",
+            ..
+        } => Status::invalid_argument(cause.to_string()),
+        _ => Status::internal(cause.to_string()),
     }
 }
 

@@ -115,41 +115,49 @@ impl Session {
         let mut skew = Skew::default();
         loop {
             tokio::select! {
-                event = queue.recv() => match event {
-                    Some(SessionEvent::SwarmInfo(info)) => {
+                event = queue.recv() => {
+                    let Some(event) = event else {
+                        let text = "the session was closed because the manager stopped, or the node stopped reading it";
+                        return Err(Status::resource_exhausted(text).into());
+                    };
+                    if let SessionEvent::SwarmInfo(info) = &event {
                         heartbeat = info.heartbeat;
-                        self.send(cluster_frame(info)).await?;
                     }
-                    Some(SessionEvent::Logs(wanted)) => self.send(ManagerKind::Logs(wanted)).await?,
-                    Some(SessionEvent::Renewed(lease)) => self.send(ManagerKind::Renewed(Renewed { lease })).await?,
-                    Some(SessionEvent::Assign(diff)) => {
-                        let diff = encode(&*diff).map_err(|_| Status::internal("failed to encode the assignments"))?;
-                        self.send(ManagerKind::Assignments(Assignments { diff: diff.into() })).await?;
-                    }
-                    Some(SessionEvent::ImagePlan(plan)) => {
-                        let plan = encode(&plan).map_err(|_| Status::internal("failed to encode the image plan"))?;
-                        self.send(ManagerKind::ImagePlan(ImagePlan { plan: plan.into() })).await?;
-                    }
-                    Some(SessionEvent::Close(reason)) => return Err(self.close_status(reason).into()),
-                    None => return Err(Status::resource_exhausted("the session was closed because the manager stopped, or the node stopped reading it").into()),
-                },
-                frame = stream.message() => match frame {
-                    Ok(Some(WorkerFrame { kind: Some(kind) })) => {
-                        if let WorkerKind::Heartbeat(beat) = &kind
-                            && let Some(ahead_ms) = skew.observe(beat, wall_clock())
-                        {
-                            let node = self.node;
-                            let session = self.id;
-                            self.send_to_driver(Message::Inputs(vec![Input::Clock { node, session, ahead_ms }])).await?;
-                        }
-                        self.handle_frame(kind, heartbeat).await?;
-                    }
-                    Ok(Some(WorkerFrame { kind: None })) => {
+                    let frame = self.event_frame(event)?;
+                    self.send(frame).await?;
+                }
+                received = stream.message() => {
+                    let Ok(Some(frame)) = received else { return Ok(()) };
+                    let Some(kind) = frame.kind else {
                         return Err(Status::invalid_argument("unknown frame kind").into());
+                    };
+                    if let WorkerKind::Heartbeat(beat) = &kind
+                        && let Some(ahead_ms) = skew.observe(beat, wall_clock())
+                    {
+                        let clock = Input::Clock { node: self.node, session: self.id, ahead_ms };
+                        self.send_to_driver(Message::Inputs(vec![clock])).await?;
                     }
-                    Ok(None) | Err(_) => return Ok(()),
-                },
+                    self.handle_frame(kind, heartbeat).await?;
+                }
             }
+        }
+    }
+
+    /// Converts an event from the driver to a frame for the worker. An error ends the session with that status.
+    fn event_frame(&self, event: SessionEvent) -> Result<ManagerKind, Status> {
+        match event {
+            SessionEvent::SwarmInfo(info) => Ok(cluster_frame(info)),
+            SessionEvent::Logs(wanted) => Ok(ManagerKind::Logs(wanted)),
+            SessionEvent::Renewed(lease) => Ok(ManagerKind::Renewed(Renewed { lease })),
+            SessionEvent::Assign(diff) => {
+                let diff = encode(&*diff).map_err(|_| Status::internal("failed to encode the assignments"))?;
+                Ok(ManagerKind::Assignments(Assignments { diff: diff.into() }))
+            }
+            SessionEvent::ImagePlan(plan) => {
+                let plan = encode(&plan).map_err(|_| Status::internal("failed to encode the image plan"))?;
+                Ok(ManagerKind::ImagePlan(ImagePlan { plan: plan.into() }))
+            }
+            SessionEvent::Close(reason) => Err(self.close_status(reason)),
         }
     }
 

@@ -5,6 +5,7 @@
 //!
 //! The target is the service or task whose logs are read. A publication is one stream of lines from one node. After an
 //! interruption, the node is asked to resume where it stopped. A node's archive holds the logs of its removed tasks.
+//! The [`Merge`] buffers the lines of all nodes to put them in time order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

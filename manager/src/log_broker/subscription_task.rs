@@ -1,4 +1,6 @@
 //! The actor for one log subscription, which performs the actions that its [`SubscriptionState`] returns.
+//!
+//! A subscription serves one client, the *subscriber*, that reads the logs of one service or task, the *target*.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

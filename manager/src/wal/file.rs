@@ -202,6 +202,7 @@ impl FileLog {
         self.retire_snapshots_before(self.snapshot_index)
     }
 
+    /// Retires the snapshots before `index`, except for the newest `old_snapshots_kept` of them.
     fn retire_snapshots_before(&self, index: u64) -> Result<(), LogError> {
         let old: Vec<u64> = list(&self.directory)?
             .snapshots
@@ -251,9 +252,9 @@ impl FileLog {
         }
         let mut obsolete = Vec::new();
         while let Some(segment) = self.finished.pop_front_if(|segment| segment.highest <= through) {
-            obsolete.push(segment.path.with_extension("tmp"));
-            fs::rename(&segment.path, segment.path.with_extension("tmp"))
-                .map_err(LogError::io("rename", &segment.path))?;
+            let renamed = segment.path.with_extension("tmp");
+            fs::rename(&segment.path, &renamed).map_err(LogError::io("rename", &segment.path))?;
+            obsolete.push(renamed);
         }
         remove_in_background(obsolete);
         Ok(())
@@ -266,7 +267,8 @@ impl FileLog {
         }
         for index in list(&self.directory)?.snapshots {
             let path = snapshot_path(&self.directory, index);
-            snapshot::write(&path, self.keys.current(), &snapshot::read(&path, &self.keys)?)?;
+            let record = snapshot::read(&path, &self.keys)?;
+            snapshot::write(&path, self.keys.current(), &record)?;
         }
         remove(&snapshot::retired_path(&self.directory))?;
         sync_directory(&self.directory)

@@ -257,12 +257,12 @@ fn encrypt_frame(key: &FileKey, number: u64, record: &Record, path: &Path) -> Re
     record.write(&mut frame);
     key.encrypt(number, &mut frame, FRAME_HEADER_BYTES)
         .map_err(|_| LogError::Key { path: path.to_owned() })?;
-    let body = u32::try_from(frame.len() - FRAME_HEADER_BYTES)
+    let body_length = u32::try_from(frame.len() - FRAME_HEADER_BYTES)
         .map_err(|_| std::io::Error::new(std::io::ErrorKind::FileTooLarge, "a record holds at most 4 GiB"))
         .map_err(LogError::io("write", path))?;
     frame[..4].copy_from_slice(FRAME_MAGIC);
-    frame[4..8].copy_from_slice(&body.to_le_bytes());
-    let checksum = frame_checksum(body, &frame[FRAME_HEADER_BYTES..]);
+    frame[4..8].copy_from_slice(&body_length.to_le_bytes());
+    let checksum = frame_checksum(body_length, &frame[FRAME_HEADER_BYTES..]);
     frame[8..FRAME_HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
     Ok(frame)
 }
@@ -304,13 +304,13 @@ fn header_salt(bytes: &[u8]) -> Option<[u8; SALT_BYTES]> {
 
 /// Returns the body of the frame at `offset`, if the frame is valid.
 fn frame_at(bytes: &[u8], offset: usize) -> Option<&[u8]> {
-    let rest = bytes.get(offset..)?;
-    if !rest.starts_with(FRAME_MAGIC) {
-        return None;
-    }
-    let length = u32::from_le_bytes(rest.get(4..8)?.try_into().ok()?);
-    let checksum = u32::from_le_bytes(rest.get(8..FRAME_HEADER_BYTES)?.try_into().ok()?);
-    let body = rest.get(FRAME_HEADER_BYTES..)?.get(..length as usize)?;
+    let frame = bytes.get(offset..)?;
+    let after_magic = frame.strip_prefix(FRAME_MAGIC)?;
+    let (length, after_length) = after_magic.split_first_chunk::<4>()?;
+    let (checksum, after_header) = after_length.split_first_chunk::<4>()?;
+    let length = u32::from_le_bytes(*length);
+    let checksum = u32::from_le_bytes(*checksum);
+    let body = after_header.get(..length as usize)?;
     (body.len() >= TAG_BYTES && frame_checksum(length, body) == checksum).then_some(body)
 }
 
