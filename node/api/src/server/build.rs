@@ -76,10 +76,12 @@ fn query(params: &Params, headers: &HeaderMap) -> Result<BuildQuery, ApiError> {
     let number = |name| params.number(name).map(Option::unwrap_or_default);
     // The client sends null for `--build-arg NAME` if its environment lacks the variable. The default then applies.
     let args: BTreeMap<String, Option<String>> = json(params, "buildargs")?;
-    let client = match params.text("version") {
-        _ if params.flag("shoal.client") => BuildClient::Shoal,
-        "2" => BuildClient::BuildKit,
-        _ => BuildClient::Classic,
+    let client = if params.flag("shoal.client") {
+        BuildClient::Shoal
+    } else if params.text("version") == "2" {
+        BuildClient::BuildKit
+    } else {
+        BuildClient::Classic
     };
     let outputs: Vec<Output> = json(params, "outputs")?;
     let has_buildkit_session = client == BuildClient::BuildKit && !params.text("session").is_empty();

@@ -39,17 +39,18 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
     };
     let feed = app.backend.system.events(since).await?;
 
+    let wants_past = since.is_some();
     let past: Vec<_> = feed
         .past
         .into_iter()
-        .filter(|event| since.is_some() && within(event, since, until))
+        .filter(|event| wants_past && within(event, since, until))
         .collect();
     let live = match until {
         None => Either::Left(feed.live),
         Some(until) => Either::Right(live_until(feed.live, until)),
     };
     let caller = Caller::current();
-    // For a client of its read-only socket, a worker adds the swarm's events, which it gets from a manager.
+    // A task that uses the read-only API socket also gets the swarm's events. A worker fetches them from a manager.
     let needs_manager = caller.kind == CallerKind::Task && wants_swarm(&filters);
     let manager = if needs_manager {
         app.backend.access.manager()
@@ -101,7 +102,8 @@ async fn manager_lines(
     if !response.status().is_success() {
         return Err(lost);
     }
-    let end = futures_util::stream::iter(is_endless.then(|| Err(lost.clone())));
+    let final_error = if is_endless { Some(Err(lost.clone())) } else { None };
+    let end = futures_util::stream::iter(final_error);
     let lines = FramedRead::new(
         body_reader(response),
         LinesCodec::new_with_max_length(NODE_RESPONSE_BYTES_MAX),

@@ -30,6 +30,7 @@ pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathPara
     // Only the node that the client is connected to writes the audit entry, so that a relayed request has just one.
     let is_from_client = app.origin == Origin::Client;
     let is_audited = is_from_client && endpoint.is_audited();
+    // `pace` delays or refuses a caller who would add entries too quickly.
     if is_audited && let Err(error) = app.backend.audit.pace(&caller).await {
         return reject(&app, request, error).into_response();
     }
@@ -98,18 +99,16 @@ async fn serve(
         );
         app.backend.audit.record(caller, entry);
     }
-    match located {
-        Ok(Destination {
-            caller,
-            relay: Some(relay),
-        }) => caller.scope(Box::pin(relay.run(app, request))).await,
-        Ok(Destination { caller, relay: None }) => {
-            let path = path.iter().map(|(_, value)| value.to_owned()).collect();
-            let call = Call::new(request, path, document);
-            caller.scope((endpoint.handler)(app, &call)).await
-        }
-        Err(error) => Err(reject(app, request, error)),
+    let Destination { caller, relay } = match located {
+        Ok(destination) => destination,
+        Err(error) => return Err(reject(app, request, error)),
+    };
+    if let Some(relay) = relay {
+        return caller.scope(Box::pin(relay.run(app, request))).await;
     }
+    let path = path.iter().map(|(_, value)| value.to_owned()).collect();
+    let call = Call::new(request, path, document);
+    caller.scope((endpoint.handler)(app, &call)).await
 }
 
 /// Checks that the endpoint is open to this kind of connection, and that the caller has its right.
@@ -241,12 +240,8 @@ async fn locate(
 /// by its full ID, or an exec in one.
 async fn container_of(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<String, ApiError> {
     let is_exec = matches!(endpoint.target, Target::Exec(_));
-    let missing = || {
-        ApiError::not_found(format!(
-            "No such {}: {object}",
-            if is_exec { "exec instance" } else { "container" }
-        ))
-    };
+    let noun = if is_exec { "exec instance" } else { "container" };
+    let missing = || ApiError::not_found(format!("No such {noun}: {object}"));
     // No right is checked for an administrator who is connected to this node, so an exec's container is not looked up.
     let is_direct_admin = app.origin == Origin::Client && caller.is_admin();
     let container = if !is_exec || is_direct_admin {

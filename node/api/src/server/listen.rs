@@ -121,20 +121,21 @@ impl ListenAddress {
     /// # Errors
     /// Fails if `socket` is not such a socket.
     pub fn adopt(&self, socket: OwnedFd, access: &ListenAccess) -> Result<Listener, ListenError> {
-        let attempt = || -> io::Result<Listener> {
-            // Listen again, so that clients see this process as the server: SO_PEERCRED names the last process that
-            // called listen(2).
-            listen(&socket, Backlog::MAXCONN)?;
-            if let Self::Unix(_) = self {
-                let listener = std::os::unix::net::UnixListener::from(socket);
-                listener.set_nonblocking(true)?;
-                return UnixListener::from_std(listener).map(Listener::Unix);
-            }
-            let listener = std::net::TcpListener::from(socket);
+        self.listen_again(socket, access).map_err(self.failed("listen on"))
+    }
+
+    fn listen_again(&self, socket: OwnedFd, access: &ListenAccess) -> io::Result<Listener> {
+        // Listen again, so that clients see this process as the server: SO_PEERCRED names the last process that
+        // called listen(2).
+        listen(&socket, Backlog::MAXCONN)?;
+        if let Self::Unix(_) = self {
+            let listener = std::os::unix::net::UnixListener::from(socket);
             listener.set_nonblocking(true)?;
-            Ok(Listener::Tcp(TcpListener::from_std(listener)?, access.tls.clone()))
-        };
-        attempt().map_err(self.failed("listen on"))
+            return UnixListener::from_std(listener).map(Listener::Unix);
+        }
+        let listener = std::net::TcpListener::from(socket);
+        listener.set_nonblocking(true)?;
+        Ok(Listener::Tcp(TcpListener::from_std(listener)?, access.tls.clone()))
     }
 
     /// Lets only the owner and `group` connect to a Unix socket. `None` means the daemon's own group.
@@ -152,11 +153,17 @@ impl ListenAddress {
     /// Returns whether both addresses name the same socket, as `/var/run/shoal.sock` and `/run/shoal.sock` do.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
-        let canonical = |address: &Self| match address {
-            Self::Unix(path) => Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)),
-            Self::Tcp(_) | Self::Activated(_) => None,
-        };
-        self == other || canonical(self).is_some_and(|path| canonical(other) == Some(path))
+        self == other
+            || self
+                .canonical_path()
+                .is_some_and(|path| other.canonical_path() == Some(path))
+    }
+
+    /// Returns the path of a Unix socket with the symlinks in its directory resolved. The socket need not exist.
+    fn canonical_path(&self) -> Option<PathBuf> {
+        let Self::Unix(path) = self else { return None };
+        let directory = path.parent()?.canonicalize().ok()?;
+        Some(directory.join(path.file_name()?))
     }
 
     fn failed(&self, step: &'static str) -> impl FnOnce(io::Error) -> ListenError {

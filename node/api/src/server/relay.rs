@@ -63,38 +63,36 @@ struct NamedTask {
 impl Relay {
     /// Finds the node of the container or exec that `reference` names. Returns `None` if the request is for this node.
     pub(super) async fn find(app: &App, endpoint: &Endpoint, reference: &str) -> Result<Option<Self>, ApiError> {
-        Ok(match endpoint.target {
-            Target::Container(action) => app.backend.remote.locate_container(reference).await?.map(|container| {
-                let path = Some(endpoint.path.replace("{id}", &container.id));
-                let named_task = match container.named_task {
-                    Some(task) if action == Exchange::Inspect => Some(NamedTask {
-                        name: reference.to_owned(),
-                        task,
-                    }),
-                    Some(_) | None => None,
+        match endpoint.target {
+            Target::Container(action) => {
+                let Some(container) = app.backend.remote.locate_container(reference).await? else {
+                    return Ok(None);
                 };
-                Self {
-                    node: container.node,
-                    path,
-                    action,
-                    exec: None,
-                    id: container.id,
-                    named_task,
+                let mut relay = Self::to_node(container.node, action);
+                relay.path = Some(endpoint.path.replace("{id}", &container.id));
+                relay.id = container.id;
+                if action == Exchange::Inspect
+                    && let Some(task) = container.named_task
+                {
+                    let name = reference.to_owned();
+                    relay.named_task = Some(NamedTask { name, task });
                 }
-            }),
-            Target::Exec(action) => app.remote_execs.get(reference).map(|exec| Self {
-                node: Arc::clone(&exec.node),
-                path: None,
-                action,
-                exec: Some(exec),
-                id: reference.to_owned(),
-                named_task: None,
-            }),
-            _ => None,
-        })
+                Ok(Some(relay))
+            }
+            Target::Exec(action) => {
+                let Some(exec) = app.remote_execs.get(reference) else {
+                    return Ok(None);
+                };
+                let mut relay = Self::to_node(Arc::clone(&exec.node), action);
+                relay.exec = Some(exec);
+                relay.id = reference.to_owned();
+                Ok(Some(relay))
+            }
+            _ => Ok(None),
+        }
     }
 
-    /// Creates a relay to a known node, for a request that names no container.
+    /// Creates a relay to a known node, without a container or an exec.
     pub(super) fn to_node(node: Arc<dyn RemoteNode>, action: Exchange) -> Self {
         Self {
             node,
@@ -184,7 +182,8 @@ impl Relay {
                 respond(logs::body(lines, is_framed, &app.shutdown))
             }
             (Exchange::Stats, StatusCode::OK) => {
-                let samples = self.output(body_reader(response), false);
+                let has_frames = false;
+                let samples = self.output(body_reader(response), has_frames);
                 respond(response::body(response::until_shutdown(samples, &app.shutdown)))
             }
             _ => respond(Body::new(response.into_body())),

@@ -34,7 +34,7 @@ pub(super) struct Session {
     pub(super) framed: bool,
     /// `None` unless the process has a terminal.
     pub(super) detach_keys: Option<DetachKeys>,
-    /// `None` unless the process is a container's.
+    /// Records whether the client got all of the output. `None` unless the process is a container's.
     pub(super) delivery: Option<Delivery>,
 }
 

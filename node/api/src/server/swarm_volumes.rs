@@ -76,10 +76,11 @@ pub(super) async fn remove_of_stack(app: &App, call: &Call) -> HandlerResult {
         return Err(ApiError::forbidden(Right::Deploy.refusal(&caller.name, &object)));
     }
     let reference = node_of_copy(call)?;
+    let measure_sizes = false;
     let list = app
         .backend
         .swarm_usage
-        .swarm_volumes(vec![reference.to_owned()], false)
+        .swarm_volumes(vec![reference.to_owned()], measure_sizes)
         .await?;
     let node = list.nodes.into_iter().next().unwrap_or_default();
     let Some(volume) = node.volumes.iter().find(|volume| volume.name == name) else {

@@ -11,8 +11,8 @@ use crate::limits::STATS_INTERVAL;
 use crate::types::{BuildCachePruneResponse, ContainerStats, Timestamp};
 use crate::{ApiError, BuildCachePruneQuery, DiskUsageQuery, ErrorKind};
 
-/// Without `stream`, returns one sample, which includes the previous CPU reading unless `one-shot` is set. Otherwise
-/// streams samples until the container is removed.
+/// Streams samples until the container is removed. With `stream=false`, returns one sample instead, which includes the
+/// previous CPU reading unless `one-shot` is set.
 pub(super) async fn stats(app: &App, call: &Call) -> HandlerResult {
     let first = app.backend.usage.container_stats(call.object()).await?;
     // A container that is not running has no time of reading.
@@ -109,6 +109,15 @@ pub(super) async fn prune_volumes(app: &App, call: &Call) -> HandlerResult {
     response::json(&app.backend.usage.prune_volumes(query, all).await?)
 }
 
+fn parse_cache_until(text: &str) -> Result<Timestamp, ApiError> {
+    let now = Timestamp(time::OffsetDateTime::now_utc());
+    parse_time(text, now).ok_or_else(|| {
+        ApiError::invalid_parameter(format!(
+            r#""until" filter expects a duration (e.g., '24h') or a timestamp, but got {text:?}"#
+        ))
+    })
+}
+
 /// Prunes the build cache. `unused-for` is an older name for the filter `until`, and `keep-storage` for the parameter
 /// `reserved-space`.
 pub(super) async fn prune_build_cache(app: &App, call: &Call) -> HandlerResult {
@@ -129,22 +138,13 @@ pub(super) async fn prune_build_cache(app: &App, call: &Call) -> HandlerResult {
             "filters expect only one value, but {key} has several"
         )));
     }
-    let until = filters
-        .values("until")
-        .chain(filters.values("unused-for"))
-        .next()
-        .map(|text| {
-            parse_time(text, Timestamp(time::OffsetDateTime::now_utc())).ok_or_else(|| {
-                ApiError::invalid_parameter(format!(
-                    r#""until" filter expects a duration (e.g., '24h') or a timestamp, but got {text:?}"#
-                ))
-            })
-        });
+    let until_text = filters.values("until").chain(filters.values("unused-for")).next();
+    let until = until_text.map(parse_cache_until).transpose()?;
     let bytes = |name| call.params.number::<u64>(name).map(Option::unwrap_or_default);
     let fields = FIELDS.into_iter().filter(|key| filters.contains(key));
     let query = BuildCachePruneQuery {
         all: call.params.flag("all"),
-        until: until.transpose()?,
+        until,
         // Each of these keys has at most one value, as checked above.
         filters: fields
             .map(|key| (key.to_owned(), filters.values(key).collect()))

@@ -74,16 +74,11 @@ impl Filters {
     /// Serializes the filters in the map form.
     #[must_use]
     pub fn to_json(&self) -> String {
-        let object: BTreeMap<&str, BTreeMap<&str, bool>> = self
-            .0
-            .iter()
-            .map(|(key, values)| {
-                (
-                    key.as_str(),
-                    values.iter().map(|value| (value.as_str(), true)).collect(),
-                )
-            })
-            .collect();
+        let mut object: BTreeMap<&str, BTreeMap<&str, bool>> = BTreeMap::new();
+        for (key, values) in &self.0 {
+            let value_set = values.iter().map(|value| (value.as_str(), true)).collect();
+            object.insert(key, value_set);
+        }
         serde_json::json!(object).to_string()
     }
 
