@@ -82,6 +82,7 @@ impl AuditFiles {
         }
         let rested_at = self.rested_at.entry(key).or_insert(now);
         let next_rested_at = now.max(*rested_at) + interval;
+        // The first `burst` requests after a rest need not wait.
         let wait = (next_rested_at - now).saturating_sub(interval * burst);
         if wait > PACE_WAIT_MAX {
             return None;
@@ -96,7 +97,8 @@ impl AuditFiles {
         // A long entry takes further tokens from the caller's bucket, so that the limit also bounds the bytes.
         if let Some(rested_at) = self.rested_at.get_mut(&caller.name) {
             let length = serde_json::to_vec(&entry).map_or(0, |line| line.len());
-            *rested_at += AUDIT_PACE.interval * (length / AUDIT_ENTRY_BYTES) as u32;
+            let extra_tokens = (length / AUDIT_ENTRY_BYTES) as u32;
+            *rested_at += AUDIT_PACE.interval * extra_tokens;
         }
         let file = file_for(caller, &entry);
         self.failure = self.write(file, &entry).err().map(|error| error.to_string());

@@ -69,15 +69,15 @@ impl AccessBackend for Access {
                 .as_ref()
                 .is_none_or(|view| view.record.id == container_id(task.id))
         });
-        let task = task.ok_or_else(|| match local {
-            Some(_) => ApiError::forbidden(Right::Administer.refusal(
-                &caller.name,
-                &format!(
-                    "container {reference:?}, which is not a task's name or at least 12 digits of its container's ID"
-                ),
-            )),
-            None => ApiError::no_such_container(reference),
-        })?;
+        let Some(task) = task else {
+            if local.is_none() {
+                return Err(ApiError::no_such_container(reference));
+            }
+            let object = format!(
+                "container {reference:?}, which is not a task's name or at least 12 digits of its container's ID"
+            );
+            return Err(ApiError::forbidden(Right::Administer.refusal(&caller.name, &object)));
+        };
         Caller::note(|entry| entry.object = task.name());
         let confinement = authorize_task(&tables, &caller.name, &caller.rights, right, task).map_err(to_api_error)?;
         let node = task.node.and_then(|node| tables.node(node));
@@ -174,19 +174,16 @@ impl Access {
     fn task_of_process(&self, pid: i32) -> Option<String> {
         let pid_namespace = |pid: i32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
         let wanted = pid_namespace(pid)?;
-        let has_process = |state: &RunState| {
-            let RunState::Running { pid: init_pid, .. } = state else {
-                return false;
-            };
-            pid_namespace(*init_pid).as_ref() == Some(&wanted)
-        };
-        let view = self
-            .worker
-            .containers()
-            .list()
-            .into_iter()
-            .find(|view| !label(&view.record, API).is_empty() && has_process(&view.state))?;
-        Some(view.record.name.clone())
+        for view in self.worker.containers().list() {
+            let has_api_socket = !label(&view.record, API).is_empty();
+            if has_api_socket
+                && let RunState::Running { pid: init_pid, .. } = &view.state
+                && pid_namespace(*init_pid).as_ref() == Some(&wanted)
+            {
+                return Some(view.record.name.clone());
+            }
+        }
+        None
     }
 
     /// Finds the user of a client certificate, or fails with the reason for refusing it. A connection keeps the rights
@@ -230,13 +227,10 @@ impl Access {
                 }
             }
         };
+        let changed_or_expired = tokio::time::timeout(expires.since(now()), rights_changed);
         Ok(Identity {
             caller,
-            revoked: Some(
-                tokio::time::timeout(expires.since(now()), rights_changed)
-                    .map(drop)
-                    .boxed(),
-            ),
+            revoked: Some(changed_or_expired.map(drop).boxed()),
         })
     }
 }

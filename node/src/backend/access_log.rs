@@ -24,13 +24,7 @@ pub(super) struct Selector<'a> {
 impl<'a> Selector<'a> {
     pub(super) fn new(name: &'a str, selection: &'a AccessLogSelection) -> Result<Self, ApiError> {
         let invalid = |what, value: &str, fix| ApiError::invalid_parameter(format!("invalid {what} {value:?}: {fix}"));
-        let is_status = |text: &str| {
-            matches!(
-                text.as_bytes(),
-                [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9'] | [b'1'..=b'9', b'x', b'x']
-            )
-        };
-        if let Some(status) = selection.status.iter().find(|status| !is_status(status)) {
+        if let Some(status) = selection.status.iter().find(|status| !is_status_pattern(status)) {
             return Err(invalid(
                 "status",
                 status,
@@ -104,6 +98,14 @@ impl<'a> Selector<'a> {
             || self.name == host
             || Route::wildcard_of(host).is_some_and(|wildcard| wildcard == self.name)
     }
+}
+
+/// Returns whether the text is an HTTP status code such as `404`, or a class such as `5xx`.
+fn is_status_pattern(text: &str) -> bool {
+    matches!(
+        text.as_bytes(),
+        [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9'] | [b'1'..=b'9', b'x', b'x']
+    )
 }
 
 /// Searches this node's log from its end.

@@ -1,4 +1,5 @@
-//! API backend for problems, channels and silences.
+//! API backend for the swarm's problems, the *channels* that receive notifications of them, and the *silences* that
+//! suppress those notifications for a time.
 
 use std::time::Duration;
 

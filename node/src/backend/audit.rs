@@ -1,4 +1,4 @@
-//! API backend for the audit log.
+//! API backend for the audit log. Each node has its own log, and managers also keep copies of each other's entries.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -56,23 +56,9 @@ impl Audit {
         // Asking one group of nodes at a time bounds the memory for their responses.
         for group in nodes.chunks(NODES_ASKED_AT_ONCE) {
             for (node, result) in self.nodes.ask(group.to_vec(), &path, &local, NODE_AUDIT_TIMEOUT).await {
-                let name = node.description.hostname;
+                let name = &node.description.hostname;
                 match result {
-                    Ok(mut node_log) => {
-                        // A worker's entries are attributed to that worker, whichever node they name.
-                        if node.manager.is_none() {
-                            for entry in &mut node_log.entries {
-                                entry.node.clone_from(&name);
-                            }
-                        }
-                        // An entry can arrive both as the original and as a manager's copy.
-                        let known: BTreeSet<_> = log.entries.iter().map(|entry| (entry.time, &entry.node)).collect();
-                        node_log
-                            .entries
-                            .retain(|entry| !known.contains(&(entry.time, &entry.node)));
-                        log.truncated |= node_log.truncated;
-                        merge(&mut log, node_log.entries, query.limit);
-                    }
+                    Ok(node_log) => add_node_log(&mut log, &node, node_log, query.limit),
                     Err(_) if node.description.format_version < FormatVersion::V10 => {
                         log.errors.push(format!("node {name} keeps no audit log: upgrade it"))
                     }
@@ -109,6 +95,23 @@ impl Audit {
             names.join(", ")
         ))
     }
+}
+
+/// Adds one node's entries to `log`, without duplicates, and keeps the latest `limit`.
+fn add_node_log(log: &mut AuditLog, node: &Node, mut node_log: AuditLog, limit: usize) {
+    // A worker's entries are attributed to that worker, whichever node they name.
+    if node.manager.is_none() {
+        for entry in &mut node_log.entries {
+            entry.node.clone_from(&node.description.hostname);
+        }
+    }
+    // An entry can arrive both as the original and as a manager's copy.
+    let known: BTreeSet<_> = log.entries.iter().map(|entry| (entry.time, &entry.node)).collect();
+    node_log
+        .entries
+        .retain(|entry| !known.contains(&(entry.time, &entry.node)));
+    log.truncated |= node_log.truncated;
+    merge(log, node_log.entries, limit);
 }
 
 #[boxed_async]

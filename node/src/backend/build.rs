@@ -50,12 +50,14 @@ impl BuildBackend for Builds {
             self.buildkit.posted().upload(id, archive).await.map_err(build_error)?;
             return Ok(stream::empty().boxed());
         }
-        let tags = query
-            .tags
-            .iter()
-            .filter_map(|tag| new_name(tag, "").transpose())
-            .collect::<Result<Vec<_>, _>>()?;
-        let request = build_request(&query, self.step_template(&query.host_config).await?)?;
+        // Each of these names includes its tag.
+        let no_separate_tag = "";
+        let mut tags: Vec<Reference> = Vec::new();
+        for name in &query.tags {
+            tags.extend(new_name(name, no_separate_tag)?);
+        }
+        let step_template = self.step_template(&query.host_config).await?;
+        let request = build_request(&query, step_template)?;
         let session = match query.client {
             BuildClient::BuildKit if !query.session.is_empty() => {
                 let BuildQuery {

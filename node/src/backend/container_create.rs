@@ -96,10 +96,8 @@ impl Lifecycle {
         // Clients repeat the network mode's network in the endpoint list, along with its settings.
         let other_names = endpoints.keys().map(String::as_str).filter(|name| *name != mode);
         for name in std::iter::once(mode).chain(other_names) {
-            let network = self
-                .networks
-                .attachment_network(if name == "default" { "bridge" } else { name })
-                .await;
+            let reference = if name == "default" { "bridge" } else { name };
+            let network = self.networks.attachment_network(reference).await;
             let network = network.map_err(not_found_is_invalid)?;
             let spec = convert::standalone_endpoint_spec(network, endpoints.get(name).unwrap_or(&default_settings))
                 .map_err(bad_request)?;

@@ -144,25 +144,32 @@ impl Containers {
     /// Applies the `ancestor` filter, which matches the container's image and the parents of that image.
     fn has_ancestor(&self, view: &ContainerView, filters: &Filters) -> bool {
         let record = &view.record;
-        let parent = |id: &String| Some(self.worker.images().inspect(id).ok()?.parent?.to_string());
-        let is_in_lineage = |wanted: String| {
-            let mut seen = BTreeSet::new();
-            for id in successors(Some(record.image_id.clone()), parent) {
-                if id == wanted {
-                    return true;
-                }
-                let is_cycle = !seen.insert(id);
-                if is_cycle {
-                    break;
-                }
-            }
-            false
-        };
         filters.matches("ancestor", |name| {
             name == record.image
                 || record.image.split('@').next() == Some(name)
-                || self.image_id(name).is_some_and(is_in_lineage)
+                || self
+                    .image_id(name)
+                    .is_some_and(|ancestor| self.descends_from(&record.image_id, &ancestor))
         })
+    }
+
+    /// Returns whether the image is the ancestor itself, or has it in its chain of parents.
+    fn descends_from(&self, image_id: &str, ancestor_id: &str) -> bool {
+        let parent_of = |id: &String| {
+            let image = self.worker.images().inspect(id).ok()?;
+            Some(image.parent?.to_string())
+        };
+        let mut seen = BTreeSet::new();
+        for id in successors(Some(image_id.to_owned()), parent_of) {
+            if id == ancestor_id {
+                return true;
+            }
+            let is_cycle = !seen.insert(id);
+            if is_cycle {
+                break;
+            }
+        }
+        false
     }
 
     fn image_id(&self, name: &str) -> Option<String> {
@@ -254,10 +261,10 @@ impl ListFilter<'_> {
         let status = convert::container_status(view);
         let has_exit_code = matches!(&view.state, RunState::Exited(exit) if self.exit_codes.contains(&exit.code));
         let has_volume = |value: &str| {
+            let path = Path::new(value);
             let mut mounts = record.mounts.iter();
             mounts.any(|mount| {
-                mount.volume() == Some(value)
-                    || [mount.source.as_path(), Path::new(&mount.target)].contains(&Path::new(value))
+                mount.volume() == Some(value) || mount.source.as_path() == path || Path::new(&mount.target) == path
             })
         };
         let matches_state = self.includes_stopped || view.is_active();
@@ -310,25 +317,23 @@ struct PortFilter<'a> {
 
 impl<'a> PortFilter<'a> {
     fn parse(filters: &'a Filters, key: &str, default_protocol: Option<&'a str>) -> Result<Vec<Self>, ApiError> {
-        let parse = |text: &'a str| {
+        let mut parsed = Vec::new();
+        for text in filters.values(key) {
             let (range, protocol) = match text.split_once('/') {
                 Some((range, protocol)) => (range, Some(protocol)),
                 None => (text, default_protocol),
             };
             let (first, last) = range.split_once('-').unwrap_or((range, range));
-            match (first.parse(), last.parse()) {
-                (Ok(first), Ok(last)) => Ok(Self {
-                    numbers: first..=last,
-                    protocol,
-                }),
-                _ => Err(invalid_filter(
-                    key,
-                    text,
-                    "a port or a range, such as 53/udp or 8000-8010",
-                )),
-            }
-        };
-        filters.values(key).map(parse).collect()
+            let (Ok(first), Ok(last)) = (first.parse(), last.parse()) else {
+                let expected = "a port or a range, such as 53/udp or 8000-8010";
+                return Err(invalid_filter(key, text, expected));
+            };
+            parsed.push(Self {
+                numbers: first..=last,
+                protocol,
+            });
+        }
+        Ok(parsed)
     }
 
     fn matches(&self, number: u16, protocol: &str) -> bool {

@@ -55,11 +55,13 @@ impl ImageWatch {
                 }
             }
             last_checked.retain(|id, _| watched.contains_key(id));
-            let due = watched.into_values().filter(|(service, interval)| {
-                let is_due = last_checked.get(&service.id).is_none_or(|at| at.elapsed() >= *interval);
-                is_due && !service.is_changing_tasks()
-            });
-            let due: Vec<Service> = due.map(|(service, _)| service).collect();
+            let mut due: Vec<Service> = Vec::new();
+            for (service, interval) in watched.into_values() {
+                let is_due = last_checked.get(&service.id).is_none_or(|at| at.elapsed() >= interval);
+                if is_due && !service.is_changing_tasks() {
+                    due.push(service);
+                }
+            }
             last_checked.extend(due.iter().map(|service| (service.id, Instant::now())));
             let follow = |service: Service| {
                 let control = &control;

@@ -195,10 +195,11 @@ impl ImageBackend for Images {
             archive: archive_digest,
         };
         let image = files.reference();
-        let digest = ImageDigest::of_reference(&image).ok_or_else(|| ApiError::system("the image has no digest"))?;
+        let image_digest =
+            ImageDigest::of_reference(&image).ok_or_else(|| ApiError::system("the image has no digest"))?;
         let request = ControlRequest::FindKeptImage {
             stack: stack.to_owned(),
-            digest,
+            digest: image_digest,
         };
         // The leader says whether the swarm already keeps these files. It also checks the caller's role for the stack.
         let mut present = match self.swarm.control()?.execute(request).await {
@@ -224,9 +225,8 @@ impl Images {
     /// Returns the images that the leader relies on this node to keep.
     pub(super) fn kept_for_swarm(&self) -> BTreeSet<ImageId> {
         let find_image = |name: &String| {
-            self.worker
-                .images()
-                .find_by_digest(Reference::parse(name).ok()?.digest()?)
+            let reference = Reference::parse(name).ok()?;
+            self.worker.images().find_by_digest(reference.digest()?)
         };
         self.worker
             .assignments()
@@ -459,22 +459,18 @@ pub(super) fn delete_item(removed: Removed) -> ImageDeleteItem {
 /// Returns the image's build steps, newest first. Only some steps create a layer.
 fn history(image: &ImageRecord) -> Vec<ImageHistoryItem> {
     let mut sizes = image.layer_sizes.iter();
-    let mut steps: Vec<ImageHistoryItem> = image
-        .history
-        .iter()
-        .map(|step| ImageHistoryItem {
+    let mut steps = Vec::with_capacity(image.history.len());
+    for step in &image.history {
+        let layer_size = if step.empty_layer { None } else { sizes.next() };
+        steps.push(ImageHistoryItem {
             id: "<missing>".to_owned(),
             created: step.created_seconds(),
             created_by: step.created_by.clone(),
-            size: if step.empty_layer {
-                0
-            } else {
-                sizes.next().copied().map_or(0, bytes)
-            },
+            size: layer_size.copied().map_or(0, bytes),
             comment: step.comment.clone(),
             ..ImageHistoryItem::default()
-        })
-        .collect();
+        });
+    }
     steps.reverse();
     steps
 }

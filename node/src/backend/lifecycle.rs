@@ -95,8 +95,8 @@ impl LifecycleBackend for Lifecycle {
         let id = engine.inspect(id).map_err(container_error)?.record.id.clone();
         let mut warnings = Vec::new();
         let change = |current: &ContainerSpec| match convert::updated_spec(current, &update) {
-            Ok((spec, found)) => {
-                warnings = found;
+            Ok((spec, spec_warnings)) => {
+                warnings = spec_warnings;
                 Ok(spec)
             }
             Err(error) if error.is_conflict() => Err(ContainerError::Conflict(format!(
@@ -227,7 +227,8 @@ impl Lifecycle {
     /// Finds one of the container's networks by the name or ID that inspecting the container shows. This also finds a
     /// network that has been removed, from which a stopped container must be disconnected before it can start.
     async fn connected_network(&self, container: &str, reference: &str) -> Option<AttachmentNetwork> {
-        let inspect = self.containers.container_details(container, false).await.ok()?;
+        let with_size = false;
+        let inspect = self.containers.container_details(container, with_size).await.ok()?;
         let wanted = inspect
             .network_settings
             .networks

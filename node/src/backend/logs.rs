@@ -44,7 +44,8 @@ pub(super) async fn logs_of_task(
     query: LogsQuery,
 ) -> Result<LogFeed, ApiError> {
     // A task is searched by its ID, so the archives need no service name.
-    let options = log_options(&query, "");
+    let no_service_name = "";
+    let options = log_options(&query, no_service_name);
     match (control.task(reference).await, reference.parse()) {
         (Ok(task), _) => {
             require_logs(&task.service_name, &task.service_labels)?;
@@ -179,7 +180,9 @@ impl GrepFallback {
         for line in lines {
             if line.stream == LogStream::Warning || self.pattern.matches(&line.text) {
                 kept.push(line);
-            } else if self.has_tail && self.warned.insert(line.node) {
+            } else if self.has_tail && !self.warned.contains(&line.node) {
+                // A line that does not match shows that its node has ignored the pattern.
+                self.warned.insert(line.node);
                 let text = format!(
                     "warning: node {} runs an older release, so only its last lines were searched: upgrade it, or omit --tail\n",
                     line.node
@@ -248,7 +251,8 @@ fn log_options(query: &LogsQuery, service: &str) -> LogOptions {
 /// Converts a client's timestamp, clamping it to the representable range.
 pub(super) fn nanoseconds(time: shoal_api::types::Timestamp) -> Timestamp {
     let nanoseconds = time.unix_nanos();
-    Timestamp(i64::try_from(nanoseconds).unwrap_or(if nanoseconds < 0 { i64::MIN } else { i64::MAX }))
+    let nearest_limit = if nanoseconds < 0 { i64::MIN } else { i64::MAX };
+    Timestamp(i64::try_from(nanoseconds).unwrap_or(nearest_limit))
 }
 
 /// Converts a log line, adding the node, service and task IDs that clients print before it.

@@ -1,4 +1,6 @@
-//! API backend for moves. The managers do not know standalone containers, so it asks the nodes where one is.
+//! API backend for *moves*, which transfer a standalone container or a task to another node together with its volumes.
+//!
+//! The managers do not know standalone containers, so this module asks the nodes where one is.
 
 use futures_util::future::join_all;
 use shoal_api::types::Move;

@@ -45,9 +45,10 @@ impl NetworkBackend for Networks {
                 "failed to create the default bridge"
             );
         }
+        let with_containers = false;
         let mut networks: Vec<NetworkResource> = self
             .predefined()
-            .map(|(name, driver)| self.predefined_network(name, driver, false))
+            .map(|(name, driver)| self.predefined_network(name, driver, with_containers))
             .collect();
         let dangling = filters
             .values("dangling")
@@ -83,7 +84,7 @@ impl NetworkBackend for Networks {
         let local_networks = self.worker.networks().list().into_iter();
         let local_networks =
             local_networks.filter(|view| dangling.is_none_or(|dangling| view.members.is_empty() == dangling));
-        networks.extend(local_networks.map(|view| convert::local_network_resource(view, false)));
+        networks.extend(local_networks.map(|view| convert::local_network_resource(view, with_containers)));
         networks.retain(|network| matches_filters(network, &filters));
         Ok(networks)
     }
@@ -91,6 +92,7 @@ impl NetworkBackend for Networks {
     async fn inspect_network(&self, id: &str, query: NetworkInspectQuery) -> Result<NetworkResource, ApiError> {
         let allows_scope = |scope: &str| query.scope.is_empty() || query.scope == scope;
         if allows_scope("local") {
+            let with_containers = true;
             if let Some((name, driver)) = self.predefined().find(|(name, _)| *name == id) {
                 if name == "bridge" {
                     // The bridge is created now, because clients bind to its gateway address before they start a
@@ -101,10 +103,10 @@ impl NetworkBackend for Networks {
                         .await
                         .map_err(|error| network_error(&error))?;
                 }
-                return Ok(self.predefined_network(name, driver, true));
+                return Ok(self.predefined_network(name, driver, with_containers));
             }
             match self.worker.networks().find(id) {
-                Ok(view) => return Ok(convert::local_network_resource(view, true)),
+                Ok(view) => return Ok(convert::local_network_resource(view, with_containers)),
                 Err(HostNetworkError::NotFound(_)) => {}
                 Err(error) => return Err(network_error(&error)),
             }
@@ -253,17 +255,12 @@ impl Networks {
             return resource;
         }
         let settings = networks.settings();
+        let host_ip = settings.default_host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let mut options = vec![
             ("bridge.default_bridge", true.to_string()),
             ("bridge.enable_icc", settings.inter_container.to_string()),
             ("bridge.enable_ip_masquerade", true.to_string()),
-            (
-                "bridge.host_binding_ipv4",
-                settings
-                    .default_host_ip
-                    .unwrap_or(Ipv4Addr::UNSPECIFIED.into())
-                    .to_string(),
-            ),
+            ("bridge.host_binding_ipv4", host_ip.to_string()),
         ];
         if let Some(mtu) = settings.mtu {
             options.push(("driver.mtu", mtu.to_string()));
@@ -370,7 +367,8 @@ impl Networks {
             if !view.members.is_empty() || view.record.spec.config_only {
                 continue;
             }
-            let resource = convert::local_network_resource(view, false);
+            let with_containers = false;
+            let resource = convert::local_network_resource(view, with_containers);
             if !matches_prune_query(&resource, query) {
                 continue;
             }
@@ -501,16 +499,16 @@ fn matches_prune_query(network: &NetworkResource, query: &PruneQuery) -> bool {
 
 /// Rejects invalid values of the `type` and `dangling` filters.
 fn check_filters(filters: &Filters) -> Result<(), ApiError> {
-    for (key, known) in [
-        ("type", &["custom", "builtin"][..]),
-        ("dangling", &["true", "false", "1", "0"]),
-    ] {
-        if let Some(other) = filters.values(key).find(|value| !known.contains(value)) {
-            let expected = known.join(" or ");
-            return Err(ApiError::invalid_parameter(format!(
-                "invalid filter '{key}={other}': expected {expected}"
-            )));
-        }
+    check_filter_values(filters, "type", &["custom", "builtin"])?;
+    check_filter_values(filters, "dangling", &["true", "false", "1", "0"])
+}
+
+fn check_filter_values(filters: &Filters, key: &str, known: &[&str]) -> Result<(), ApiError> {
+    if let Some(other) = filters.values(key).find(|value| !known.contains(value)) {
+        let expected = known.join(" or ");
+        return Err(ApiError::invalid_parameter(format!(
+            "invalid filter '{key}={other}': expected {expected}"
+        )));
     }
     Ok(())
 }

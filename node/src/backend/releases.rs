@@ -70,15 +70,13 @@ impl ReleaseBackend for Releases {
                 config.name
             )));
         }
-        for (kind, list) in [
-            (SecretOrConfigKind::Secret, secrets),
-            (SecretOrConfigKind::Config, configs),
-        ] {
-            for spec in list {
-                specs
-                    .secrets_and_configs
-                    .push((kind, convert::secret_spec(spec).map_err(bad_request)?));
-            }
+        for secret in secrets {
+            let spec = convert::secret_spec(secret).map_err(bad_request)?;
+            specs.secrets_and_configs.push((SecretOrConfigKind::Secret, spec));
+        }
+        for config in configs {
+            let spec = convert::secret_spec(config).map_err(bad_request)?;
+            specs.secrets_and_configs.push((SecretOrConfigKind::Config, spec));
         }
         let stored_services = self.swarm.control()?.services().await?;
         let mut warnings = Vec::new();
@@ -91,8 +89,12 @@ impl ReleaseBackend for Releases {
             let converted = self.stack_service(service, current).await;
             let (mut spec, pre_start) =
                 converted.map_err(|error| ApiError::new(error.kind, format!("service {name}: {error}")))?;
-            let current = current.map(|current| &current.task.container);
-            warnings.extend(self.images.pin_mounts(&mut spec.task.container, current).await);
+            let current_container = current.map(|current| &current.task.container);
+            warnings.extend(
+                self.images
+                    .pin_mounts(&mut spec.task.container, current_container)
+                    .await,
+            );
             warnings.extend(labels::service_warnings(&spec));
             specs.services.push((spec, pre_start));
         }
@@ -265,7 +267,8 @@ impl Releases {
         let weakened: Vec<String> = changes
             .filter_map(|(before, after)| shoal_manager::backups::warnings::of_change(before, after))
             .collect();
-        let mut revision = convert::api_revision(view, true);
+        let with_changes = true;
+        let mut revision = convert::api_revision(view, with_changes);
         revision.warnings.extend(weakened);
         note_release(&revision, options);
         Ok(revision)

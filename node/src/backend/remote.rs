@@ -132,7 +132,8 @@ impl RemoteNode for AnyManager {
 
     async fn connect(&self) -> Result<Box<dyn UpgradedConnection>, ApiError> {
         let mut attempts = FuturesUnordered::new();
-        for (delay, address) in (0..).map(|index| NEXT_MANAGER_DELAY * index).zip(&self.addresses) {
+        for (index, address) in (0_u32..).zip(&self.addresses) {
+            let delay = NEXT_MANAGER_DELAY * index;
             attempts.push(async move {
                 tokio::time::sleep(delay).await;
                 let connected = self.peers.connect_to_manager(address, DISCOVERY).await;
@@ -173,7 +174,7 @@ impl NodeQueries {
         let mut queries = Vec::new();
         for (node, response) in nodes.iter().zip(&mut responses) {
             let query = async move {
-                *response = Some(if Some(node.id) == this_node {
+                let result = if Some(node.id) == this_node {
                     local(node.id).await.map_err(NodeError::Local)
                 } else if node.status.state == NodeState::Down {
                     Err(NodeError::Unavailable(format!(
@@ -182,7 +183,8 @@ impl NodeQueries {
                     )))
                 } else {
                     shoal_api::get_from_node(&PeerNode::new(&self.peers, node), &path(node.id)).await
-                });
+                };
+                *response = Some(result);
             };
             queries.push(query.boxed());
         }

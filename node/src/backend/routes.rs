@@ -68,7 +68,9 @@ impl RouteBackend for Routes {
     }
 
     async fn route_ca(&self) -> Result<RouteCa, ApiError> {
-        let created = certificates::swarm_ca(self.nodes.swarm.control()?.manager(), self.tables().await?).await;
+        let control = self.nodes.swarm.control()?;
+        let tables = self.tables().await?;
+        let created = certificates::swarm_ca(control.manager(), tables).await;
         Ok(RouteCa {
             certificate: created.map_err(ApiError::unavailable)?,
         })
@@ -160,7 +162,7 @@ impl RouteBackend for Routes {
         let mut logs = Vec::new();
         for (node, result) in self.nodes.ask(nodes, &path, &local, timeout).await {
             let tail = tail_of(node.id);
-            let mut node = proxy_node(node, result.as_ref().err());
+            let mut proxy = proxy_node(node, result.as_ref().err());
             if let Ok(mut log) = result {
                 log.entries
                     .retain(|entry| selector.matches(entry) && access_log::may_see(entry, &tables, &caller));
@@ -168,9 +170,9 @@ impl RouteBackend for Routes {
                 log.entries.drain(..excess);
                 log.missed += excess as u64;
                 log.selected = true;
-                node.log = Some(log);
+                proxy.log = Some(log);
             }
-            logs.push(node);
+            logs.push(proxy);
         }
         Ok(logs)
     }

@@ -98,7 +98,10 @@ impl ServiceBackend for Services {
         } else {
             Defaults::Omit
         };
-        Ok(self.api_service(control.service(id).await?, false, defaults, &control.networks().await?))
+        let view = control.service(id).await?;
+        let networks = control.networks().await?;
+        let with_status = false;
+        Ok(self.api_service(view, with_status, defaults, &networks))
     }
 
     async fn update_service(
@@ -150,21 +153,14 @@ impl ServiceBackend for Services {
             labels::service_warnings(&spec)
         };
         if may_deploy && !query.rollback && spec.task.container.mounts != current.spec.task.container.mounts {
-            let current = Some(&current.spec.task.container);
-            spec_warnings.extend(self.images.pin_mounts(&mut spec.task.container, current).await);
+            let current_container = Some(&current.spec.task.container);
+            spec_warnings.extend(
+                self.images
+                    .pin_mounts(&mut spec.task.container, current_container)
+                    .await,
+            );
         }
-        // Warn a client that tries to set the replicas of an autoscaled service. A request for an older version gets no
-        // warning, because it may only repeat the count that the client read before the service was scaled.
-        if let Some(scale) = &current.scale
-            && spec.labels.contains_key(AUTOSCALE)
-            && spec.mode != current.mode()
-            && query.version == current.meta.version.0
-        {
-            spec_warnings.push(format!(
-                "the replicas of service {} stay at {}, because its label {AUTOSCALE} sets them",
-                spec.name, scale.replicas
-            ));
-        }
+        spec_warnings.extend(manual_scaling_warning(&current, &spec, Version(query.version)));
         // A rollback applies the stored previous spec, whatever spec the request has.
         let resulting_spec = match current.previous_spec.as_deref() {
             Some(previous) if query.rollback => previous,
@@ -337,6 +333,19 @@ impl Services {
             Err(error) => tracing::warn!(image = tag, %error, "failed to resolve the image digest"),
         }
     }
+}
+
+/// Warns a client that tries to set the replicas of an autoscaled service. A client that has `seen` an older version
+/// gets no warning, because it may only repeat the count that it read before the service was scaled.
+fn manual_scaling_warning(current: &model::Service, spec: &model::ServiceSpec, seen: Version) -> Option<String> {
+    let scale = current.scale.as_ref()?;
+    if !spec.labels.contains_key(AUTOSCALE) || spec.mode == current.mode() || seen != current.meta.version {
+        return None;
+    }
+    Some(format!(
+        "the replicas of service {} stay at {}, because its label {AUTOSCALE} sets them",
+        spec.name, scale.replicas
+    ))
 }
 
 fn generate_name_if_empty(spec: &mut model::ServiceSpec) {

@@ -322,12 +322,13 @@ fn leave_warning(members: &[MemberStatus]) -> String {
         );
         return text;
     }
-    let left = members
+    let reachable = members
         .iter()
-        .filter(|member| member.reachability == Reachability::Reachable)
-        .count()
-        .saturating_sub(1);
-    if left < managers / 2 + 1 {
+        .filter(|member| member.reachability == Reachability::Reachable);
+    // This manager is among the reachable ones.
+    let left = reachable.count().saturating_sub(1);
+    let quorum = managers / 2 + 1;
+    if left < quorum {
         text.push_str(&format!(
             "Removing this node leaves {left} managers out of {managers}. Without a Raft quorum your swarm will be \
              inaccessible. "

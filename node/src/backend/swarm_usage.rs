@@ -42,63 +42,58 @@ pub(super) struct SwarmUsage {
 
 #[boxed_async]
 impl SwarmUsageBackend for SwarmUsage {
-    async fn swarm_stats(&self, nodes: Vec<String>, mut query: TaskStatsQuery) -> Result<SwarmStats, ApiError> {
+    async fn swarm_stats(
+        &self,
+        node_references: Vec<String>,
+        mut query: TaskStatsQuery,
+    ) -> Result<SwarmStats, ApiError> {
         let control = self.nodes.swarm.control()?;
-        let mut nodes = select_nodes(&control, &nodes).await?;
+        let mut nodes = select_nodes(&control, &node_references).await?;
         if !query.services.is_empty() {
             for service in &mut query.services {
                 *service = control.service(service).await?.service.id.to_string();
             }
             keep_nodes_that_run(&control, query.services.clone(), &mut nodes).await?;
         }
-        let path = format!(
-            "/shoal/node/stats?service={}&tasks={}",
-            query.services.join(","),
-            query.listed
-        );
+        let with_tasks = query.listed;
+        let service_ids = query.services.join(",");
+        let remote_path = |_| format!("/shoal/node/stats?service={service_ids}&tasks={with_tasks}");
+        let read_locally = |_| self.node_stats(query.clone());
         let results = self
             .nodes
-            .ask(
-                nodes,
-                &|_| path.clone(),
-                &|_| self.node_stats(query.clone()),
-                NODE_STATS_TIMEOUT,
-            )
+            .ask(nodes, &remote_path, &read_locally, NODE_STATS_TIMEOUT)
             .await;
-        let nodes = results.into_iter().map(|(node, result)| NodeStats {
-            node_id: node.id.to_string(),
-            hostname: node.description.hostname,
-            ..result.unwrap_or_else(|error| NodeStats {
+        let mut reports: Vec<NodeStats> = Vec::with_capacity(results.len());
+        for (node, result) in results {
+            let mut report = result.unwrap_or_else(|error| NodeStats {
                 error: error.to_string(),
                 ..NodeStats::default()
-            })
-        });
-        let mut nodes: Vec<NodeStats> = nodes.collect();
+            });
+            report.node_id = node.id.to_string();
+            report.hostname = node.description.hostname;
+            reports.push(report);
+        }
         // A caller who may not view the whole swarm gets only the tasks of the services that the leader lists for them.
-        if query.listed && !Caller::current().rights.has(Right::View, None) {
+        if with_tasks && !Caller::current().rights.has(Right::View, None) {
             let visible: BTreeSet<String> = control
                 .services()
                 .await?
                 .iter()
                 .map(|view| view.service.id.to_string())
                 .collect();
-            for node in &mut nodes {
-                node.tasks.retain(|task| visible.contains(&task.service_id));
+            for report in &mut reports {
+                report.tasks.retain(|task| visible.contains(&task.service_id));
             }
         }
-        Ok(SwarmStats { nodes })
+        Ok(SwarmStats { nodes: reports })
     }
 
-    async fn node_stats(&self, TaskStatsQuery { services, listed }: TaskStatsQuery) -> Result<NodeStats, ApiError> {
+    async fn node_stats(&self, query: TaskStatsQuery) -> Result<NodeStats, ApiError> {
+        let with_tasks = query.listed;
+        let services = query.services;
         let engine = self.worker.containers();
-        let is_selected = move |record: &ContainerRecord| {
-            let references = [SERVICE_ID_LABEL, SERVICE_NAME_LABEL].map(|key| label(record, key));
-            let is_of_wanted_service =
-                services.is_empty() || services.iter().any(|service| references.contains(&service.as_str()));
-            let is_task = record.owner == Owner::Client;
-            is_task && is_of_wanted_service
-        };
-        let samples = if listed {
+        let is_selected = move |record: &ContainerRecord| is_task_of(record, &services);
+        let samples = if with_tasks {
             engine.usage(is_selected).await.map_err(container_error)?
         } else {
             Vec::new()
@@ -106,7 +101,7 @@ impl SwarmUsageBackend for SwarmUsage {
         let mut tasks: Vec<_> = samples.iter().map(convert::task_stats).collect();
         tasks.sort_by(|a, b| a.name.cmp(&b.name));
         let running_tasks = engine.owned().iter().filter(|(_, _, state)| state.is_running()).count() as u64;
-        let (node_id, hostname) = self.own_names();
+        let (node_id, hostname) = self.node_id_and_hostname();
         let data_root = self.settings.data_root.clone();
         let read_host = move || {
             let cpu = HostCpu::read().map_err(container_error)?;
@@ -145,28 +140,28 @@ impl SwarmUsageBackend for SwarmUsage {
         usage_history::of_node(self.worker.history(), query).await
     }
 
-    async fn swarm_volumes(&self, nodes: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {
-        let nodes = select_nodes(&self.nodes.swarm.control()?, &nodes).await?;
-        let path = format!("/shoal/node/volumes?size={measure}");
+    async fn swarm_volumes(&self, node_references: Vec<String>, measure: bool) -> Result<SwarmVolumes, ApiError> {
+        let nodes = select_nodes(&self.nodes.swarm.control()?, &node_references).await?;
         let timeout = if measure {
             NODE_VOLUMES_TIMEOUT + VOLUME_SIZES_TIMEOUT
         } else {
             NODE_VOLUMES_TIMEOUT
         };
-        let results = self
-            .nodes
-            .ask(nodes, &|_| path.clone(), &|_| self.node_volumes(measure), timeout)
-            .await;
-        let nodes = results.into_iter().map(|(node, result)| NodeVolumes {
-            node_id: node.id.to_string(),
-            hostname: node.description.hostname,
-            ..result.unwrap_or_else(|error| NodeVolumes {
+        let remote_path = |_| format!("/shoal/node/volumes?size={measure}");
+        let read_locally = |_| self.node_volumes(measure);
+        let results = self.nodes.ask(nodes, &remote_path, &read_locally, timeout).await;
+        let mut reports: Vec<NodeVolumes> = Vec::with_capacity(results.len());
+        for (node, result) in results {
+            let mut report = result.unwrap_or_else(|error| NodeVolumes {
                 error: error.to_string(),
                 ..NodeVolumes::default()
-            })
-        });
+            });
+            report.node_id = node.id.to_string();
+            report.hostname = node.description.hostname;
+            reports.push(report);
+        }
         Ok(SwarmVolumes {
-            nodes: nodes.collect(),
+            nodes: reports,
             ..SwarmVolumes::default()
         })
     }
@@ -208,7 +203,7 @@ impl SwarmUsageBackend for SwarmUsage {
             driver,
             ..NodeVolume::default()
         });
-        let (node_id, hostname) = self.own_names();
+        let (node_id, hostname) = self.node_id_and_hostname();
         Ok(NodeVolumes {
             node_id,
             hostname,
@@ -247,7 +242,7 @@ impl SwarmUsageBackend for SwarmUsage {
                 "a service uses volume {name}: `shoal volume ls --swarm` shows which"
             )));
         }
-        // A standby copy becomes a volume if the home has lost the data, so it must be retired first.
+        // A standby copy on another node becomes a volume once the original is gone, so it must be retired first.
         let tables = control.tables().await?;
         let copies = tables.backup_records().filter_map(|record| record.standby.as_ref());
         let has_standby_copy = copies
@@ -263,7 +258,8 @@ impl SwarmUsageBackend for SwarmUsage {
                 swarm: self.nodes.swarm.clone(),
                 worker: self.worker.clone(),
             };
-            return volumes.remove_node_volume(name, false).await;
+            let force = false;
+            return volumes.remove_node_volume(name, force).await;
         }
         if node.description.format_version < FormatVersion::V13 {
             return Err(ApiError::not_implemented(format!(
@@ -298,7 +294,7 @@ impl SwarmUsage {
     }
 
     /// Returns this node's ID, which is empty outside a swarm, and its hostname.
-    fn own_names(&self) -> (String, String) {
+    fn node_id_and_hostname(&self) -> (String, String) {
         let hostname = nix::unistd::gethostname()
             .unwrap_or_default()
             .to_string_lossy()
@@ -306,6 +302,15 @@ impl SwarmUsage {
         let node = self.nodes.swarm.view().node;
         (node.map(|node| node.to_string()).unwrap_or_default(), hostname)
     }
+}
+
+/// Returns whether the container is a task of one of `services`, which are names or IDs. An empty list means any.
+fn is_task_of(record: &ContainerRecord, services: &[String]) -> bool {
+    let id_and_name = [SERVICE_ID_LABEL, SERVICE_NAME_LABEL].map(|key| label(record, key));
+    let is_of_wanted_service =
+        services.is_empty() || services.iter().any(|service| id_and_name.contains(&service.as_str()));
+    let is_task = record.owner == Owner::Client;
+    is_task && is_of_wanted_service
 }
 
 /// Resolves names and IDs. Without any, it returns all nodes.
@@ -333,14 +338,18 @@ async fn keep_nodes_that_run(
             ..TaskFilter::default()
         })
         .await?;
-    let started = || {
-        tasks
-            .iter()
-            .filter(|task| matches!(task.status.state, TaskState::Starting | TaskState::Running))
-    };
-    let with_task: BTreeSet<_> = started().filter_map(|task| task.node).collect();
-    let wanted = started().filter(|task| task.desired < TaskState::Shutdown);
-    let with_wanted_task: BTreeSet<_> = wanted.filter_map(|task| task.node).collect();
+    let mut with_task = BTreeSet::new();
+    let mut with_wanted_task = BTreeSet::new();
+    for task in &tasks {
+        if matches!(task.status.state, TaskState::Starting | TaskState::Running)
+            && let Some(node) = task.node
+        {
+            with_task.insert(node);
+            if task.desired < TaskState::Shutdown {
+                with_wanted_task.insert(node);
+            }
+        }
+    }
     // A node that is down cannot report that its replaced tasks have stopped, so only the tasks that should still run
     // count for it.
     nodes.retain(|node| match node.status.state {

@@ -317,15 +317,16 @@ impl System {
         if view.membership != Membership::Active {
             return info;
         }
-        info.remote_managers = Some(
-            view.managers
-                .iter()
-                .map(|addr| Peer {
-                    node_id: String::new(),
-                    addr: addr.clone(),
-                })
-                .collect(),
-        );
+        // A worker knows only the managers' addresses. On a manager, `add_manager_info` replaces this list.
+        let managers = view
+            .managers
+            .iter()
+            .map(|addr| Peer {
+                node_id: String::new(),
+                addr: addr.clone(),
+            })
+            .collect();
+        info.remote_managers = Some(managers);
         let Ok(control) = self.swarm.control() else { return info };
         // `GET /info` must work during an election, so fields that the managers cannot provide now stay empty.
         if let Err(error) = add_manager_info(&control, &mut info).await {

@@ -94,12 +94,16 @@ impl Images {
             return None;
         }
         let services = control.services().await.ok()?;
-        let used = services
-            .iter()
-            .flat_map(|view| view.service.spec.task.container.images());
-        let used = used.filter_map(|image| Reference::parse(image).ok());
-        let same_tag = used.filter(|used| (used.name(), used.tag()) == (reference.name(), reference.tag()));
-        let pinned: BTreeSet<Digest> = same_tag.filter_map(|used| used.digest().cloned()).collect();
+        // The digests that services already use for this tag.
+        let mut pinned: BTreeSet<Digest> = BTreeSet::new();
+        for view in &services {
+            for name in view.service.spec.task.container.images() {
+                let Ok(used) = Reference::parse(name) else { continue };
+                if used.name() == reference.name() && used.tag() == reference.tag() {
+                    pinned.extend(used.digest().cloned());
+                }
+            }
+        }
         let digest = match (found, reference.digest()) {
             // The image has been pushed since services were pinned to its ID. They keep that pin.
             (Some(found), _) if local.is_pinned_by_id(&found.descriptor.digest, &pinned) => Some(&local.id),
