@@ -47,6 +47,7 @@ impl ContainerFile {
         devices
             .and_then(|devices| merge_devices(&mut labels, &devices, &[]))
             .map_err(|source| invalid("devices", source.into()))?;
+        let ulimits: Result<Vec<_>, _> = self.ulimits.into_iter().map(ulimit).collect();
         Ok(ContainerSpec {
             image: self.image,
             labels,
@@ -74,12 +75,7 @@ impl ContainerFile {
             sysctls: self.sysctls.into_map(),
             capability_add,
             capability_drop,
-            ulimits: self
-                .ulimits
-                .into_iter()
-                .map(ulimit)
-                .collect::<Result<_, _>>()
-                .map_err(|source| invalid("ulimits", source.into()))?,
+            ulimits: ulimits.map_err(|source| invalid("ulimits", source.into()))?,
             oom_score_adj: self.oom_score_adj.unwrap_or_default(),
         })
     }
@@ -143,11 +139,14 @@ fn credentials(file: CredentialFile) -> Privileges {
 
 fn health(file: HealthFile) -> HealthConfig {
     let nanoseconds = |time: Option<PositiveNanoseconds>| time.map_or(0, |time| time.0);
-    let test = match file.test {
-        _ if file.disable == Some(true) => vec!["NONE".to_owned()],
-        Some(OneOrMore::One(line)) => vec!["CMD-SHELL".to_owned(), line],
-        Some(OneOrMore::More(words)) => words,
-        None => Vec::new(),
+    let test = if file.disable == Some(true) {
+        vec!["NONE".to_owned()]
+    } else {
+        match file.test {
+            Some(OneOrMore::One(line)) => vec!["CMD-SHELL".to_owned(), line],
+            Some(OneOrMore::More(words)) => words,
+            None => Vec::new(),
+        }
     };
     HealthConfig {
         test,
@@ -159,18 +158,19 @@ fn health(file: HealthFile) -> HealthConfig {
     }
 }
 
+/// Converts `extra_hosts` to lines in the format of `/etc/hosts`.
 fn hosts(file: HostsFile) -> Result<Vec<String>, <HostEntry as std::str::FromStr>::Err> {
     let lines = match file {
         HostsFile::Lines(lines) => lines,
-        HostsFile::ByName(names) => names
-            .into_iter()
-            .flat_map(|(name, addresses)| {
-                addresses
-                    .into_list()
-                    .into_iter()
-                    .map(move |address| format!("{name}:{address}"))
-            })
-            .collect(),
+        HostsFile::ByName(names) => {
+            let mut lines = Vec::new();
+            for (name, addresses) in names {
+                for address in addresses.into_list() {
+                    lines.push(format!("{name}:{address}"));
+                }
+            }
+            lines
+        }
     };
     lines
         .iter()

@@ -1,7 +1,8 @@
 //! Converts a merged document to a [`Stack`]: normalizes it, reads the declarations, and then converts each service.
 //!
-//! Normalizing removes the keys that `docker stack deploy` ignores. Those that this dialect reads after all, such as
-//! `depends_on`, are taken out of each service first. They are called the *late keys*.
+//! *Normalizing* checks the document against the schema, and removes the keys that `docker stack deploy` ignores. Shoal
+//! supports some of those, such as `depends_on`. They are taken out of each service first and applied later, so they
+//! are called the *late keys*. The [`Dialect`] says whether the file is read as a stack or as a Compose project.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -22,38 +22,38 @@ pub fn parse_dotenv(
         .map(|line| line.trim_end_matches('\r'))
         .flat_map(|line| line.split('\r'))
         .zip(1..);
-    while let Some((text, line)) = lines.next() {
+    while let Some((line, number)) = lines.next() {
         // An error quotes no value, which may be a password.
-        let invalid = |reason: &str| StackError::at(format!("line {line}"), reason);
-        let text = text.trim_start();
-        let text = text
-            .strip_prefix("export")
-            .filter(|rest| rest.starts_with([' ', '\t']))
-            .unwrap_or(text);
-        if text.is_empty() || text.starts_with('#') {
+        let invalid = |reason: &str| StackError::at(format!("line {number}"), reason);
+        let line = without_export(line.trim_start());
+        if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        if is_name(text.trim()) {
-            if let Some(value) = expansion.look_up(text.trim(), environment)? {
-                variables.insert(text.trim().to_owned(), value);
+        if is_name(line.trim()) {
+            let name = line.trim();
+            if let Some(value) = expansion.look_up(name, environment)? {
+                variables.insert(name.to_owned(), value);
             }
             continue;
         }
-        let pair = text.split_once(['=', ':']).filter(|(name, _)| is_name(name.trim()));
+        let pair = line.split_once(['=', ':']).filter(|(name, _)| is_name(name.trim()));
         let (name, value) = pair.ok_or_else(|| invalid("expected NAME=VALUE"))?;
         let template = match value.trim_start().split_at_checked(1) {
             Some((quote @ ("'" | "\""), after_quote)) => {
                 // A quoted value may continue on the following lines, which it then consumes.
-                let value_lines = std::iter::once(after_quote).chain(lines.by_ref().map(|(text, _)| text));
-                unquote(quote == "'", value_lines).map_err(invalid)?
+                let following_lines = lines.by_ref().map(|(line, _)| line);
+                let value_lines = std::iter::once(after_quote).chain(following_lines);
+                let is_single = quote == "'";
+                unquote(is_single, value_lines).map_err(invalid)?
             }
             _ => without_comment(value.trim_start()).to_owned(),
         };
         let variable = |name: &str| environment(name).or_else(|| variables.get(name).cloned());
+        let is_compose = true;
         let value = expansion
-            .text(&template, &variable, true)
+            .text(&template, &variable, is_compose)
             .map_err(|error| match error {
-                VariableError::TooLarge(_) => StackError::at(format!("line {line}"), error),
+                VariableError::TooLarge(_) => StackError::at(format!("line {number}"), error),
                 VariableError::Syntax(_) | VariableError::Required { .. } => {
                     invalid("invalid or missing variable in the value: use single quotes for a literal $")
                 }
@@ -61,6 +61,14 @@ pub fn parse_dotenv(
         variables.insert(name.trim().to_owned(), value);
     }
     Ok(())
+}
+
+/// Removes the shell keyword `export` from the start of a line.
+fn without_export(line: &str) -> &str {
+    match line.strip_prefix("export") {
+        Some(rest) if rest.starts_with([' ', '\t']) => rest,
+        _ => line,
+    }
 }
 
 /// Removes the comment and the spaces at the end of a value without quotes.
@@ -83,19 +91,21 @@ fn unquote<'a>(is_single: bool, lines: impl Iterator<Item = &'a str>) -> Result<
     for line in lines {
         let mut characters = line.chars();
         while let Some(character) = characters.next() {
-            match character {
-                _ if character == quote => {
-                    let rest = characters.as_str().trim_start();
-                    let is_end = rest.is_empty() || rest.starts_with('#');
-                    if !is_end {
-                        return Err("text after the closing quote: quote the whole value");
-                    }
-                    return Ok(value);
+            if character == quote {
+                let rest = characters.as_str().trim_start();
+                let is_end = rest.is_empty() || rest.starts_with('#');
+                if !is_end {
+                    return Err("text after the closing quote: quote the whole value");
                 }
+                return Ok(value);
+            }
+            match character {
                 '$' if is_single => value.push_str("$$"),
                 '\\' => match characters.next() {
                     Some(next) if next == quote => value.push(quote),
-                    Some('$') => value.push_str(if is_single { "\\$$" } else { "$$" }),
+                    // In single quotes, a backslash escapes only the quote. Before any other character, it is kept.
+                    Some('$') if is_single => value.push_str("\\$$"),
+                    Some('$') => value.push_str("$$"),
                     Some(next) if !is_single => unescape(next, &mut characters, &mut value),
                     Some(next) => value.extend(['\\', next]),
                     None => value.push('\\'),

@@ -74,6 +74,7 @@ fn split_commands(path: &str, service: &mut Value, warnings: &mut Vec<String>) -
     Ok(())
 }
 
+/// Splits `owner[key]` into words if it is a string. `owner` is a service or one of its hooks.
 fn split_command(path: &str, owner: &mut Value, key: &str, warnings: &mut Vec<String>) -> Result<(), StackError> {
     let Some(text) = owner[key].as_str() else { return Ok(()) };
     let command = words::split(text).map_err(|reason| StackError::at(format!("{path}.{key}"), reason))?;
@@ -125,9 +126,10 @@ fn inherit_volumes(
     warnings: &mut Vec<String>,
 ) -> Result<(), StackError> {
     let path = format!("services.{name}.volumes_from");
+    let entries = texts(&take(&mut services[name], "volumes_from"));
     // Each donor's mounts are merged beneath those that the service already has. Going backwards therefore gives
     // precedence to the service's own mounts, and then to those of later entries.
-    for entry in texts(&take(&mut services[name], "volumes_from")).iter().rev() {
+    for entry in entries.iter().rev() {
         let (donor, mode) = entry.split_once(':').unwrap_or((entry, "rw"));
         let refuse = |reason: &str| Err(StackError::at(&path, format!("{entry:?} {reason}")));
         if services.get(donor).is_none() || !matches!(mode, "ro" | "rw") {

@@ -12,7 +12,9 @@ use super::document::{entries, texts};
 /// again replaces the earlier declaration as a whole.
 pub(super) fn merge_documents(mut base: Value, overlay: Value) -> Value {
     for section in DECLARATIONS {
-        if let (Some(Value::Object(earlier)), Some(later)) = (base.get_mut(section), overlay[section].as_object()) {
+        if let Some(Value::Object(earlier)) = base.get_mut(section)
+            && let Some(later) = overlay[section].as_object()
+        {
             earlier.retain(|name, _| !later.contains_key(name));
         }
     }
@@ -66,8 +68,11 @@ pub(super) fn remove_repeats(service: &mut Value) {
 /// Returns the path in the container that an entry of the list `key` is for.
 fn target(key: &str, entry: &Value) -> Option<String> {
     let target = match entry.as_str() {
+        // `TARGET[:OPTIONS]`
         Some(text) if key == "tmpfs" => text.split(':').next()?,
+        // `SOURCE:TARGET[:OPTIONS]`, or a single path or name.
         Some(text) => text.split(':').nth(1).unwrap_or(text),
+        // The long syntax, in which the target defaults to the source.
         None => entry["target"]
             .as_str()
             .filter(|target| !target.is_empty())
@@ -76,13 +81,8 @@ fn target(key: &str, entry: &Value) -> Option<String> {
     // A secret's or config's target can be relative to its default directory. Removing that directory makes both
     // spellings equal.
     let directory = if key == "secrets" { "/run/secrets/" } else { "/" };
-    Some(
-        target
-            .strip_prefix(directory)
-            .unwrap_or(target)
-            .trim_end_matches('/')
-            .to_owned(),
-    )
+    let relative = target.strip_prefix(directory).unwrap_or(target);
+    Some(relative.trim_end_matches('/').to_owned())
 }
 
 /// Removes the value at `path`. The last key may name an entry in a list of `KEY=VALUE`.
@@ -132,13 +132,13 @@ fn merge_value(key: &str, base: Value, overlay: Value, rules: Rules) -> Value {
         (base, Value::Null) => base,
         // A host name can have several addresses, so only an equal entry is replaced. `=` and `:` mean the same.
         (base, overlay) if is_project && key == "extra_hosts" => {
-            let [base, overlay] = [base, overlay].map(|hosts| elements(map_to_list(hosts)));
-            merge_strings(base, overlay, |host| Some(host.replace('=', ":")))
+            merge_strings(pair_list(base), pair_list(overlay), |host| Some(host.replace('=', ":")))
         }
         // A list of names stands for the default condition, which replaces an earlier file's condition.
         (base, Value::Array(names)) if is_project && key == "depends_on" => {
             let started = |name| (name, serde_json::json!({"condition": "service_started"}));
-            merge_value(key, base, names.iter().flat_map(texts).map(started).collect(), rules)
+            let long_syntax: Value = names.iter().flat_map(texts).map(started).collect();
+            merge_value(key, base, long_syntax, rules)
         }
         (base, overlay) if key == "build" && base.is_string() != overlay.is_string() => {
             merge_value(key, long_build(base), long_build(overlay), rules)
@@ -147,13 +147,9 @@ fn merge_value(key: &str, base: Value, overlay: Value, rules: Rules) -> Value {
         (base, overlay) if key == "args" && base.is_array() != overlay.is_array() => {
             merge_value("environment", base, overlay, rules)
         }
-        (base, overlay) if PAIRS.contains(&key) => {
-            merge_strings(elements(map_to_list(base)), elements(map_to_list(overlay)), |pair| {
-                pair.split('=').next().map(str::to_owned)
-            })
-        }
+        (base, overlay) if PAIRS.contains(&key) => merge_strings(pair_list(base), pair_list(overlay), pair_key),
         (base, overlay) if ONE_OR_MORE.contains(&key) => {
-            merge_strings(one_or_more(base), one_or_more(overlay), |text| Some(text.to_owned()))
+            merge_strings(one_or_more(base), one_or_more(overlay), whole_text)
         }
         (base @ Value::Array(_), overlay @ Value::Object(_)) if matches!(key, "networks" | "depends_on") => {
             merge_value(key, list_to_map(base), overlay, rules)
@@ -193,7 +189,7 @@ fn merge_stack_lists(key: &str, base: Vec<Value>, overlay: Vec<Value>) -> Value 
         "ports" => merge_lists(base, overlay, published_port),
         "volumes" => merge_entries(base, overlay, "target", |text| text.split(':').nth(1).or(Some(text))),
         "secrets" | "configs" => merge_entries(base, overlay, "source", |text| Some(text)),
-        _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
+        _ => merge_strings(base, overlay, whole_text),
     }
 }
 
@@ -209,7 +205,7 @@ fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> 
             Value::Array(base)
         }
         "config" => merge_subnets(&base, overlay),
-        _ => merge_strings(base, overlay, |text| Some(text.to_owned())),
+        _ => merge_strings(base, overlay, whole_text),
     }
 }
 
@@ -252,6 +248,21 @@ pub(super) fn list_to_map(value: Value) -> Value {
     Value::Object(elements(value).into_iter().filter_map(name).collect())
 }
 
+/// Returns the `KEY=VALUE` entries of a value that is written as a mapping or as a list.
+fn pair_list(value: Value) -> Vec<Value> {
+    elements(map_to_list(value))
+}
+
+/// The identity of a `KEY=VALUE` entry, which replaces an entry with the same key.
+fn pair_key(pair: &str) -> Option<String> {
+    pair.split('=').next().map(str::to_owned)
+}
+
+/// The identity of an entry that replaces only an equal one.
+fn whole_text(text: &str) -> Option<String> {
+    Some(text.to_owned())
+}
+
 fn one_or_more(value: Value) -> Vec<Value> {
     match value {
         Value::Array(elements) => elements,
@@ -278,6 +289,7 @@ fn elements(value: Value) -> Vec<Value> {
 fn published_port(entry: &Value) -> Option<String> {
     let (published, protocol) = match entry {
         Value::String(text) => {
+            // `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`
             let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
             (ports.rsplit(':').nth(1)?.to_owned(), protocol)
         }

@@ -1,7 +1,9 @@
-//! Gives the keys of a Compose project that assume one host their meaning in a swarm, or refuses them.
+//! Translates single-host Compose keys to their swarm equivalents, or refuses them.
 //!
-//! `docker stack deploy` ignores these keys, so the normalization of a document would remove them. They are taken out
-//! before that, and arrive here as the *late keys*: a mapping from each service's name to its values of [`KEYS`].
+//! These are the service keys in [`KEYS`], such as `network_mode` and `links`. Checking a file against the stack schema
+//! ("normalizing" it) would drop them, because `docker stack deploy` ignores them. So `convert` first moves them to a
+//! separate map, `late_keys`, to be applied afterwards. For example, `late_keys["web"]["links"]` is what the file had
+//! at `services.web.links`.
 
 mod addresses;
 mod namespaces;
@@ -18,7 +20,8 @@ use super::merge::list_to_map;
 use super::shorthands::append;
 use crate::error::StackError;
 
-/// The keys of a service that only a project reads. `expose` needs no work, because a network reaches every port.
+/// The service keys that have an effect in a Compose project, but not in a stack. `expose` needs no translation,
+/// because every port of a service is open on its networks.
 pub(super) const KEYS: [&str; 7] = [
     "container_name",
     "expose",
@@ -29,7 +32,7 @@ pub(super) const KEYS: [&str; 7] = [
     "security_opt",
 ];
 
-/// Applies the late keys to a normalized document. Returns the services whose old task must
+/// Writes the swarm equivalents of `late_keys` into the normalized `document`. Returns the services whose old task must
 /// stop before a new one starts, because they share a namespace or bind a port to an address.
 pub(super) fn adapt(
     document: &mut Value,
@@ -42,16 +45,18 @@ pub(super) fn adapt(
             take(network, "driver");
         }
     }
-    // These are the services that cannot run an old and a new task at the same time.
-    let mut exclusive = BTreeSet::new();
-    for name in late_keys.keys().cloned().collect::<Vec<_>>() {
+    let mut stop_first = BTreeSet::new();
+    let service_names: Vec<String> = late_keys.keys().cloned().collect();
+    for name in service_names {
         let service = &mut document["services"][&name];
-        let owners = namespaces::join(service, late_keys, &name, stack)?;
+        // The services whose namespaces this one joins, such as `db` for `network_mode: service:db`.
+        let joined_services = namespaces::join(service, late_keys, &name, stack)?;
         let has_bound_port = addresses::bind_ports(service, &name)?;
-        if has_bound_port || !owners.is_empty() {
-            exclusive.insert(name.clone());
+        if has_bound_port || !joined_services.is_empty() {
+            stop_first.insert(name.clone());
         }
-        exclusive.extend(owners);
+        stop_first.extend(joined_services);
+        // A static container address becomes the service's virtual IP.
         let static_addresses = texts(&late_keys[&name][addresses::STATIC]);
         if !static_addresses.is_empty() {
             set_label(
@@ -62,33 +67,32 @@ pub(super) fn adapt(
         }
         set_networks(document, late_keys, &name)?;
     }
-    Ok(exclusive)
+    Ok(stop_first)
 }
 
 /// Turns `network_mode` into an attachment to a predefined network. Without that key, it adds the service's aliases.
 fn set_networks(document: &mut Value, late_keys: &Map<String, Value>, name: &str) -> Result<(), StackError> {
     let refuse = |reason: String| Err(StackError::at(format!("services.{name}.network_mode"), reason));
-    let network = match late_keys[name]["network_mode"].as_str() {
-        None | Some("" | "default") => {
-            add_aliases(
-                &mut document["services"][name]["networks"],
-                &aliases_of(late_keys, name),
-            );
-            return Ok(());
-        }
-        Some(mode) if !document["services"][name]["networks"].is_null() => {
-            return refuse(format!(
-                "{mode:?} cannot be combined with networks: remove one of the two keys"
-            ));
-        }
-        Some(mode @ ("host" | "none" | "bridge")) => mode,
+    let mode = late_keys[name]["network_mode"].as_str().unwrap_or_default();
+    if matches!(mode, "" | "default") {
+        let aliases = aliases_of(late_keys, name);
+        add_aliases(&mut document["services"][name]["networks"], &aliases);
+        return Ok(());
+    }
+    if !document["services"][name]["networks"].is_null() {
+        return refuse(format!(
+            "{mode:?} cannot be combined with networks: remove one of the two keys"
+        ));
+    }
+    let network = if matches!(mode, "host" | "none" | "bridge") {
+        mode
+    } else if namespaces::owner(late_keys, name, "network_mode")?.is_some() {
         // A service that joins another's network namespace has no network of its own.
-        Some(_) if namespaces::owner(late_keys, name, "network_mode")?.is_some() => "none",
-        Some(mode) => {
-            return refuse(format!(
-                "invalid value {mode:?}: use host, none, bridge or service:NAME, or networks"
-            ));
-        }
+        "none"
+    } else {
+        return refuse(format!(
+            "invalid value {mode:?}: use host, none, bridge or service:NAME, or networks"
+        ));
     };
     // Every node already has these networks, so declaring one as external keeps the deploy from creating it.
     document["networks"][network] = json!({"external": "true"});
@@ -119,7 +123,7 @@ fn set_label(labels: &mut Value, key: &str, value: &str) {
     }
 }
 
-/// Adds the aliases on each of a service's networks, which become a mapping for that.
+/// Adds the aliases on each of a service's networks. A list of networks cannot hold aliases, so it becomes a mapping.
 fn add_aliases(networks: &mut Value, aliases: &[String]) {
     if networks.is_null() {
         *networks = json!([DEFAULT]);

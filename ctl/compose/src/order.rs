@@ -1,7 +1,8 @@
-//! Reads the keys that order a release, `depends_on` and `pre_start`, and sets the defaults of an atomic one.
+//! Reads `depends_on`, `links` and `pre_start`, which decide the order in which a stack's services are deployed. It
+//! also sets the defaults for an *atomic* release, which is a deploy by `stack deploy --atomic` or `shoal up`.
 //!
-//! A service's `depends_on` and `links` arrive as *late keys*, which `convert` has taken out of the service before
-//! normalizing it. An *atomic* release is one of `stack deploy --atomic` or `shoal up`.
+//! `convert` takes `depends_on` and `links` out of each service before it checks the file against the schema. They
+//! arrive here unchecked, among the service's *late keys*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,10 +20,11 @@ use super::scope::{Dialect, service_name};
 use super::{StackService, decode_at, shape};
 use crate::error::StackError;
 
-/// Maps each service's key to the keys of the services that it waits for. Each of those has its condition, as the
-/// suffix that the dependency gets in the service's label: [`STARTED`], [`HEALTHY`] or [`COMPLETED`].
+/// `dependencies["web"]["db"]` is the condition that `db` must meet before `web` starts: [`STARTED`], [`HEALTHY`] or
+/// [`COMPLETED`]. Services are named by their keys in the file.
 pub(super) type Dependencies = BTreeMap<String, BTreeMap<String, &'static str>>;
 
+// Each condition is stored as the suffix that it has in the label `label::DEPENDS_ON`, as in `db:healthy`.
 const STARTED: &str = "";
 const HEALTHY: &str = ":healthy";
 const COMPLETED: &str = ":completed";
@@ -144,6 +146,7 @@ fn dependency_chain(all: &Dependencies, from: &str, to: &str) -> Option<String> 
     None
 }
 
+/// Reads a boolean from a normalized document, in which it is a string.
 fn flag(value: &Value) -> Option<bool> {
     parse_bool(value.as_str()?).ok()
 }
@@ -225,7 +228,8 @@ fn can_run_together(spec: &ServiceSpec) -> bool {
 /// Reads the steps that run once before a normalized service is deployed.
 pub(super) fn pre_start(path: &str, service: &Value) -> Result<Vec<OneOffSpec>, StackError> {
     let path = format!("{path}.pre_start");
-    let read = |step: &Value| {
+    let mut steps = Vec::new();
+    for step in elements(&service["pre_start"]) {
         if flag(&step["per_replica"]) == Some(true) {
             return Err(StackError::OtherVersion {
                 location: path.clone(),
@@ -238,7 +242,7 @@ pub(super) fn pre_start(path: &str, service: &Value) -> Result<Vec<OneOffSpec>, 
         if args.is_empty() && file.image.is_empty() {
             return Err(StackError::at(&path, "a step needs a command or an image"));
         }
-        Ok(OneOffSpec {
+        steps.push(OneOffSpec {
             image: file.image,
             args,
             user: file.user.0,
@@ -246,7 +250,7 @@ pub(super) fn pre_start(path: &str, service: &Value) -> Result<Vec<OneOffSpec>, 
             env: texts(&step["environment"]),
             privileged: file.privileged == Some(true),
             ..OneOffSpec::default()
-        })
-    };
-    elements(&service["pre_start"]).map(read).collect()
+        });
+    }
+    Ok(steps)
 }

@@ -19,7 +19,7 @@ use super::{DEFAULT, EnvFile, Pull, StackService};
 use crate::error::StackError;
 
 impl Attachments {
-    /// The networks' keys in the file.
+    /// Returns the keys in the file of the service's networks. A service that lists none is on the default network.
     pub(super) fn names(&self) -> Vec<String> {
         let names = match self {
             Self::Names(names) => names.clone(),
@@ -42,6 +42,7 @@ impl Attachments {
 }
 
 impl ServiceFile {
+    /// Converts the service whose key in the file is `name`. `container` has the same service's container settings.
     pub(super) fn into_spec(
         self,
         name: &str,
@@ -155,17 +156,20 @@ impl ServiceFile {
     }
 }
 
+/// Converts `pull_policy`.
 fn pull(policy: &str, service: &str, scope: &Scope<'_>) -> Pull {
     match policy {
-        "missing" | "if_not_present" => return Pull::Missing,
-        "never" => return Pull::Never,
-        "always" => return Pull::Always,
-        "build" => return Pull::Build,
-        "" => {}
+        "missing" | "if_not_present" => Pull::Missing,
+        "never" => Pull::Never,
+        "always" => Pull::Always,
+        "build" => Pull::Build,
+        "" => Pull::Unset,
         // A period, such as `daily`, is not supported.
-        _ => scope.ignore(format!("services.{service}.pull_policy")),
+        _ => {
+            scope.ignore(format!("services.{service}.pull_policy"));
+            Pull::Unset
+        }
     }
-    Pull::Unset
 }
 
 /// Lists the entries of `env_file`. A plain path is read literally in a stack, and with the syntax of `.env` in a
@@ -278,11 +282,15 @@ const UNLIMITED_SWAP: i64 = -1;
 /// is nothing to set. A size requires a memory limit that is no larger.
 fn swap(total: &str, resources: &ResourceRequirements) -> Result<Option<i64>, String> {
     let memory = resources.limits.as_ref().map_or(0, |limits| limits.memory_bytes);
-    match (total, total.parse::<Bytes>()) {
-        ("" | "0", _) => Ok(None),
-        ("-1", _) if memory > 0 => Ok(Some(UNLIMITED_SWAP)),
-        ("-1", _) => Ok(None),
-        (_, Ok(Bytes(total))) if memory > 0 && memory <= total => Ok(Some(total - memory)),
+    let has_memory_limit = memory > 0;
+    if matches!(total, "" | "0") {
+        return Ok(None);
+    }
+    if total == "-1" {
+        return Ok(has_memory_limit.then_some(UNLIMITED_SWAP));
+    }
+    match total.parse::<Bytes>() {
+        Ok(Bytes(total_bytes)) if has_memory_limit && memory <= total_bytes => Ok(Some(total_bytes - memory)),
         _ => Err(format!(
             "invalid value {total:?}: set mem_limit, and use a size that is at least as large, or -1"
         )),

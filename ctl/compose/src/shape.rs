@@ -15,26 +15,21 @@ use crate::error::StackError;
 
 /// Checks and normalizes a document. Returns the keys in it that have no effect in a swarm.
 pub(super) fn normalize(document: &mut Value, dialect: Dialect) -> Result<BTreeSet<String>, StackError> {
-    run(
-        document,
-        Checker {
-            dialect,
-            ..Checker::default()
-        },
-    )
+    let checker = Checker {
+        dialect,
+        ..Checker::default()
+    };
+    check_document(document, checker)
 }
 
 /// Checks one of several files. Another file may supply a required key.
 pub(super) fn check_part(mut document: Value, dialect: Dialect) -> Result<(), StackError> {
-    run(
-        &mut document,
-        Checker {
-            is_part: true,
-            dialect,
-            ..Checker::default()
-        },
-    )
-    .map(drop)
+    let checker = Checker {
+        is_part: true,
+        dialect,
+        ..Checker::default()
+    };
+    check_document(&mut document, checker).map(drop)
 }
 
 /// Like [`normalize`], for the part of a document at `path`.
@@ -44,7 +39,7 @@ pub(super) fn normalize_at(path: &str, value: &mut Value, shape: &Shape) -> Resu
     Ok(checker.ignored)
 }
 
-fn run(document: &mut Value, mut checker: Checker) -> Result<BTreeSet<String>, StackError> {
+fn check_document(document: &mut Value, mut checker: Checker) -> Result<BTreeSet<String>, StackError> {
     if !document.is_object() {
         return Err(StackError::NoMapping);
     }
@@ -72,6 +67,7 @@ struct Checker {
     /// The document is one of several files, so a required key may be in another.
     is_part: bool,
     dialect: Dialect,
+    /// The keys found so far that have no effect in a swarm.
     ignored: BTreeSet<String>,
 }
 
@@ -154,18 +150,24 @@ impl Checker {
             &[]
         };
         for (key, mut value) in std::mem::take(entries) {
-            match fields.iter().chain(project_fields).find(|(name, _)| *name == key) {
-                Some((_, Shape::InProject(_))) if !is_project => self.ignored.extend([child(path, &key)]),
-                Some((_, Shape::Ignored)) => self.ignored.extend([child(path, &key)]),
-                // Null and an empty list mean the same as an absent key.
-                Some(_) if value.is_null() || value.as_array().is_some_and(Vec::is_empty) => {}
-                Some((_, shape)) => {
-                    self.value(&child(path, &key), &mut value, shape)?;
-                    entries.insert(key, value);
+            let mut known_fields = fields.iter().chain(project_fields);
+            let Some((_, shape)) = known_fields.find(|(name, _)| *name == key) else {
+                if !key.starts_with("x-") {
+                    self.other_key(path, key, fields)?;
                 }
-                None if key.starts_with("x-") => {}
-                None => self.other_key(path, key, fields)?,
+                continue;
+            };
+            let needs_project = matches!(shape, Shape::InProject(_));
+            if matches!(shape, Shape::Ignored) || (needs_project && !is_project) {
+                self.ignored.insert(child(path, &key));
+                continue;
             }
+            // Null and an empty list mean the same as an absent key.
+            if value.is_null() || value.as_array().is_some_and(Vec::is_empty) {
+                continue;
+            }
+            self.value(&child(path, &key), &mut value, shape)?;
+            entries.insert(key, value);
         }
         let is_missing = |(name, shape): &&Field| matches!(shape, Shape::Required(_)) && !entries.contains_key(*name);
         match fields.iter().find(is_missing) {
@@ -174,7 +176,7 @@ impl Checker {
         }
     }
 
-    /// Handles a key that is not among `fields`.
+    /// Fails for a key that is not among `fields`, unless it is a service key that a swarm is known to ignore.
     fn other_key(&mut self, path: &str, key: String, fields: &[Field]) -> Result<(), StackError> {
         let location = path.to_owned();
         let is_service = is_service(fields);

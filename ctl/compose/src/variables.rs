@@ -146,16 +146,17 @@ impl Expansion {
             }
             return Ok(Some(value.unwrap_or_default()));
         }
-        // The modifier is now an operator, followed by its operand.
-        let result = match (modifier.split_at_checked(1), value) {
-            (Some(("-" | "?", _)), Some(value)) => value,
-            (Some(("-", default)), None) => self.operand(default, variable, is_compose)?,
-            (Some(("+", replacement)), Some(_)) => self.operand(replacement, variable, is_compose)?,
-            (Some(("+", _)), None) => String::new(),
-            (Some(("?", message)), None) => {
+        let Some((operator, operand)) = modifier.split_at_checked(1) else {
+            return Ok(None);
+        };
+        let result = match (operator, value) {
+            ("-" | "?", Some(value)) => value,
+            ("-", None) | ("+", Some(_)) => self.operand(operand, variable, is_compose)?,
+            ("+", None) => String::new(),
+            ("?", None) => {
                 return Err(VariableError::Required {
                     name: name.to_owned(),
-                    message: message.to_owned(),
+                    message: operand.to_owned(),
                 });
             }
             _ => return Ok(None),

@@ -38,7 +38,7 @@ pub(super) fn child(path: &str, key: &str) -> String {
     }
 }
 
-/// Adds to an error the number of the line in `text`, the file's content, that it is about.
+/// Adds the line number to an error about a key or a value. `text` is the file's content.
 pub fn with_line(error: StackError, text: &str) -> StackError {
     let line = if let StackError::Key { location, key, .. } | StackError::OtherVersion { location, key, .. } = &error {
         line_of(text, &child(location, key))
@@ -90,27 +90,29 @@ pub type TagPath = Vec<String>;
 pub fn apply_tags(text: &str, document: &mut Value) -> Result<Vec<TagPath>, YamlError> {
     let mut paths = Vec::new();
     visit(text, |event, line, _, parents| {
-        // The visitor cannot stop early, so errors are collected with the paths, and the first one is returned.
-        let Some(tag) = event.tag().filter(|tag| tag.is_custom()).map(|tag| tag.original()) else {
-            return;
-        };
-        let path: TagPath = parents.iter().map(|parent| parent.key.clone()).collect();
-        // A tag works only on a value that is reached through mappings alone, and not within an extension (`x-`).
-        let is_direct =
-            parents.iter().all(|parent| parent.is_mapping) && path.first().is_some_and(|key| !key.starts_with("x-"));
-        if !is_direct || !matches!(tag.as_str(), "!reset" | "!override") {
-            let message = format!(
-                "line {line}: {tag} has no effect here: put !reset or !override directly on the key that it replaces"
-            );
-            paths.push(Err(YamlError(message)));
-            return;
+        if let Some(tag) = event.tag().filter(|tag| tag.is_custom()) {
+            // The visitor cannot stop early, so errors are collected with the paths, and the first one is returned.
+            paths.push(apply_tag(tag.original().as_str(), line, parents, document));
         }
-        if tag == "!reset" {
-            super::merge::cut(document, &path);
-        }
-        paths.push(Ok(path));
     });
     paths.into_iter().collect()
+}
+
+/// Applies the tag of the value that `parents` lead to, and returns that value's path.
+fn apply_tag(tag: &str, line: usize, parents: &[Collection], document: &mut Value) -> Result<TagPath, YamlError> {
+    let path: TagPath = parents.iter().map(|parent| parent.key.clone()).collect();
+    let is_known = matches!(tag, "!reset" | "!override");
+    let is_in_list = parents.iter().any(|parent| !parent.is_mapping);
+    let is_root_or_extension = path.first().is_none_or(|key| key.starts_with("x-"));
+    if !is_known || is_in_list || is_root_or_extension {
+        return Err(YamlError(format!(
+            "line {line}: {tag} has no effect here: put !reset or !override directly on the key that it replaces"
+        )));
+    }
+    if tag == "!reset" {
+        super::merge::cut(document, &path);
+    }
+    Ok(path)
 }
 
 /// Calls `each` for every key, value and element, with its line, its path and the collections around it.
@@ -126,10 +128,10 @@ fn visit(text: &str, mut each: impl FnMut(&Event<'_>, usize, &str, &[Collection]
             }
             _ => continue,
         };
-        let node_path = parents
-            .last_mut()
-            .map(|parent| parent.next_path(scalar))
-            .unwrap_or_default();
+        let node_path = match parents.last_mut() {
+            Some(parent) => parent.next_path(scalar),
+            None => String::new(),
+        };
         each(&event, span.start.line(), &node_path, &parents);
         if matches!(event, Event::MappingStart(..) | Event::SequenceStart(..)) {
             let is_mapping = matches!(event, Event::MappingStart(..));

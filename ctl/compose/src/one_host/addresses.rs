@@ -1,4 +1,6 @@
-//! Reads the addresses in a project: those of published ports, and the static ones of services.
+//! Translates the IP addresses in a Compose project: a published port's host address, and a service's `ipv4_address`.
+//!
+//! The *late keys* are the values that are taken out of each service before the stack schema can drop them.
 
 use std::net::IpAddr;
 
@@ -102,6 +104,7 @@ fn add_once(ports: &mut Vec<Value>, port: Value) {
 /// conversion, because it has no address or is in host mode.
 fn split_address(port: &Value) -> Option<(&str, String)> {
     if let Some(text) = port.as_str() {
+        // `ADDRESS:PUBLISHED:TARGET`, split from the right because an IPv6 address has colons too.
         let (front, target) = text.rsplit_once(':')?;
         let (address, published) = front.rsplit_once(':')?;
         return Some((address, format!("{published}:{target}")));
@@ -109,14 +112,11 @@ fn split_address(port: &Value) -> Option<(&str, String)> {
     if port["mode"] == "host" {
         return None;
     }
-    let field = |key: &str, default| port[key].as_str().unwrap_or(default);
-    let rest = format!(
-        "{}:{}/{}",
-        field("published", ""),
-        field("target", ""),
-        field("protocol", "tcp")
-    );
-    Some((port["host_ip"].as_str()?, rest))
+    let address = port["host_ip"].as_str()?;
+    let published = port["published"].as_str().unwrap_or_default();
+    let target = port["target"].as_str().unwrap_or_default();
+    let protocol = port["protocol"].as_str().unwrap_or("tcp");
+    Some((address, format!("{published}:{target}/{protocol}")))
 }
 
 /// Returns whether several replicas will share a node. A service with a bound port gets one node as its home, unless
