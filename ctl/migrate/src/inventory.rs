@@ -191,21 +191,14 @@ impl Inventory {
     pub(crate) fn subnets(&self) -> Vec<Ipv4Net> {
         let mut found = Vec::new();
         for network in self.local_networks().chain(&self.networks) {
-            found.extend(
-                network
-                    .ipam
-                    .config
-                    .iter()
-                    .filter_map(|config| subnets::parse(&config.subnet)),
-            );
+            for config in &network.ipam.config {
+                found.extend(subnets::parse(&config.subnet));
+            }
         }
         for host in &self.hosts {
-            found.extend(
-                host.info
-                    .default_address_pools
-                    .iter()
-                    .filter_map(|pool| subnets::parse(&pool.base)),
-            );
+            for pool in &host.info.default_address_pools {
+                found.extend(subnets::parse(&pool.base));
+            }
         }
         found
     }

@@ -1,4 +1,5 @@
-//! Finds what keeps the groups from moving, and what will be different afterwards. Does no I/O.
+//! Finds the problems that block a migration from Docker, and the differences that deserve a warning. Does no I/O. A
+//! *group* is a set of services and standalone containers, its *members*, that must move together.
 //!
 //! This module looks only at Docker's inventory. The hosts' own problems come from `shoal_hosts::Setup` and
 //! `host_checks`, and the specs that Shoal would refuse come from `admission`.
@@ -83,11 +84,11 @@ fn check_swarm(inventory: &Inventory, findings: &mut Findings) {
 
 fn check_dockerd(inventory: &Inventory, host: &DockerHost, findings: &mut Findings) {
     let info = &host.info;
-    if info
+    let remaps_users = info
         .security_options
         .iter()
-        .any(|option| option.contains("name=userns"))
-    {
+        .any(|option| option.contains("name=userns"));
+    if remaps_users {
         let problem = "dockerd uses userns-remap, which shifts the owners of all files";
         let fix = "copy its data by hand, with the owners shifted back, to a swarm from `shoal swarm create`";
         findings.refuse(&host.name, problem, fix);
@@ -178,11 +179,8 @@ impl ServiceCheck<'_> {
         let Some(placement) = &self.docker.service.spec.task_template.placement else {
             return;
         };
-        if placement
-            .constraints
-            .iter()
-            .any(|constraint| constrained_node(constraint).is_some())
-        {
+        let mut constraints = placement.constraints.iter();
+        if constraints.any(|constraint| constrained_node(constraint).is_some()) {
             let fix = "constrain node.hostname instead of node.id in its file";
             findings.warn(&self.subject, "the nodes get new IDs", fix);
         }
@@ -191,11 +189,11 @@ impl ServiceCheck<'_> {
     /// Refuses cluster volumes, and mounts whose templates would name something else in Shoal.
     fn check_mounts(&self, container: &ContainerSpec, findings: &mut Findings) {
         let subject = &self.subject;
-        if container
+        let has_cluster_volume = container
             .mounts
             .iter()
-            .any(|mount| mount.kind == Some(MountType::Cluster))
-        {
+            .any(|mount| mount.kind == Some(MountType::Cluster));
+        if has_cluster_volume {
             let fix = "remove the service, and create it and its volume in Shoal afterwards";
             findings.refuse(subject, "a cluster volume cannot change its swarm", fix);
         }

@@ -1,5 +1,5 @@
-//! Makes the plan of a migration with every obstacle, and carries it out: `shoal migrate plan` and `shoal migrate
-//! start`.
+//! `shoal migrate plan` and `shoal migrate start`: plans a migration from Docker, finds the *obstacles* that block it,
+//! and carries it out. It proceeds by *groups*, which are sets of services and containers that must move together.
 //!
 //! A [`Migration`] is gathered from the hosts and from Docker, without changing either. The caller shows it, checks it,
 //! and applies it. A second run finds the groups that have already left Docker, and plans only for the others.

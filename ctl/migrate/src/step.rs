@@ -1,4 +1,5 @@
-//! Decides the next step of a group's move, in either direction. Does no I/O.
+//! Decides the next step of a group's move between Docker and Shoal, in either direction. Does no I/O. A *group* is a
+//! set of services and standalone containers, its *members*, that must move together.
 //!
 //! A move to Shoal passes through the phases `Docker`, `Stopping`, `Starting` and `Shoal`. A move back passes through
 //! `Returning` and `Restoring` to `Docker`. The *goal* is the system in which the group is to serve.

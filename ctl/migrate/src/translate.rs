@@ -220,8 +220,9 @@ impl Translator {
     }
 }
 
-/// Gives each ingress port for which the spec names no published port the number that Docker has assigned, so that
-/// clients still reach it. `published` are all ports of the running service.
+/// Writes the ingress port numbers that Docker has chosen into the spec's `ports`, so that clients still reach the
+/// service. `published` are all ports of the running service: those that the spec fixes, and those that Docker
+/// assigned.
 fn keep_assigned_ports(ports: &mut [PortConfig], published: &[PortConfig]) {
     let is_fixed = |port: &PortConfig| port.published_port != 0 && ports.contains(port);
     let mut assigned: Vec<&PortConfig> = published.iter().filter(|port| !is_fixed(port)).collect();

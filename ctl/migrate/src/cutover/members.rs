@@ -2,7 +2,7 @@
 //! Members have the same names in both systems.
 //!
 //! A member is *enabled* if its system may start it, now or after a reboot. It is *busy* while it may still write. The
-//! methods named `first_...` return a member as the user is told of it, such as "service web".
+//! methods named `first_...` return a member's description for messages, such as "service web".
 
 use futures_util::future::try_join_all;
 use shoal_api::types::{ContainerInspect, ContainerSummary, Service, Task, TaskState};
@@ -70,12 +70,16 @@ impl ContainerMember {
     /// Returns `None` if there is no container of that name.
     pub(super) async fn read(host: &SurveyedHost, system: System, name: &str) -> Result<Option<Self>, Error> {
         let call = daemon(host, system)?.get(format!("/containers/{name}/json"), "inspect a container");
-        let found = optional(call.fetch().await)?.map(|container| Self {
+        let Some(container) = optional(call.fetch().await)? else {
+            return Ok(None);
+        };
+        let member = Self {
             host: host.name().to_owned(),
             container,
-        });
+        };
         // The daemon also matches the name as a prefix of IDs, so it may have returned another container.
-        Ok(found.filter(|found| found.name() == name))
+        let is_exact_match = member.name() == name;
+        Ok(is_exact_match.then_some(member))
     }
 
     pub(super) fn name(&self) -> &str {
@@ -177,7 +181,8 @@ impl Members {
             .any(|member| is_stopped(member) && member.is_busy())
     }
 
-    /// Names the first service or else container that meets the condition for its kind.
+    /// Names the first service for which `for_service` holds, or else the first container for which `for_container`
+    /// does.
     fn first_where(
         &self,
         for_service: fn(&ServiceMember) -> bool,

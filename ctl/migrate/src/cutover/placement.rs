@@ -1,7 +1,8 @@
 //! Keeps each slot of a service on the host that has its data.
 //!
-//! [`locate`] records the hosts of the slots in the system that a group leaves. Shoal takes those from a label. Docker
-//! has no way to name a slot's node, so [`place_in_docker`] pauses all other nodes while each task is placed.
+//! Before a group of services moves between Docker and Shoal, [`locate`] records the host of each slot. Shoal is given
+//! those hosts in a service label. Docker has no way to name a slot's node, so on the way back, [`place_in_docker`]
+//! pauses all other nodes while each task is placed.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Judges whether a group is ready in one system: each member must have as many ready tasks or containers as it had
-//! before the move. Does no I/O.
+//! Decides whether a *group*, a set of services and containers that move together, is ready in Docker or in Shoal. Each
+//! member must have as many ready tasks or containers as it had before the move. Does no I/O.
 
 use shoal_api::types::{Task, TaskState};
 

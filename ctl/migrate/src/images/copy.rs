@@ -153,7 +153,7 @@ async fn pull(host: &SurveyedHost, reference: &str) -> Result<(), Error> {
         return Ok(());
     }
     note(&format!("{}: pulling {reference}", host.name()));
-    pull_image(host.shoal()?, reference, None, Screen::new(true)).await
+    pull_image(host.shoal()?, reference, None, Screen::Quiet).await
 }
 
 /// Returns the image in the host's Shoal, if it has one of that name or ID.
