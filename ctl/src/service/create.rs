@@ -202,16 +202,18 @@ impl CreateArgs {
                 spread_descriptor: flag.0.clone(),
             }),
         };
+        let reservations = Resources {
+            generic_resources: self.generic_resources(),
+            ..Resources::default()
+        };
+        let resources = ResourceRequirements {
+            limits: Some(Limit::default()),
+            reservations: Some(reservations),
+            ..ResourceRequirements::default()
+        };
         Ok(TaskSpec {
             container_spec: Some(self.container()?),
-            resources: Some(ResourceRequirements {
-                limits: Some(Limit::default()),
-                reservations: Some(Resources {
-                    generic_resources: self.generic_resources(),
-                    ..Resources::default()
-                }),
-                ..ResourceRequirements::default()
-            }),
+            resources: Some(resources),
             placement: Some(Placement {
                 constraints: self.constraint.clone(),
                 preferences: self.placement_pref.iter().map(preference).collect(),

@@ -1,6 +1,7 @@
 //! `shoal service logs`: shows the logs of a service or a task, prefixing each line with its task.
 //!
-//! The daemon sends one line per frame, preceded by the node, service and task IDs as details.
+//! The daemon sends one line per frame, as `[TIMESTAMP] DETAILS MESSAGE`. The *details* are comma-separated `KEY=VALUE`
+//! pairs, which include the IDs of the node, the service and the task.
 
 use std::collections::BTreeMap;
 
@@ -268,20 +269,21 @@ struct Parts<'a> {
 
 /// Splits a line into its optional timestamp, its details and the message.
 fn split(line: &[u8], timestamps: bool) -> Parts<'_> {
-    let mut rest = line;
-    let mut next_word = || {
-        let end = rest.iter().position(|byte| *byte == b' ').unwrap_or(rest.len());
-        let (word, after) = rest.split_at(end);
-        rest = after.strip_prefix(b" ").unwrap_or(after);
-        std::str::from_utf8(word).unwrap_or_default()
-    };
-    let timestamp = if timestamps { next_word() } else { "" };
-    let details = next_word();
+    let (timestamp, rest) = if timestamps { split_word(line) } else { ("", line) };
+    let (details, message) = split_word(rest);
     Parts {
         timestamp,
         details,
-        message: rest,
+        message,
     }
+}
+
+/// Returns the text before the first space, and the bytes after it.
+fn split_word(bytes: &[u8]) -> (&str, &[u8]) {
+    let end = bytes.iter().position(|byte| *byte == b' ').unwrap_or(bytes.len());
+    let (word, after) = bytes.split_at(end);
+    let rest = after.strip_prefix(b" ").unwrap_or(after);
+    (std::str::from_utf8(word).unwrap_or_default(), rest)
 }
 
 const ACTION: &str = "read the logs of the service";

@@ -248,10 +248,9 @@ impl MergeFlags {
     fn apply_env(&self, env: &mut Vec<String>) {
         env.retain(|known| !self.env_rm.iter().any(|name| name == variable_name(known)));
         for added in self.env_add.iter().map(|variable| with_inherited_value(variable)) {
-            match env
-                .iter_mut()
-                .find(|known| variable_name(known) == variable_name(&added))
-            {
+            let name = variable_name(&added);
+            let existing = env.iter_mut().find(|known| variable_name(known) == name);
+            match existing {
                 Some(known) => *known = added,
                 None => env.push(added),
             }
@@ -340,21 +339,38 @@ fn all_ports(flags: &[PublishedPorts]) -> Vec<PortConfig> {
     flags.iter().flat_map(|ports| ports.0.clone()).collect()
 }
 
-/// The fields by which `--publish-rm` matches a port: its protocol, target port and publish mode.
-type RemovalKey = (u8, u32, u8);
-
-fn removal_key(port: &PortConfig) -> RemovalKey {
-    (port.protocol as u8, port.target_port, port.publish_mode as u8)
+/// The fields by which `--publish-rm` matches a port.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RemovalKey {
+    protocol: u8,
+    target_port: u32,
+    publish_mode: u8,
 }
 
-/// Returns the fields that must all be equal for `--publish-add` to take a port for one that the service already has.
-fn duplicate_key(port: &PortConfig) -> (RemovalKey, u32, String, String) {
-    (
-        removal_key(port),
-        port.published_port,
-        port.host_ip.clone(),
-        port.name.clone(),
-    )
+fn removal_key(port: &PortConfig) -> RemovalKey {
+    RemovalKey {
+        protocol: port.protocol as u8,
+        target_port: port.target_port,
+        publish_mode: port.publish_mode as u8,
+    }
+}
+
+/// `--publish-add` skips a port if the service already has one in which all these fields are equal.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct DuplicateKey {
+    target: RemovalKey,
+    published_port: u32,
+    host_ip: String,
+    name: String,
+}
+
+fn duplicate_key(port: &PortConfig) -> DuplicateKey {
+    DuplicateKey {
+        target: removal_key(port),
+        published_port: port.published_port,
+        host_ip: port.host_ip.clone(),
+        name: port.name.clone(),
+    }
 }
 
 /// Adds and removes list entries. The result is sorted and has no duplicates.

@@ -94,12 +94,8 @@ fn write_endpoint(out: &mut String, service: &Service, networks: &BTreeMap<Strin
             published: port.published_port,
         }
     });
-    for Range {
-        key: (protocol, publish_mode),
-        target,
-        published,
-    } in collapse_if_long(ports)
-    {
+    for Range { key, target, published } in collapse_if_long(ports) {
+        let (protocol, publish_mode) = key;
         writeln!(out, " PublishedPort = {published}")?;
         writeln!(out, "  Protocol = {protocol}")?;
         writeln!(out, "  TargetPort = {target}")?;
@@ -157,11 +153,12 @@ fn write_container(out: &mut String, service: &Service) -> fmt::Result {
             writeln!(out, " {title}:\t\t{}", words.join(" "))?;
         }
     }
-    for (title, text) in [
+    let texts = [
         ("Dir", &container.dir),
         ("User", &container.user),
         ("Hostname", &container.hostname),
-    ] {
+    ];
+    for (title, text) in texts {
         if !text.is_empty() {
             writeln!(out, " {title}:\t\t{text}")?;
         }

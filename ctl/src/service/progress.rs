@@ -216,14 +216,7 @@ impl Progress {
 
     /// Returns `Failed` if tasks have failed repeatedly at one position, and otherwise `Wait`.
     fn check_failures(&mut self, poll: &ServicePoll, counts: &TaskCounts<'_>) -> Verdict {
-        let has_ended = |task: &Task| task.status.state > TaskState::Running;
-        let already_ended = self.already_ended.get_or_insert_with(|| {
-            poll.tasks
-                .iter()
-                .filter(|task| has_ended(task))
-                .map(|task| task.id.clone())
-                .collect()
-        });
+        let already_ended = self.already_ended.get_or_insert_with(|| ids_of_ended_tasks(poll));
         for task in poll.tasks.iter().filter(|task| !already_ended.contains(&task.id)) {
             if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
                 self.failures
@@ -271,6 +264,11 @@ impl std::fmt::Display for TaskPosition {
             Self::Node(node) => write!(out, "the task on node {}", short_id(node)),
         }
     }
+}
+
+fn ids_of_ended_tasks(poll: &ServicePoll) -> BTreeSet<String> {
+    let ended = poll.tasks.iter().filter(|task| task.status.state > TaskState::Running);
+    ended.map(|task| task.id.clone()).collect()
 }
 
 fn update_state(service: &Service) -> Option<UpdateState> {
@@ -421,7 +419,8 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
     // count.
     newest.retain(|_, task| match task.status.state {
         TaskState::Failed | TaskState::Rejected => true,
-        state => state == TaskState::Complete && !job,
+        TaskState::Complete => !job,
+        _ => false,
     });
     let all_ended = counts.done + newest.len() >= desired;
     // Failed states sort after Complete, so this prefers a failure.
@@ -433,14 +432,13 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
 
 /// Returns how long the service must stay converged.
 fn monitor_period(service: &Service) -> Duration {
-    let monitor = service
-        .spec
-        .update_config
-        .as_ref()
-        .and_then(|config| u64::try_from(config.monitor).ok());
-    monitor
-        .filter(|nanoseconds| *nanoseconds > 0)
-        .map_or(STABLE_FOR, Duration::from_nanos)
+    let Some(config) = &service.spec.update_config else {
+        return STABLE_FOR;
+    };
+    match u64::try_from(config.monitor) {
+        Ok(0) | Err(_) => STABLE_FOR,
+        Ok(nanoseconds) => Duration::from_nanos(nanoseconds),
+    }
 }
 
 fn task_position(service: &Service, task: &Task) -> TaskPosition {
@@ -548,10 +546,12 @@ fn task_lines(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Vec<Line> {
         return vec![Line::new(head, "waiting for new tasks")];
     };
     let done = counts.done;
-    let text = match (job, rolls_back) {
-        (true, _) => format!("{done} out of {desired} complete"),
-        (false, true) => format!("rolling back update: {done} out of {desired} tasks"),
-        (false, false) => format!("{done} out of {desired} tasks"),
+    let text = if job {
+        format!("{done} out of {desired} complete")
+    } else if rolls_back {
+        format!("rolling back update: {done} out of {desired} tasks")
+    } else {
+        format!("{done} out of {desired} tasks")
     };
     let mut lines = vec![Line::new(head, text)];
     if desired > PROGRESS_LINES_MAX {

@@ -81,9 +81,11 @@ impl Selection {
     /// Returns the running task with the lowest slot, or with the first hostname in a global service. A task that is
     /// being stopped, or whose node is not ready, is the last resort.
     pub(super) fn best(&self) -> Result<RunningTask, Error> {
-        let with_container = self.referenced_tasks().filter(|task| container(task).is_some());
-        let best = with_container.min_by(|left, right| self.preference(left, right));
-        let (Some(task), Some(container)) = (best, best.and_then(container)) else {
+        let with_container = self
+            .referenced_tasks()
+            .filter_map(|task| Some((task, container(task)?)));
+        let best = with_container.min_by(|(left, _), (right, _)| self.preference(left, right));
+        let Some((task, container)) = best else {
             return Err(self.unknown_slot().unwrap_or_else(|| self.not_running()));
         };
         Ok(RunningTask {
@@ -222,10 +224,12 @@ impl Selection {
         } else {
             String::new()
         };
-        let existing = match (slots.is_empty(), self.is_global()) {
-            (true, _) => "has no current task".to_owned(),
-            (false, true) => format!("has tasks on {}{more}", slots.join(", ")),
-            (false, false) => format!("has the slots {}{more}", slots.join(", ")),
+        let existing = if slots.is_empty() {
+            "has no current task".to_owned()
+        } else if self.is_global() {
+            format!("has tasks on {}{more}", slots.join(", "))
+        } else {
+            format!("has the slots {}{more}", slots.join(", "))
         };
         Some(Error::Task {
             message: format!("no such task: {name}.{suffix}: service {name} {existing}"),
@@ -259,7 +263,8 @@ impl Selection {
     }
 }
 
-/// Returns the service that a reference names, and the rest of the reference. For a task's ID, that is its full ID.
+/// Returns the service that a reference names, and the suffix. If the reference is a task's ID, the suffix is that
+/// task's full ID.
 async fn find_service(client: &Client, reference: &str) -> Result<(Service, Option<String>), Error> {
     let (name, suffix) = match reference.split_once('.') {
         Some((name, suffix)) => (name, Some(suffix)),
@@ -279,10 +284,8 @@ async fn find_service(client: &Client, reference: &str) -> Result<(Service, Opti
                 .fetch::<Task>()
                 .await;
             let task = task.map_err(|error| error.or_no_such("task or service", name))?;
-            Ok((
-                shoal_client::services::fetch(client, &task.service_id).await?,
-                Some(task.id),
-            ))
+            let service = shoal_client::services::fetch(client, &task.service_id).await?;
+            Ok((service, Some(task.id)))
         }
         Err(error) => Err(error.or_no_such("service", name)),
     }

@@ -58,10 +58,10 @@ impl ContainerFlags {
             &mut container.command,
             &self.entrypoint.as_ref().map(|words| words.0.clone()),
         );
-        set(&mut container.init, &self.init.map(Some));
-        set(
+        set_optional(&mut container.init, self.init);
+        set_optional(
             &mut container.stop_grace_period,
-            &self.stop_grace_period.map(|period| Some(period.0)),
+            self.stop_grace_period.map(|period| period.0),
         );
     }
 }
@@ -76,8 +76,8 @@ impl ResourceFlags {
         }
         if self.memory_swap.is_some() || self.memory_swappiness.is_some() {
             let resources = task.resources.get_or_insert_default();
-            set(&mut resources.swap_bytes, &self.memory_swap.map(|swap| Some(swap.0)));
-            set(&mut resources.memory_swappiness, &self.memory_swappiness.map(Some));
+            set_optional(&mut resources.swap_bytes, self.memory_swap.map(|swap| swap.0));
+            set_optional(&mut resources.memory_swappiness, self.memory_swappiness);
         }
         if self.reserve_cpu.is_some() || self.reserve_memory.is_some() {
             let resources = task.resources.get_or_insert_default();
@@ -106,9 +106,9 @@ impl RestartFlags {
             ..RestartPolicy::default()
         });
         set(&mut policy.condition, &self.restart_condition);
-        set(&mut policy.delay, &self.restart_delay.map(|delay| Some(delay.0)));
-        set(&mut policy.max_attempts, &self.restart_max_attempts.map(Some));
-        set(&mut policy.window, &self.restart_window.map(|window| Some(window.0)));
+        set_optional(&mut policy.delay, self.restart_delay.map(|delay| delay.0));
+        set_optional(&mut policy.max_attempts, self.restart_max_attempts);
+        set_optional(&mut policy.window, self.restart_window.map(|window| window.0));
     }
 }
 
@@ -175,11 +175,17 @@ impl UpdateConfigFlags {
     }
 }
 
-/// Sets a field if its flag was given. If the field is itself an `Option`, the caller wraps the value in another
-/// `Some`.
+/// Sets a field if its flag was given.
 pub(crate) fn set<T: Clone>(field: &mut T, given: &Option<T>) {
     if let Some(value) = given {
         field.clone_from(value);
+    }
+}
+
+/// Like [`set`], for a field that is itself an `Option`.
+fn set_optional<T>(field: &mut Option<T>, given: Option<T>) {
+    if given.is_some() {
+        *field = given;
     }
 }
 

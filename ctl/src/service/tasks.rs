@@ -84,6 +84,7 @@ fn schedule_note(service: &Service) -> Option<String> {
 /// Renders the tasks that match both `filters` and the flags' filters.
 pub(crate) async fn render_tasks(client: &Client, flags: &TaskListFlags, filters: &Filters) -> Result<String, Error> {
     let mut all = flags.list.filters_with(filters);
+    // In the filter `node=self`, replace `self` with the ID of the daemon's node.
     if let Some(nodes) = all.get_mut("node")
         && nodes.remove("self").is_some()
     {
@@ -228,15 +229,13 @@ fn row(task: &Task, name: String, names: &Names, options: &DisplayOptions) -> Ro
         error if options.no_trunc => format!("\"{error}\""),
         error => format!("\"{}\"", human::ellipsis(error, LIST_ERROR_WIDTH)),
     };
+    let id: &str = if options.full_ids {
+        &task.id
+    } else {
+        human::short_id(&task.id)
+    };
     Row::default()
-        .with(
-            "ID",
-            if options.full_ids {
-                &task.id
-            } else {
-                human::short_id(&task.id)
-            },
-        )
+        .with("ID", id)
         .with("Name", name)
         .with("Image", if options.no_trunc { image } else { familiar(image) })
         .with("Node", names.node(&task.node_id))
