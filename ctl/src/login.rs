@@ -79,19 +79,14 @@ pub(crate) async fn login(args: LoginArgs, client: &Client) -> Result<u8, Error>
 /// Exchanges an OIDC token for a certificate, and stores that where `shoal` and `docker` look for it.
 pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<u8, Error> {
     let (endpoint, IdentityFiles { certificate, key }) = selection.anonymous_endpoint()?;
-    let token = match std::env::var("SHOAL_OIDC_TOKEN") {
-        Ok(token) if !args.password_stdin => token,
-        // Do not wait for a token to be typed. The empty token is reported below.
-        _ if stdin_is_terminal() => String::new(),
-        _ => read_text(Path::new("-"), CLIENT_FILE_BYTES_MAX)?,
-    };
+    let token = oidc_token(&args)?;
     if token.trim().is_empty() {
         return Err(Error::usage(
             "no token was given",
             "set SHOAL_OIDC_TOKEN, or pass it on STDIN",
         ));
     }
-    // Never overwrite a key that an earlier OIDC login has not written.
+    // Only a key from an earlier OIDC login may be overwritten.
     let has_other_key = std::fs::read_to_string(&key).is_ok_and(|text| !text.starts_with(OIDC_MARKER));
     if has_other_key {
         return Err(Error::usage(
@@ -126,6 +121,20 @@ pub(crate) async fn with_oidc(args: LoginArgs, selection: &Selection) -> Result<
     print_line("Login Succeeded").map(|()| EXIT_SUCCESS)
 }
 
+/// Reads the token from the environment or from standard input. On a terminal, this returns an empty token instead of
+/// waiting for one to be typed.
+fn oidc_token(args: &LoginArgs) -> Result<String, Error> {
+    if let Ok(token) = std::env::var("SHOAL_OIDC_TOKEN")
+        && !args.password_stdin
+    {
+        return Ok(token);
+    }
+    if stdin_is_terminal() {
+        return Ok(String::new());
+    }
+    read_text(Path::new("-"), CLIENT_FILE_BYTES_MAX)
+}
+
 /// The first line of the key and certificate files of an OIDC login. It tells the next login that it may replace them.
 const OIDC_MARKER: &str = "Written by shoal login --oidc\n";
 
@@ -146,15 +155,19 @@ async fn authenticate(client: &Client, credentials: &AuthConfig) -> Result<AuthS
 /// Reads the credentials from the flags, and prompts for any that are missing.
 fn username_and_password(args: &LoginArgs) -> Result<(String, String), Error> {
     let invalid = |message| Err(Error::usage(message, "use --username NAME --password-stdin"));
-    let password = match (&args.password, args.password_stdin) {
-        (Some(_), true) => return invalid("conflicting options: cannot specify both --password and --password-stdin"),
-        (None, true) if args.username.is_none() => return invalid("Must provide --username with --password-stdin"),
-        (None, true) => Some(read_text(Path::new("-"), KEY_BYTES_MAX)?),
-        (Some(password), false) => {
-            note("WARNING! Using --password via the CLI is insecure. Use --password-stdin.");
-            Some(password.clone())
-        }
-        (None, false) => None,
+    if args.password_stdin && args.password.is_some() {
+        return invalid("conflicting options: cannot specify both --password and --password-stdin");
+    }
+    if args.password_stdin && args.username.is_none() {
+        return invalid("Must provide --username with --password-stdin");
+    }
+    if args.password.is_some() {
+        note("WARNING! Using --password via the CLI is insecure. Use --password-stdin.");
+    }
+    let password = if args.password_stdin {
+        Some(read_text(Path::new("-"), KEY_BYTES_MAX)?)
+    } else {
+        args.password.clone()
     };
     let must_prompt = args.username.is_none() || password.is_none();
     if must_prompt && !stdin_is_terminal() {

@@ -66,6 +66,7 @@ pub(super) async fn run(args: RunArgs, client: &Client) -> Result<u8, Error> {
     let id = flags.create(&request, client).await?;
     let outcome = if args.detach {
         let started = start_container(client, &id).await;
+        // The ID is printed even if the start has failed.
         print_line(&id).and(started).map(|()| EXIT_SUCCESS)
     } else {
         let foreground = Foreground {
@@ -273,18 +274,23 @@ impl Foreground<'_> {
         tokio::select! {
             biased;
             exit = waiting.next::<ContainerWaitResponse>() => match exit? {
-                Some(exit) => {
-                    // The request that starts a job returns before its container starts, so a failure to start is
-                    // reported only here.
-                    if let Some(error) = exit.error.filter(|error| self.job.is_some() && !error.message.is_empty()) {
-                        note(&format!("The command did not start: {}", error.message));
-                    }
-                    Ok(u8::try_from(exit.status_code & 0xff).unwrap_or(EXIT_FAILED))
-                }
+                Some(exit) => Ok(self.report_exit(exit)),
                 None => Err(Error::Body { action: WAIT, source: "the daemon closed the connection".into() }),
             },
             true = is_detached => Ok(EXIT_SUCCESS),
         }
+    }
+
+    /// Returns the exit code, and prints why a job's container failed to start, if it did. The request that starts a
+    /// job returns before its container starts, so that failure is known only now.
+    fn report_exit(&self, exit: ContainerWaitResponse) -> u8 {
+        if self.job.is_some()
+            && let Some(error) = &exit.error
+            && !error.message.is_empty()
+        {
+            note(&format!("The command did not start: {}", error.message));
+        }
+        u8::try_from(exit.status_code & 0xff).unwrap_or(EXIT_FAILED)
     }
 }
 

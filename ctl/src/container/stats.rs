@@ -140,28 +140,26 @@ fn row(stats: &ContainerStats, earlier_cpu: &CpuStats, no_trunc: bool) -> Row {
         .unwrap_or(memory.usage);
     let received = stats.networks.values().map(|network| network.rx_bytes).sum();
     let sent = stats.networks.values().map(|network| network.tx_bytes).sum();
-    let block = ["read", "write"].map(|operation| {
+    let block_bytes = |operation: &str| -> u64 {
         let entries = stats.blkio_stats.io_service_bytes_recursive.iter();
         entries
             .filter(|entry| entry.op.eq_ignore_ascii_case(operation))
             .map(|entry| entry.value)
             .sum()
-    });
+    };
+    let id: &str = if no_trunc {
+        &stats.id
+    } else {
+        human::short_id(&stats.id)
+    };
     Row::default()
-        .with(
-            "ID",
-            if no_trunc {
-                &stats.id
-            } else {
-                human::short_id(&stats.id)
-            },
-        )
+        .with("ID", id)
         .with("Name", stats.name.trim_start_matches('/'))
         .with("CPUPerc", percent(used.saturating_mul(cpu.online_cpus.into()), elapsed))
         .with("MemUsage", used_of(resident, memory.limit))
         .with("MemPerc", percent(resident, memory.limit))
         .with("NetIO", in_and_out([received, sent]))
-        .with("BlockIO", in_and_out(block))
+        .with("BlockIO", in_and_out([block_bytes("read"), block_bytes("write")]))
         .with("PIDs", stats.pids_stats.current.to_string())
 }
 

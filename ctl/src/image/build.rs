@@ -115,11 +115,10 @@ pub(super) async fn build(args: BuildArgs, client: &Client) -> Result<u8, Error>
         remove_earlier_result(path)?;
     }
     let context = Context::find(&args.context, args.file.as_deref())?;
-    let secrets = args
-        .secret
-        .iter()
-        .map(|secret| Ok((secret.id.clone(), secret.read()?)))
-        .collect::<Result<_, Error>>()?;
+    let mut secrets = Secrets::new();
+    for secret in &args.secret {
+        secrets.insert(secret.id.clone(), secret.read()?);
+    }
     let output = start(&args, context, secrets, client).await?;
     let id = follow(output, args.quiet).await?;
     // As with buildx, an image that has not been pushed has its ID in place of a manifest's digest.
@@ -211,10 +210,11 @@ pub(crate) async fn build_for_stack(
             .into());
         }
         id = image_id(&message).or(id);
-        plain(&message.stream)
-            .lines()
-            .filter(|line| !line.trim().is_empty())
-            .try_for_each(&mut *show)?;
+        for line in plain(&message.stream).lines() {
+            if !line.trim().is_empty() {
+                show(line)?;
+            }
+        }
     }
     id.ok_or_else(no_image)
 }
@@ -346,8 +346,8 @@ struct SecretFlag {
     id: String,
     /// A file's path or a variable's name. The default is the ID.
     source: Option<String>,
-    /// Whether `source` names a variable instead of a file. If the flag does not say, it is a file, unless there is no
-    /// `source` and a variable named like the ID is set.
+    /// Whether `source` names a variable instead of a file, or `None` if the flag does not say. In that case, `src` is
+    /// a file, and a bare `id=NAME` reads the variable `NAME` if it is set, or else the file `NAME`.
     from_environment: Option<bool>,
 }
 

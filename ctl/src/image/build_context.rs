@@ -1,9 +1,11 @@
 //! Finds the context and the Dockerfile of `shoal build`, and writes them as the archive that the daemon reads.
 //!
-//! The daemon needs the Dockerfile in the archive, even if it is ignored or lies outside the context. Such a Dockerfile
-//! is appended, but `COPY` must not see it. The daemon removes the Dockerfile and `.dockerignore` from the context if
-//! the archive's `.dockerignore` lists them, so an extended `.dockerignore` is appended too if necessary. The archive
-//! may then have that file twice, and the daemon keeps the first, which is the user's, in the context.
+//! A Dockerfile that is ignored, or lies outside the context, needs two extra steps:
+//!
+//! 1. It is appended to the archive, because the daemon reads it from there.
+//! 2. It is hidden from `COPY`. The daemon removes the Dockerfile from the context if the archive's `.dockerignore`
+//!    lists it. If the user's file does not, a second `.dockerignore` that does is appended. `COPY` still sees the
+//!    first.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -39,23 +41,25 @@ impl Context {
     pub(super) fn find(location: &str, file: Option<&str>) -> Result<Self, Error> {
         let is_url = is_url(location);
         let dockerfile = file.unwrap_or_default().to_owned();
-        match (location, file) {
-            (_, Some("-")) if is_url || location == "-" => Err(Error::usage(
+        let is_stdin = location == "-";
+        if file == Some("-") && (is_url || is_stdin) {
+            return Err(Error::usage(
                 "--file - needs a directory as the build context",
                 "name a Dockerfile in the context",
-            )),
-            _ if is_url => Ok(Self {
+            ));
+        }
+        if is_url {
+            return Ok(Self {
                 dockerfile,
                 remote: Some(location.to_owned()),
                 ..Self::default()
-            }),
-            ("-", _) => Self::from_stdin(dockerfile),
-            _ => Self::from_directory(
-                Path::new(location),
-                file.filter(|file| !file.is_empty()).map(Path::new),
-                None,
-            ),
+            });
         }
+        if is_stdin {
+            return Self::from_stdin(dockerfile);
+        }
+        let dockerfile_path = file.filter(|file| !file.is_empty()).map(Path::new);
+        Self::from_directory(Path::new(location), dockerfile_path, None)
     }
 
     /// Returns the directory of a `--build-context NAME=PATH`, which has no Dockerfile.
@@ -68,6 +72,7 @@ impl Context {
         })
     }
 
+    /// Writes the context as an archive. Writes nothing for a URL, which the daemon downloads itself.
     pub(super) fn write(self, out: &mut dyn Write) -> Result<(), Error> {
         if self.remote.is_some() {
             return Ok(());
@@ -81,9 +86,9 @@ impl Context {
         if let Some((root, ignored)) = &self.directory {
             packer.add_tree(root, Path::new("."), ignored)?;
         }
-        self.extra
-            .iter()
-            .try_for_each(|(name, content)| packer.add_bytes(name, content))?;
+        for (name, content) in &self.extra {
+            packer.add_bytes(name, content)?;
+        }
         packer.finish()
     }
 
@@ -136,7 +141,8 @@ impl Context {
         // The Dockerfile's path relative to the context, if it is inside.
         let path_in_context = resolved
             .as_ref()
-            .and_then(|path| path.strip_prefix(&root).ok()?.to_str());
+            .and_then(|absolute| absolute.strip_prefix(&root).ok())
+            .and_then(Path::to_str);
 
         // As in BuildKit, an ignore file next to the Dockerfile takes precedence.
         let dockerfile_rules = read_rules(&path.with_added_extension("dockerignore"))?;

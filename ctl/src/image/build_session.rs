@@ -40,7 +40,8 @@ impl Session {
         let mut session = Self::default();
         for flag in agents {
             let (id, paths) = flag.split_once('=').unwrap_or((flag, ""));
-            if session.agents.insert(id.to_owned(), Agent::open(paths)?).is_some() {
+            let replaced = session.agents.insert(id.to_owned(), Agent::open(paths)?);
+            if replaced.is_some() {
                 return Err(Error::usage(
                     format!("duplicate agent ID {id:?}"),
                     "list its key files with commas",
@@ -48,15 +49,13 @@ impl Session {
             }
         }
         for flag in contexts {
-            let Some((name, source)) = flag
-                .split_once('=')
-                .filter(|(name, source)| !name.is_empty() && !source.is_empty())
-            else {
+            let (name, source) = flag.split_once('=').unwrap_or_default();
+            if name.is_empty() || source.is_empty() {
                 return Err(Error::usage(
                     format!("invalid context value: {flag}"),
                     "write NAME=PATH or NAME=URL",
                 ));
-            };
+            }
             let mut url = source.to_owned();
             if !is_url(source) {
                 // Open the directory now, only to report an unreadable one before the build starts.
@@ -121,7 +120,8 @@ impl Session {
         Ok(Response::new(match method.as_str() {
             // The request is an agent's ID. An empty reply confirms that the agent exists.
             "/moby.sshforward.v1.SSH/CheckAgent" => {
-                find_agent(&messages.message().await?.unwrap_or_default())?;
+                let id = messages.message().await?.unwrap_or_default();
+                find_agent(&id)?;
                 stream::iter([Ok(Bytes::new())]).boxed()
             }
             "/moby.sshforward.v1.SSH/ForwardAgent" => {

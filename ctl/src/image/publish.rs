@@ -69,7 +69,8 @@ pub(super) async fn push(args: PushArgs, client: &Client) -> Result<u8, Error> {
     }
     send(client, &args.image, args.all_tags, args.quiet).await?;
     if args.quiet {
-        print_line(&if args.all_tags { name } else { format!("{name}:{tag}") })?;
+        let pushed = if args.all_tags { name } else { format!("{name}:{tag}") };
+        print_line(&pushed)?;
     }
     Ok(EXIT_SUCCESS)
 }

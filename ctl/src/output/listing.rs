@@ -97,35 +97,34 @@ impl Listing {
         match style {
             Style::Table => Ok(self.default_table()),
             Style::TableTemplate(template) => self.template_table(&unescaped(template)),
-            Style::Json => Ok(self
-                .rows
-                .iter()
-                .map(|row| escape::text(&format!("{}\n", sorted_json(row))))
-                .collect()),
+            Style::Json => {
+                let json_line = |row: &Row| escape::text(&format!("{}\n", sorted_json(row)));
+                Ok(self.rows.iter().map(json_line).collect())
+            }
             Style::Template(template) => {
                 let template = Template::parse(&unescaped(template))?;
-                self.rows
-                    .iter()
-                    .map(|row| Ok(template.render_strict(&Value::Object(row.0.clone()))? + "\n"))
-                    .collect()
+                let mut text = String::new();
+                for row in &self.rows {
+                    text.push_str(&template.render_strict(&Value::Object(row.0.clone()))?);
+                    text.push('\n');
+                }
+                Ok(text)
             }
-            Style::Quiet => Ok(self
-                .rows
-                .iter()
-                .map(|row| escape::line(&row.text(self.identifier)) + "\n")
-                .collect()),
+            Style::Quiet => {
+                let identifier_line = |row: &Row| escape::line(&row.text(self.identifier)) + "\n";
+                Ok(self.rows.iter().map(identifier_line).collect())
+            }
         }
     }
 
     fn default_table(&self) -> String {
         let headers = self.table.iter().map(|(_, header)| (*header).to_owned()).collect();
-        let rows = self.rows.iter().map(|row| {
-            self.table
-                .iter()
-                .map(|(placeholder, _)| row.text(placeholder))
-                .collect()
-        });
-        aligned(&std::iter::once(headers).chain(rows).collect::<Vec<_>>())
+        let mut lines: Vec<Vec<String>> = vec![headers];
+        for row in &self.rows {
+            let cells = self.table.iter().map(|(placeholder, _)| row.text(placeholder));
+            lines.push(cells.collect());
+        }
+        aligned(&lines)
     }
 
     /// Renders a table whose columns are the tab-separated parts of a template. The header row is the template applied

@@ -100,42 +100,57 @@ fn index(arguments: &[Value]) -> Result<Value, TemplateError> {
     let (first, keys) = arguments
         .split_first()
         .ok_or_else(|| argument_error("index", "expected a list or a map"))?;
-    keys.iter().try_fold(first.clone(), |value, key| match (&value, key) {
-        (Value::Array(items), Value::Number(at)) => at
-            .as_u64()
-            .and_then(|at| items.get(usize::try_from(at).ok()?).cloned())
-            .ok_or_else(|| argument_error("index", &format!("{at} is out of range for a list of {}", items.len()))),
+    let mut value = first.clone();
+    for key in keys {
+        value = look_up(&value, key)?;
+    }
+    Ok(value)
+}
+
+/// Returns an element of a list or a map. A missing key gives null, but an index out of range is an error.
+fn look_up(value: &Value, key: &Value) -> Result<Value, TemplateError> {
+    match (value, key) {
+        (Value::Array(items), Value::Number(at)) => match as_index(key) {
+            Some(index) if index < items.len() => Ok(items[index].clone()),
+            _ => Err(argument_error(
+                "index",
+                &format!("{at} is out of range for a list of {}", items.len()),
+            )),
+        },
         (Value::Object(map), Value::String(key)) => Ok(map.get(key).cloned().unwrap_or_default()),
         (Value::Null, _) => Ok(Value::Null),
         _ => Err(argument_error(
             "index",
-            &format!("cannot look up {} in {}", plain(key), plain(&value)),
+            &format!("cannot look up {} in {}", plain(key), plain(value)),
         )),
-    })
+    }
 }
 
+fn as_index(value: &Value) -> Option<usize> {
+    usize::try_from(value.as_u64()?).ok()
+}
+
+/// Implements `slice VALUE [START [END]]`.
 fn slice(arguments: &[Value]) -> Result<Value, TemplateError> {
     let invalid = || argument_error("slice", "expected a string or a list, a start and an end");
     let (value, bounds) = arguments.split_first().ok_or_else(invalid)?;
-    // Returns the start (0) or the end (1), its default if it is omitted, or `None` if it is not a valid index.
-    let bound = |position: usize, default: usize| match bounds.get(position) {
-        None => Some(default),
-        Some(value) => value.as_u64().and_then(|bound| usize::try_from(bound).ok()),
+    let start = match bounds.first() {
+        Some(bound) => as_index(bound).ok_or_else(invalid)?,
+        None => 0,
+    };
+    let end = match bounds.get(1) {
+        Some(bound) => Some(as_index(bound).ok_or_else(invalid)?),
+        None => None,
     };
     match value {
         Value::String(text) => {
-            let start = bound(0, 0).ok_or_else(invalid)?;
-            let end = bound(1, text.len()).ok_or_else(invalid)?;
-            text.get(start..end)
-                .map(Value::from)
+            let part = text.get(start..end.unwrap_or(text.len()));
+            part.map(Value::from)
                 .ok_or_else(|| argument_error("slice", "out of range for the string"))
         }
         Value::Array(items) => {
-            let start = bound(0, 0).ok_or_else(invalid)?;
-            let end = bound(1, items.len()).ok_or_else(invalid)?;
-            items
-                .get(start..end)
-                .map(Value::from)
+            let part = items.get(start..end.unwrap_or(items.len()));
+            part.map(Value::from)
                 .ok_or_else(|| argument_error("slice", "out of range for the list"))
         }
         _ => Err(invalid()),
@@ -172,11 +187,9 @@ fn truncate(arguments: &[Value]) -> Result<Value, TemplateError> {
     let [Value::String(text), Value::Number(length)] = arguments else {
         return Err(argument_error("truncate", "expected a string and a length"));
     };
-    Ok(text
-        .chars()
-        .take(length.as_u64().unwrap_or(0) as usize)
-        .collect::<String>()
-        .into())
+    let length = length.as_u64().unwrap_or(0) as usize;
+    let truncated: String = text.chars().take(length).collect();
+    Ok(truncated.into())
 }
 
 /// Implements the `printf` verbs that apply to JSON: `%s %v %d %q %t %f %x %%`, with a width and the `-` and `0` flags.
@@ -211,6 +224,7 @@ fn printf(arguments: &[Value]) -> Result<Value, TemplateError> {
     Ok(text.into())
 }
 
+/// Formats one value, without padding. `flags` is the text between `%` and the verb, such as `-8.2` in `%-8.2f`.
 fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateError> {
     Ok(match (verb, value) {
         ('s' | 'v', value) => plain(value),
@@ -234,6 +248,7 @@ fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateE
     })
 }
 
+/// Pads the text to the width in `flags`.
 fn padded(text: &str, flags: &str) -> String {
     let digits = flags.trim_start_matches(['-', '+']);
     let width = digits.split('.').next().and_then(bounded).unwrap_or(0);
