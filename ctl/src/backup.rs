@@ -145,24 +145,16 @@ impl BackupCommand {
     pub(crate) async fn run(self, client: &Client) -> Result<u8, Error> {
         let outcome = match self {
             Self::Cancel(subject) => {
+                let path = subject.required_path()?;
                 client
-                    .post(
-                        format!("{}/backups/cancel", subject.required_path()?),
-                        "cancel the work",
-                    )
+                    .post(format!("{path}/backups/cancel"), "cancel the work")
                     .done()
                     .await
             }
             Self::Create { subject, wait } => {
                 let path = subject.required_path()?;
-                follow(
-                    client,
-                    client.post(format!("{path}/backups"), "create a backup"),
-                    &path,
-                    "backup",
-                    &wait,
-                )
-                .await
+                let call = client.post(format!("{path}/backups"), "create a backup");
+                follow(client, call, &path, "backup", &wait).await
             }
             Self::Verify { subject, wait } => {
                 let path = subject.required_path()?;

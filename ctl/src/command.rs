@@ -252,7 +252,8 @@ impl Arguments {
 fn exit_with(error: &clap::Error) -> ! {
     eprint!("{}", escape::text(&error.to_string()));
     let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
-    std::process::exit(if is_help { EXIT_SUCCESS } else { EXIT_USAGE }.into())
+    let code = if is_help { EXIT_SUCCESS } else { EXIT_USAGE };
+    std::process::exit(code.into())
 }
 
 impl Command {
@@ -270,7 +271,7 @@ impl Command {
             _ => Target::Swarm,
         };
         let client = Client::connect_for(endpoint, target).await;
-        if let (Self::Version(FormatArgs { format: None }), Err(_)) = (&self, &client) {
+        if client.is_err() && matches!(self, Self::Version(FormatArgs { format: None })) {
             // The client version can be shown even without a connection.
             print(&client_text("not negotiated"))?;
         }

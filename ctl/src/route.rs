@@ -134,26 +134,19 @@ fn row(route: &Route) -> Row {
         .map(|traffic| traffic.responses)
         .unwrap_or_default();
     let [_informational, _successes, _redirects, _client_errors, server_errors] = responses;
+    let ready = if route.asleep {
+        "asleep".to_owned()
+    } else {
+        route.ready_tasks.to_string()
+    };
+    let expires = certificate.not_after.map(|at| timestamp_unix(at.0.unix_timestamp()));
     Row::default()
         .with("URL", &route.url)
         .with("Service", &route.service)
         .with("Port", route.port.to_string())
-        .with(
-            "Ready",
-            if route.asleep {
-                "asleep".to_owned()
-            } else {
-                route.ready_tasks.to_string()
-            },
-        )
+        .with("Ready", ready)
         .with("Certificate", certificate.state)
-        .with(
-            "Expires",
-            certificate
-                .not_after
-                .map(|at| timestamp_unix(at.0.unix_timestamp()))
-                .unwrap_or_default(),
-        )
+        .with("Expires", expires.unwrap_or_default())
         .with("Source", certificate.source)
         .with("Problem", certificate.problem)
         .with("Requests", responses.iter().sum::<u64>().to_string())
@@ -164,17 +157,15 @@ fn row(route: &Route) -> Row {
 /// Describes what is wrong with the routes, their certificates and the nodes.
 pub(crate) fn problems(list: &RouteList) -> BTreeSet<String> {
     let mut problems: BTreeSet<String> = list.warnings.iter().cloned().collect();
-    for Route {
-        url,
-        host,
-        service,
-        problem,
-        certificate,
-        pause,
-        ..
-    } in &list.routes
-    {
-        if pause.is_some() {
+    for route in &list.routes {
+        let Route {
+            url,
+            host,
+            service,
+            problem,
+            ..
+        } = route;
+        if route.pause.is_some() {
             // A wildcard host needs quotes, or the shell would expand it in the suggested command.
             let quote = if host.starts_with('*') { "'" } else { "" };
             problems.insert(format!(
@@ -184,7 +175,7 @@ pub(crate) fn problems(list: &RouteList) -> BTreeSet<String> {
         if !problem.is_empty() {
             problems.insert(format!("route {url}: {problem}: see `shoal route logs {service}`"));
         }
-        if let Some(certificate) = certificate
+        if let Some(certificate) = &route.certificate
             && !certificate.problem.is_empty()
         {
             let retry = match &certificate.next_attempt {

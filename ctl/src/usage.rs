@@ -20,11 +20,7 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
     let invalid_arg = context(ContextKind::InvalidArg);
     let value = context(ContextKind::InvalidValue);
     let unknown = context(ContextKind::InvalidSubcommand);
-    // The innermost command that the words name before the unknown one.
-    let mut command = definition;
-    for word in words.iter().take_while(|word| **word != unknown) {
-        command = command.find_subcommand(word).unwrap_or(command);
-    }
+    let command = innermost_command(definition, words, &unknown);
     let path = command.get_bin_name()?;
     // Clap suggests either flags or subcommands, so at most one of the two parts is not empty.
     let similar = context(ContextKind::SuggestedArg) + &similar_commands(error);
@@ -60,27 +56,41 @@ pub(crate) fn docker_error(error: &clap::Error, definition: &Command, words: &[S
             }
         }
         ErrorKind::UnknownArgument if invalid_arg.starts_with('-') && invalid_arg != "-" => {
-            let kind = if invalid_arg.starts_with("--") {
-                "flag"
-            } else {
-                "shorthand flag"
-            };
-            let buildx_advice = if command.get_name() == "build" {
-                ", and run `docker buildx build`"
-            } else {
-                ""
-            };
-            Error::from(CommandError::InvalidFlag {
-                message: format!("unknown {kind}: {}", describe_flag(&invalid_arg)),
-                hint: format!("{hint}\nfor a Docker option that shoal lacks, {DOCKER_CLI}{buildx_advice}"),
-            })
+            unknown_flag(command, &invalid_arg, &hint)
         }
+        // There are too many or too few positional arguments.
         ErrorKind::UnknownArgument | ErrorKind::MissingRequiredArgument | ErrorKind::TooFewValues
             if !invalid_arg.starts_with("--") =>
         {
             usage_error(format!("'{path}' {}", argument_count_message(command)))
         }
         _ => return None,
+    })
+}
+
+/// Returns the innermost subcommand that `words` name before the word `unknown`.
+fn innermost_command<'a>(definition: &'a Command, words: &[String], unknown: &str) -> &'a Command {
+    let mut command = definition;
+    for word in words.iter().take_while(|word| word.as_str() != unknown) {
+        command = command.find_subcommand(word).unwrap_or(command);
+    }
+    command
+}
+
+fn unknown_flag(command: &Command, flag: &str, hint: &str) -> Error {
+    let kind = if flag.starts_with("--") {
+        "flag"
+    } else {
+        "shorthand flag"
+    };
+    let buildx_advice = if command.get_name() == "build" {
+        ", and run `docker buildx build`"
+    } else {
+        ""
+    };
+    Error::from(CommandError::InvalidFlag {
+        message: format!("unknown {kind}: {}", describe_flag(flag)),
+        hint: format!("{hint}\nfor a Docker option that shoal lacks, {DOCKER_CLI}{buildx_advice}"),
     })
 }
 

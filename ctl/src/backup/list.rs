@@ -30,7 +30,10 @@ pub(super) fn age(point: &RecoveryPoint) -> String {
     match point.age_seconds {
         seconds @ ..60 => format!("{seconds}s"),
         seconds @ ..3600 => format!("{}m{}s", seconds / 60, seconds % 60),
-        seconds => format!("{}h{}m", seconds.div_ceil(60) / 60, seconds.div_ceil(60) % 60),
+        seconds => {
+            let minutes = seconds.div_ceil(60);
+            format!("{}h{}m", minutes / 60, minutes % 60)
+        }
     }
 }
 
@@ -43,11 +46,8 @@ pub(super) async fn backups(client: &Client, path: Option<String>, format: &List
     let mut found: Vec<StoredBackup> = Vec::new();
     let mut errors = Vec::new();
     for path in &paths {
-        match client
-            .get(format!("{path}/backups"), "list the backups")
-            .fetch::<Vec<_>>()
-            .await
-        {
+        let call = client.get(format!("{path}/backups"), "list the backups");
+        match call.fetch::<Vec<StoredBackup>>().await {
             Ok(listed) => found.extend(listed),
             Err(error) if paths.len() == 1 => return Err(error),
             Err(error) => errors.push(error),
@@ -55,22 +55,18 @@ pub(super) async fn backups(client: &Client, path: Option<String>, format: &List
     }
     let now = OffsetDateTime::now_utc();
     let row = |backup: &StoredBackup| {
+        let kind = if backup.other_swarm {
+            "of another swarm"
+        } else {
+            backup.kind.as_str()
+        };
+        let age = age_unix(backup.time.0.unix_timestamp(), now);
         Row::default()
             .with("ID", &backup.id)
             .with("Name", &backup.subject)
             .with("Time", utc(backup.time))
-            .with(
-                "Kind",
-                if backup.other_swarm {
-                    "of another swarm"
-                } else {
-                    backup.kind.as_str()
-                },
-            )
-            .with(
-                "CreatedSince",
-                format!("{} ago", age_unix(backup.time.0.unix_timestamp(), now)),
-            )
+            .with("Kind", kind)
+            .with("CreatedSince", format!("{age} ago"))
     };
     let table = vec![
         ("ID", "ID"),

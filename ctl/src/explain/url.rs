@@ -150,9 +150,10 @@ fn route_problems(uri: &Uri, list: &RouteList) -> Vec<String> {
         // A route needs no ready task if it is asleep, because a request wakes its service, or if it redirects this
         // host elsewhere.
         let redirect_target = |option: &str| route.options.get(option).filter(|target| *target != "off");
-        let redirects = redirect_target("redirect-to").is_some()
-            || redirect_target("redirect").is_some_and(|target| target != host);
-        if route.ready_tasks == 0 && !route.asleep && !redirects {
+        let always_redirects = redirect_target("redirect-to").is_some();
+        let redirects_to_other_host = redirect_target("redirect").is_some_and(|target| target != host);
+        let needs_task = !route.asleep && !always_redirects && !redirects_to_other_host;
+        if needs_task && route.ready_tasks == 0 {
             problems.push(format!("no task is ready: run `shoal explain {}`", route.service));
         }
     }

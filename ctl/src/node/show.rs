@@ -91,15 +91,11 @@ fn write_pretty(out: &mut String, node: &Node) -> fmt::Result {
     }
     writeln!(out, "Hostname:              \t{}", description.hostname)?;
     writeln!(out, "Joined at:             \t{}", node.created_at)?;
-    writeln!(
-        out,
-        "Role:                  \t{}",
-        if node.spec.role == NodeRole::Manager {
-            "Manager"
-        } else {
-            "Worker"
-        }
-    )?;
+    let role = match node.spec.role {
+        NodeRole::Manager => "Manager",
+        NodeRole::Worker => "Worker",
+    };
+    writeln!(out, "Role:                  \t{role}")?;
     writeln!(out, "Status:")?;
     writeln!(out, " State:\t\t\t{}", state(node.status.state))?;
     if !node.status.message.is_empty() {

@@ -21,7 +21,7 @@ use crate::output::{Listing, Row, Style};
 /// The template of a line without `--format`.
 const LINE: &str = "{{.Time}} {{.Node}} {{.Client}} {{.Method}} {{.URL}} {{.Status}} {{.Milliseconds}}ms {{.Task}}\
     {{if .FailedTasks}} after {{.FailedTasks}} failed{{end}}";
-/// The placeholders of a row, in the order in which [`row`] gives their values.
+/// The placeholders that [`row`] fills, in the order of the table's columns.
 const FIELDS: [&str; 10] = [
     "Time",
     "Node",
@@ -146,11 +146,13 @@ fn advance(request: &mut AccessLogRequest, node: &ProxyNode, log: &AccessLog) ->
 
 /// Parses the value of `--since` or `--until`.
 fn time(flag: &'static str, text: String) -> Result<Timestamp, FlagError> {
-    let seconds = unix_timestamp(flag, &text, OffsetDateTime::now_utc())?.parse().ok();
+    let unix_time = unix_timestamp(flag, &text, OffsetDateTime::now_utc())?;
+    let Ok(seconds) = unix_time.parse::<f64>() else {
+        return Err(FlagError::Time { flag, value: text });
+    };
     // The log's times are whole microseconds.
-    let micros = seconds.map(|seconds: f64| (seconds * 1e6).round() as i64);
-    let time = micros.and_then(|micros| Timestamp::from_unix_nanos(i128::from(micros) * 1000));
-    time.ok_or(FlagError::Time { flag, value: text })
+    let micros = (seconds * 1e6).round() as i64;
+    Timestamp::from_unix_nanos(i128::from(micros) * 1000).ok_or(FlagError::Time { flag, value: text })
 }
 
 fn listing(rows: Vec<Row>) -> Listing {
@@ -171,22 +173,17 @@ fn row(node: &str, entry: &AccessLogEntry, style: &Style) -> Row {
         entry.url.clone()
     };
     let time = entry.time.0.format(&Rfc3339).unwrap_or_default();
-    let values = [
-        &time,
-        node,
-        &entry.client,
-        &entry.method,
-        &url,
-        &entry.status.to_string(),
-        &format!("{:.1}", entry.microseconds as f64 / 1e3),
-        &entry.service,
-        &entry.task,
-        &entry.failed_tasks.join(","),
-    ];
-    FIELDS
-        .into_iter()
-        .zip(values)
-        .fold(Row::default(), |row, (field, value)| row.with(field, value))
+    Row::default()
+        .with("Time", time)
+        .with("Node", node)
+        .with("Client", &entry.client)
+        .with("Method", &entry.method)
+        .with("URL", url)
+        .with("Status", entry.status.to_string())
+        .with("Milliseconds", format!("{:.1}", entry.microseconds as f64 / 1e3))
+        .with("Service", &entry.service)
+        .with("Task", &entry.task)
+        .with("FailedTasks", entry.failed_tasks.join(","))
 }
 
 #[cfg(test)]

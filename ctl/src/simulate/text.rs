@@ -28,15 +28,15 @@ pub(super) fn text(request: &SimulationRequest, simulation: &Simulation) -> Stri
 fn assumptions(request: &SimulationRequest) -> String {
     let nodes = request.nodes.len();
     let node = request.nodes.first().cloned().unwrap_or_default();
+    let managers = if request.managers == 1 {
+        "1 of them a manager".to_owned()
+    } else {
+        format!("{} of them managers", request.managers)
+    };
     format!(
-        "{}, {}, with {} and {} each; seed {}.\n\
+        "{}, {managers}, with {} and {} each; seed {}.\n\
          Assumed: an image pull takes {}, a container is ready {} after it starts, and takes {} to stop.\n",
         counted(nodes, "node"),
-        if request.managers == 1 {
-            "1 of them a manager".to_owned()
-        } else {
-            format!("{} of them managers", request.managers)
-        },
         counted(node.nano_cpus as f64 / 1e9, "CPU"),
         human::size_binary(node.memory_bytes),
         request.seed,
@@ -135,11 +135,9 @@ fn node_loss(domain_label: &str, loss: &SimulatedLoss) -> String {
 
 fn table(headers: [&str; 4], phase: &SimulatedPhase, row: impl Fn(&SimulatedService) -> Vec<String>) -> String {
     let headers = headers.map(str::to_owned).to_vec();
-    let table = aligned(
-        &std::iter::once(headers)
-            .chain(phase.services.iter().map(row))
-            .collect::<Vec<_>>(),
-    );
+    let mut rows = vec![headers];
+    rows.extend(phase.services.iter().map(row));
+    let table = aligned(&rows);
     table.lines().map(|line| format!("  {}\n", line.trim_end())).collect()
 }
 
@@ -204,6 +202,7 @@ fn node_list(hosts: &BTreeMap<String, u64>) -> String {
     }
 }
 
+/// Formats the RUNNING column.
 fn running(service: &SimulatedService) -> String {
     match service.completed {
         // There are no replicas, or this is a job whose next run is not due.
@@ -215,11 +214,8 @@ fn running(service: &SimulatedService) -> String {
 
 /// Formats a duration, rounded to a tenth of a second, or to a second from one minute up.
 fn time(nanoseconds: i64) -> String {
-    let step = if nanoseconds < 60_000_000_000 {
-        100_000_000
-    } else {
-        1_000_000_000
-    };
+    const SECOND: i64 = 1_000_000_000;
+    let step = if nanoseconds < 60 * SECOND { SECOND / 10 } else { SECOND };
     Nanoseconds((nanoseconds + step / 2) / step * step).to_string()
 }
 

@@ -1,4 +1,7 @@
 //! `shoal swarm addresses`, and the flags of `shoal swarm update` for floating addresses.
+//!
+//! A *floating address* is an IP address that one node at a time has, its *holder*. The holder is one of the *serving*
+//! nodes, whose proxies serve the HTTP routes.
 
 use std::net::IpAddr;
 
@@ -79,7 +82,7 @@ pub(super) async fn addresses(args: AddressesArgs, client: &Client) -> Result<()
     if args.format.is_some() {
         return print_formatted(&inspection.render_as::<FloatingStatus>(&[serde_json::json!(status)])?);
     }
-    print_formatted(&address_listing(&status).render(&Style::new(None, false))?)?;
+    print_formatted(&address_listing(&status).render(&Style::Table)?)?;
     print_line("")?;
     print_summary(status)
 }

@@ -127,18 +127,19 @@ impl SettingsFlags {
 /// Runs `shoal swarm update`.
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Error> {
     let swarm = fetch_swarm(client).await?;
-    if to_map(&args.label_add)
-        .keys()
-        .any(|key| key.starts_with(ROUTE_OPTION_PREFIX))
-    {
+    let added_labels = to_map(&args.label_add);
+    let sets_route_defaults = added_labels.keys().any(|key| key.starts_with(ROUTE_OPTION_PREFIX));
+    if sets_route_defaults {
         check_route_defaults(client).await?;
     }
     let mut spec = swarm.cluster.spec.clone();
     spec.labels.retain(|key, _| !args.label_rm.contains(key));
-    spec.labels.extend(to_map(&args.label_add));
+    spec.labels.extend(added_labels);
     args.settings.apply(&mut spec);
     let was_autolocked = spec.encryption_config.auto_lock_managers;
     spec.encryption_config.auto_lock_managers = args.autolock.unwrap_or(was_autolocked);
+
+    // These flags are stored as labels of the swarm. An empty value removes the label.
     let mut flag_labels = args.routes.into_labels()?;
     flag_labels.extend(args.backups.into_labels());
     flag_labels.extend(args.dns.into_labels(&spec, client).await?);

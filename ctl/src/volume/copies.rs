@@ -1,7 +1,7 @@
 //! `shoal volume ls --swarm`: prints one row for each copy of a volume.
 //!
 //! A *copy* is a local volume of a given name on one node. It has a row if its node lists it, or if the managers have a
-//! record of it.
+//! record of it. A record's *user* is the service slot whose tasks have mounted the copy.
 
 use shoal_api::types::{NodeVolume, NodeVolumes, SwarmVolumes, VolumeRecord};
 use shoal_client::Client;
@@ -120,7 +120,11 @@ fn at_risk(volume: &NodeVolume) -> &str {
         .iter()
         .map(|record| record.at_risk.as_str())
         .find(|text| !text.is_empty());
-    recorded.unwrap_or(if volume.size.is_some() { "everything" } else { "" })
+    match recorded {
+        Some(text) => text,
+        None if volume.size.is_some() => "everything",
+        None => "",
+    }
 }
 
 /// Returns the CURRENT column: whether this is the copy that a slot uses now. It is unknown if no record names a slot.

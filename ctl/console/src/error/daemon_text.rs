@@ -11,9 +11,13 @@ use super::{EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND};
 /// Returns the code of an error for which dockerd or an older shoald has sent none.
 pub fn error_code(status: u16, message: &str) -> Option<ErrorCode> {
     let has = |phrase| message.contains(phrase);
+    if has("update out of sequence") {
+        return Some(ErrorCode::OutOfSequence);
+    }
+    if has("does not have a leader") {
+        return Some(ErrorCode::NoLeader);
+    }
     match status {
-        _ if has("update out of sequence") => Some(ErrorCode::OutOfSequence),
-        _ if has("does not have a leader") => Some(ErrorCode::NoLeader),
         404 if has("No such container") => Some(ErrorCode::NoSuchContainer),
         404 if has("No such image") || has("does not match the specified platform") => Some(ErrorCode::NoSuchImage),
         // The daemon names the format version that the managers need in order to store releases.
