@@ -112,11 +112,12 @@ impl Config {
     /// Returns whether Traefik serves a service that lacks the label `traefik.enable`.
     fn is_exposed_by_default(&self) -> bool {
         let has_provider = self.statics.keys().any(|key| key.starts_with("providers."));
-        has_provider
-            && self
-                .provider_values("exposedbydefault")
-                .iter()
-                .all(|value| is_true(value))
+        if !has_provider {
+            return false;
+        }
+        // Traefik's default is true, so no value at all counts too.
+        let values = self.provider_values("exposedbydefault");
+        values.iter().all(|value| is_true(value))
     }
 
     /// Returns the values that the providers for Docker and Swarm have for a setting.
@@ -152,7 +153,8 @@ impl Config {
         }
     }
 
-    /// Returns an object that a definition of `owner` refers to.
+    /// Looks up an object by a name that another definition uses. `owner` is that definition's [`Definition::owner`],
+    /// which decides whether a name without a provider means an object from labels or from a file.
     pub(crate) fn find(&self, kind: &str, name: &str, owner: Option<usize>) -> Result<Definition, Obstacle> {
         let id = DefinitionId {
             kind: kind.to_owned(),

@@ -1,4 +1,7 @@
-//! Turns the middlewares of one route into its options. A setting that is not known here is an error.
+//! Converts Traefik's middlewares to the options of a Shoal route. A setting that is not known here is an error.
+//!
+//! Middlewares are applied in order. `route.term.path` is the path prefix that the route matches, and `route.prefix` is
+//! what the middlewares so far have rewritten it to.
 
 use shoal_syntax::label::{self, ROUTE_OPTION_PREFIX};
 
@@ -90,11 +93,12 @@ fn strip_prefix(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> 
             continue;
         };
         route.prefix = rest;
-        // Shoal's option strips exactly the route's path. For any other prefix, `router` writes the changed path as a
-        // replacement, and only the header that Traefik would add is set here.
+        // Shoal's strip-prefix option can only strip the route's whole path.
         if prefix == route.term.path {
             return route.set(label::ROUTE_STRIP_PREFIX, "true");
         }
+        // The `router` module later turns `route.prefix` into a replace-prefix option. That leaves the header that
+        // Traefik would add.
         let header = format!("{ROUTE_OPTION_PREFIX}request-header.x-forwarded-prefix");
         return route.set(&header, &prefix);
     }
@@ -185,6 +189,7 @@ fn forward_auth(route: &mut Route, settings: &Settings, config: &Config) -> Resu
     let address = text(settings, "address").strip_prefix("http://").ok_or(OUTSIDE_SWARM)?;
     let (authority, target) = address.split_at(address.find('/').unwrap_or(address.len()));
     let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
+    // A service of the same stack is named by its key in the file, and any other by its full name.
     let name = match config.service_named(host) {
         Some(service) if service.is_own => &service.key,
         Some(service) => &service.name,

@@ -1,4 +1,5 @@
-//! Leaves out the routers whose routes would get requests that Traefik gives to another router.
+//! Keeps the conversion from sending a request to another backend than Traefik does. A router whose routes would take
+//! another router's requests is *left out*, which means that it is not converted.
 //!
 //! Traefik chooses by priority, and Shoal by the most specific host and then the longest path. A router's *rival* is
 //! another router that Traefik may prefer for a request that both match. A rival that is left out may have guarded a
@@ -91,7 +92,8 @@ fn is_rival(other: &Router, router: &Router) -> bool {
     other.name != router.name && other.priority >= router.priority && may_share_scheme
 }
 
-/// Returns whether Shoal would give the route for `own` a request that matches the term of a rival.
+/// Returns whether Shoal would send a request that matches `rival` to the route for `own`. Each term is a host and a
+/// path prefix.
 fn takes_requests(own: &Term, rival: &Term, all: &[Router]) -> bool {
     let paths_overlap = own.path.starts_with(&rival.path) || is_below(&rival.path, &own.path);
     if !own.shares_host(rival) || !paths_overlap {

@@ -1,4 +1,6 @@
-//! Converts each router alone: its entry point, its middlewares and its backend.
+//! Converts each of Traefik's routers to Shoal routes: its entry point, its middlewares and its backend. A router that
+//! cannot be converted is *left out*, with an [`Obstacle`] as the reason. Conflicts between routers are found
+//! afterwards, by the `overlap` module.
 
 use std::net::Ipv4Addr;
 
@@ -19,7 +21,7 @@ pub(crate) struct Router {
     pub(crate) name: String,
     /// Whether the user is told if it is left out. Other stacks' routers only matter for the requests that they take.
     pub(crate) is_reported: bool,
-    /// The requests to ports 80 and 443 that it can get.
+    /// The hosts and path prefixes for which it can get requests on ports 80 and 443.
     pub(crate) terms: Vec<Term>,
     /// Whether it gets only HTTP requests.
     pub(crate) is_plain: bool,

@@ -1,7 +1,7 @@
 //! Parses a router's rule into its alternatives, called *terms*, each of which is a host and a path prefix.
 //!
-//! A matcher that Shoal lacks gives a term that matches more requests than the matcher does, and that has a `problem`.
-//! The terms therefore cover every request that the router can get, also when it cannot be converted.
+//! Shoal lacks some of Traefik's matchers, such as `Method`. Each of those becomes a broader term, which is marked with
+//! a `problem`. The terms therefore cover every request that the router can get, even if it cannot be converted.
 
 use shoal_compose::STACK_DEPTH_MAX;
 
@@ -45,6 +45,7 @@ impl Term {
             }
             "hostregexp" if !value.contains('|') => term.host = format!("*{}", literal_domain(value)),
             name @ ("path" | "pathprefix") if value.starts_with('/') => {
+                // The part before any pattern, such as `/api/` in `/api/{id}`.
                 let literal = value
                     .split(|character| !is_in_path(character))
                     .next()
@@ -148,10 +149,7 @@ fn alternatives(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
         let mut terms = operand(rest, depth)?;
         while skip(rest, "&&") && terms.len() <= ITEMS_MAX {
             let right = operand(rest, depth)?;
-            terms = terms
-                .iter()
-                .flat_map(|left| right.iter().map(|right| left.and(right)))
-                .collect();
+            terms = all_combinations(&terms, &right);
         }
         all.append(&mut terms);
         if all.len() > ITEMS_MAX {
@@ -161,6 +159,17 @@ fn alternatives(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
             return Some(all);
         }
     }
+}
+
+/// Multiplies out `left && right`: `(a || b) && c` becomes `(a && c) || (b && c)`.
+fn all_combinations(left: &[Term], right: &[Term]) -> Vec<Term> {
+    let mut terms = Vec::new();
+    for left_term in left {
+        for right_term in right {
+            terms.push(left_term.and(right_term));
+        }
+    }
+    terms
 }
 
 /// Parses a negation, an expression in parentheses, or a matcher with its arguments.
@@ -178,6 +187,7 @@ fn operand(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     } else {
         matcher(rest)?
     };
+    // Both forms end with a parenthesis, which neither call has consumed.
     let is_closed = skip(rest, ")");
     if is_closed { Some(terms) } else { None }
 }

@@ -77,9 +77,11 @@ impl Service {
 
     /// Reads a running service. `stack` is the one that is converted, or `None` for the services outside stacks.
     pub(crate) fn from_spec(spec: &ServiceSpec, stack: Option<&str>) -> Self {
-        let own_stack = spec.labels.get(STACK_LABEL).map(String::as_str);
-        let key = own_stack
-            .and_then(|stack| spec.name.strip_prefix(stack)?.strip_prefix('_'))
+        let service_stack = spec.labels.get(STACK_LABEL).map(String::as_str);
+        // In a stack, a service's name is `STACK_KEY`.
+        let key = service_stack
+            .and_then(|stack| spec.name.strip_prefix(stack))
+            .and_then(|rest| rest.strip_prefix('_'))
             .unwrap_or(&spec.name);
         let container = spec.task_template.container_spec.clone().unwrap_or_default();
         let labels = container.labels.iter().chain(&spec.labels);
@@ -94,7 +96,7 @@ impl Service {
         Self {
             key: key.to_owned(),
             name: spec.name.clone(),
-            is_own: own_stack == stack,
+            is_own: service_stack == stack,
             labels: lower_keys(labels.map(|(key, value)| (key.trim(), value.trim()))),
             image: container.image,
             arguments: [container.command, container.args].concat(),
@@ -135,7 +137,8 @@ impl Service {
 
     pub(crate) fn is_traefik(&self) -> bool {
         let last_part = self.image.rsplit('/').next().unwrap_or_default();
-        last_part.split([':', '@']).next() == Some("traefik") || !self.statics().is_empty()
+        let image_name = last_part.split([':', '@']).next();
+        image_name == Some("traefik") || !self.statics().is_empty()
     }
 
     /// Returns whether it mounts a file with one of the names under which Traefik looks for its static configuration.

@@ -149,7 +149,8 @@ impl Change {
     async fn new(client: &Client, action: &Action) -> Result<Self, Failure> {
         let service = match action {
             Action::StackRollback { stack, revision } => {
-                let preview = Box::new(roll_back_stack(client, checked_id(stack)?, *revision, true).await?);
+                let dry_run = true;
+                let preview = Box::new(roll_back_stack(client, checked_id(stack)?, *revision, dry_run).await?);
                 return Ok(Self::Stack {
                     target: *revision,
                     preview,
@@ -257,8 +258,8 @@ impl Change {
             Self::Node { current, spec } if spec.availability == NodeAvailability::Drain => {
                 request.drain.push(current.id.clone());
             }
-            Self::Promotion { .. } | Self::Stack { .. } => {}
             Self::Node { current, .. } => request.activate.push(current.id.clone()),
+            Self::Promotion { .. } | Self::Stack { .. } => {}
         }
         request
     }
@@ -282,7 +283,9 @@ impl Change {
             }
             Self::Promotion { current } => promote(client, current).await.map(|()| Vec::new()),
             Self::Stack { target, preview } => {
-                Ok(roll_back_stack(client, &preview.stack, *target, false).await?.warnings)
+                let dry_run = false;
+                let revision = roll_back_stack(client, &preview.stack, *target, dry_run).await?;
+                Ok(revision.warnings)
             }
             Self::Node { current, spec } => {
                 let call = client.post(format!("/nodes/{}/update", current.id), "update the node");

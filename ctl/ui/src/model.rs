@@ -110,12 +110,7 @@ impl Model {
     /// down node are shown as orphaned.
     fn mark_node_dependents(&mut self) {
         self.stale.services = Selection::All;
-        for service in self
-            .services
-            .objects
-            .values()
-            .filter(|service| service.mode == Mode::Global)
-        {
+        for service in self.services.all().filter(|service| service.mode == Mode::Global) {
             self.stale.tasks.ids = Selection::All;
             self.stale.tasks.services.insert(&service.id);
         }
@@ -125,29 +120,18 @@ impl Model {
     /// reachability; services with a canary, for its status; and the newest tasks that are not running yet, for their
     /// error and readiness.
     pub(crate) fn mark_polled_objects_stale(&mut self) {
-        let managers: Vec<&Node> = self
-            .nodes
-            .objects
-            .values()
-            .filter(|node| node.role == NodeRole::Manager)
-            .collect();
+        let managers: Vec<&Node> = self.nodes.all().filter(|node| node.role == NodeRole::Manager).collect();
         if managers.len() > 1 {
             for node in managers {
                 self.stale.nodes.insert(&node.id);
             }
         }
-        for service in self
-            .services
-            .objects
-            .values()
-            .filter(|service| service.canary.is_some())
-        {
+        for service in self.services.all().filter(|service| service.canary.is_some()) {
             self.stale.services.insert(&service.id);
         }
         let mut waiting: Vec<&Task> = self
             .tasks
-            .objects
-            .values()
+            .all()
             .filter(|task| task.state < TaskState::Running)
             .collect();
         waiting.sort_by_key(|task| Reverse(task.since));
@@ -156,7 +140,7 @@ impl Model {
         }
     }
 
-    /// Replaces the selected nodes with the listed ones.
+    /// Stores the response to a list request for `selection`. A selected node that is not in `nodes` is removed.
     pub(crate) fn set_nodes(&mut self, selection: &Selection, nodes: Vec<Node>) {
         self.nodes.replace(
             |node| selection.contains(&node.id),
@@ -164,13 +148,13 @@ impl Model {
         );
     }
 
-    /// Replaces the selected services with the listed ones.
+    /// Like [`Self::set_nodes`], for services.
     pub(crate) fn set_services(&mut self, selection: &Selection, services: Vec<Service>) {
         let listed = services.into_iter().map(|service| (service.id.clone(), service));
         self.services.replace(|service| selection.contains(&service.id), listed);
     }
 
-    /// Replaces the selected tasks with the listed ones that should run or still run. Adds the services of changed tasks
+    /// Like [`Self::set_nodes`], for the tasks that should run or still run. Adds the services of changed tasks
     /// to `services`, because their counts may have changed too.
     pub(crate) fn set_tasks(&mut self, selection: &TaskSelection, tasks: Vec<Task>, services: &mut Selection) {
         let kept = tasks
@@ -197,19 +181,14 @@ impl Model {
             .objects
             .get(service)
             .map_or(0, |service| service.completed);
-        self.tasks
-            .objects
-            .values()
-            .filter(|task| task.service == service)
-            .count()
-            + completed as usize
+        let current = self.tasks.all().filter(|task| task.service == service).count();
+        current + completed as usize
     }
 
     /// Returns the names of a stack's services.
     pub(crate) fn services_of(&self, stack: &str) -> Vec<String> {
         self.services
-            .objects
-            .values()
+            .all()
             .filter(|service| service.stack == stack)
             .map(|service| service.name.clone())
             .collect()
@@ -218,9 +197,9 @@ impl Model {
     /// Encodes the whole model, except for the events that the next delta will have.
     pub(crate) fn snapshot(&self, session: &Session) -> Bytes {
         let objects = Objects {
-            nodes: self.nodes.objects.values().collect(),
-            services: self.services.objects.values().collect(),
-            tasks: self.tasks.objects.values().collect(),
+            nodes: self.nodes.all().collect(),
+            services: self.services.all().collect(),
+            tasks: self.tasks.all().collect(),
             events: self.history.between(0, self.sent_sequence),
         };
         json_line(&Message::Snapshot {
@@ -278,6 +257,10 @@ impl<T> Default for Table<T> {
 }
 
 impl<T: PartialEq> Table<T> {
+    fn all(&self) -> impl Iterator<Item = &T> {
+        self.objects.values()
+    }
+
     /// Stores the listed objects, and removes the selected ones that are not listed.
     fn replace(&mut self, is_selected: impl Fn(&T) -> bool, listed: impl Iterator<Item = (String, T)>) {
         let listed: BTreeMap<String, T> = listed.collect();
