@@ -25,12 +25,11 @@ pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &
         return true;
     }
     match kind {
-        Allowance::Port => value.parse().is_ok_and(|port| {
-            allowed
-                .iter()
-                .filter_map(|text| ports(text))
-                .any(|range| range.contains(&port))
-        }),
+        Allowance::Port => {
+            let Ok(port) = value.parse::<u16>() else { return false };
+            let mut ranges = allowed.iter().filter_map(|text| ports(text));
+            ranges.any(|range| range.contains(&port))
+        }
         Allowance::Host => {
             let mut domains = allowed.iter().filter_map(|host| host.strip_prefix('*'));
             // The catch-all host `*` is no wildcard: it allows only a catch-all route, which has matched above.
@@ -50,7 +49,9 @@ pub fn may_mount_volume(tables: &Tables, stack: &str, name: &str) -> bool {
 /// Parses a port or a range of ports, such as `8000-8099`.
 fn ports(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
+    let first: u16 = first.parse().ok()?;
+    let last: u16 = last.parse().ok()?;
+    (first <= last).then_some(first..=last)
 }
 
 /// Validates the allowances that an administrator gives a stack.
@@ -73,11 +74,14 @@ fn check_value(kind: Allowance, value: &str) -> Result<(), String> {
     let (is_valid, example) = match kind {
         Allowance::Port => (ports(value).is_some(), "a port or a range, such as 8000-8099"),
         Allowance::Host if value == Route::CATCH_ALL => return Ok(()),
-        Allowance::Host => (
-            is_name(value.trim_start_matches("*."))
-                && !value.contains(|character: char| character.is_uppercase() || ":/".contains(character)),
-            "a name in lower case, such as shop.example.com or *.example.com",
-        ),
+        Allowance::Host => {
+            let domain = value.trim_start_matches("*.");
+            let is_host = is_name(domain) && !value.contains(char::is_uppercase) && !value.contains([':', '/']);
+            (
+                is_host,
+                "a name in lower case, such as shop.example.com or *.example.com",
+            )
+        }
         Allowance::Api => (value == "read-only", "read-only"),
         Allowance::Bind => (
             value.starts_with('/') && !value.contains("{{") && !value.contains("/.."),
@@ -108,15 +112,7 @@ fn check_no_nested_paths(tables: &Tables, allowances: &Allowances) -> Result<(),
         return Ok(());
     };
     for allowed_path in allowed_paths {
-        let mounts = tables
-            .services()
-            .flat_map(|service| &service.spec.task.container.mounts);
-        let mut paths = mounts.filter_map(|mount| match &mount.kind {
-            MountKind::Bind { source, .. } => Some(source),
-            MountKind::Volume { options, .. } => options.driver_options.get("device"),
-            MountKind::Cluster { .. } | MountKind::Image { .. } | MountKind::Tmpfs { .. } => None,
-        });
-        if let Some(inner) = paths.find(|path| is_writable_ancestor(allowed_path, path)) {
+        if let Some(inner) = mounted_host_paths(tables).find(|path| is_writable_ancestor(allowed_path, path)) {
             return Err(format!(
                 "a service mounts {inner}, which is inside {allowed_path}: allow that path, or {allowed_path}:ro"
             ));
@@ -137,6 +133,18 @@ fn check_no_nested_paths(tables: &Tables, allowances: &Allowances) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Returns the host paths that any service mounts, as a bind mount or as the device of a volume.
+fn mounted_host_paths(tables: &Tables) -> impl Iterator<Item = &String> {
+    let mounts = tables
+        .services()
+        .flat_map(|service| &service.spec.task.container.mounts);
+    mounts.filter_map(|mount| match &mount.kind {
+        MountKind::Bind { source, .. } => Some(source),
+        MountKind::Volume { options, .. } => options.driver_options.get("device"),
+        MountKind::Cluster { .. } | MountKind::Image { .. } | MountKind::Tmpfs { .. } => None,
+    })
 }
 
 /// Returns whether `outer` is writable and lies above `inner`. A read-only `outer` ends in `:ro`, so it equals no

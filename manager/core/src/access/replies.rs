@@ -42,15 +42,9 @@ fn may_see(tables: &Tables, rights: &Rights, kind: Allowance, name: &str, labels
 }
 
 pub(super) fn may_see_network(tables: &Tables, rights: &Rights, network: &Network) -> bool {
-    network.spec.ingress
-        || !network.is_user_defined()
-        || may_see(
-            tables,
-            rights,
-            Allowance::Network,
-            &network.spec.name,
-            &network.spec.labels,
-        )
+    let spec = &network.spec;
+    let is_visible_to_all = spec.ingress || !network.is_user_defined();
+    is_visible_to_all || may_see(tables, rights, Allowance::Network, &spec.name, &spec.labels)
 }
 
 pub(super) fn may_see_secret_or_config(tables: &Tables, rights: &Rights, object: &SecretOrConfig) -> bool {
@@ -64,10 +58,8 @@ pub(super) fn may_see_secret_or_config(tables: &Tables, rights: &Rights, object:
 
 /// Drops the objects that the reader may not see from lists, and redacts the rest. `rights` is `None` for an
 /// administrator, whose reply is unchanged.
-#[expect(
-    clippy::too_many_lines,
-    reason = "one exhaustive match, so that a new reply does not compile without a rule"
-)]
+///
+/// The match is exhaustive, so that a new reply does not compile without a rule.
 pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: ControlReply) -> ControlReply {
     let Some(rights) = rights else { return reply };
     let may_view = |labels: &Labels| rights.has(Right::View, stack_of(labels));
@@ -114,22 +106,19 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
             }
         }
         ControlReply::VolumeRecords(views) => views.retain(|view| {
-            rights.has(
-                Right::View,
-                view.record.user.as_ref().and_then(|user| stack_of_user(tables, user)),
-            )
+            let stack = view.record.user.as_ref().and_then(|user| stack_of_user(tables, user));
+            rights.has(Right::View, stack)
         }),
         ControlReply::Moves(views) => views.retain(|view| {
-            view.object
-                .subject
-                .slot()
-                .and_then(|(id, _)| tables.service(id))
-                .is_some_and(|service| may_view(&service.spec.labels))
+            let moved_slot = view.object.subject.slot();
+            let moved_service = moved_slot.and_then(|(id, _)| tables.service(id));
+            moved_service.is_some_and(|service| may_view(&service.spec.labels))
         }),
         ControlReply::BackupRecords(views) => views.retain(|view| may_view_backups_of(&view.object.service)),
         ControlReply::Alerts { channels, silences } => {
             channels.clear();
             silences.retain(|silence| {
+                // An empty stack means the whole swarm.
                 let stack = Some(silence.scope.stack.as_str()).filter(|stack| !stack.is_empty());
                 rights.has(Right::View, stack)
             });
@@ -222,10 +211,8 @@ fn redact_cluster(cluster: &mut Cluster) {
 /// reader lacks `Logs`. An operator has that right, and needs it, because clients scale a service by sending its whole
 /// spec back.
 fn redact_service(rights: &Rights, service: &mut Service) {
-    if service
-        .previous_spec
-        .as_ref()
-        .is_some_and(|previous| !rights.has(Right::View, previous.stack()))
+    if let Some(previous) = &service.previous_spec
+        && !rights.has(Right::View, previous.stack())
     {
         service.previous_spec = None;
     }

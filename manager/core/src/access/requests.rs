@@ -1,9 +1,11 @@
 //! Authorizes control requests: it knows the right that each request needs, and the stack in which it needs it.
 //!
-//! A deployer is a user who may deploy to a stack but is no administrator. A deployer's specs must pass the stack's
-//! allow-list, which rejects whatever reaches outside the stack unless an administrator has allowed it. They are also
-//! confined: marked with a label that makes the nodes check the volumes that they mount. To enter a task is to gain
-//! access to its container or data, which is allowed only if a deployer could have created that task.
+//! A *deployer* is a user who may deploy to a stack but is not an administrator. Three rules keep a deployer in it:
+//!
+//! - Specs must pass the stack's *allow-list*, which rejects whatever reaches outside the stack unless an administrator
+//!   has allowed it.
+//! - Specs are *confined*: they get a label that makes the nodes check the volumes that the tasks mount.
+//! - A deployer may *enter* a task, that is, access its container or data, only if a deployer could have created it.
 
 use std::sync::LazyLock;
 
@@ -55,10 +57,10 @@ pub(crate) fn authorize<'a>(
         ActorKind::Host => return Ok(None),
         ActorKind::Task => &TASK_RIGHTS,
         ActorKind::User(key) => {
-            &tables
-                .user_with(*key)
-                .ok_or_else(|| forbidden(format!("{DENIED}the certificate of {name} was revoked")))?
-                .rights
+            let Some(user) = tables.user_with(*key) else {
+                return Err(forbidden(format!("{DENIED}the certificate of {name} was revoked")));
+            };
+            &user.rights
         }
     };
     if rights.is_admin() {
@@ -168,7 +170,8 @@ impl Check<'_> {
             } => {
                 let parent = find_service(tables, reference)?;
                 self.service(Right::Exec, parent)?;
-                self.spec(&job_spec(parent.stable_spec().0, parent.spec.name.clone(), one_off))
+                let (stable_spec, _) = parent.stable_spec();
+                self.spec(&job_spec(stable_spec, parent.spec.name.clone(), one_off))
             }
             Request::Plan { what_if } => self.plan(what_if),
             Request::PromoteService { reference, version: _ } => self.promote(find_service(tables, reference)?),
@@ -180,26 +183,23 @@ impl Check<'_> {
             Request::RemoveRevisions { stack }
             | Request::FindKeptImage { stack, .. }
             | Request::SetProjectDirectories { stack, .. } => self.stack(Right::Deploy, stack),
-            Request::CreateNetwork { spec } => self
-                .allow_list(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
-                    list.network(spec)
-                }),
-            Request::GetNetwork { reference } => self.require(
-                may_see_network(tables, self.rights, find_network(tables, reference)?),
-                Right::View,
-                "network",
-                reference,
-            ),
-            Request::RemoveNetwork { reference } => self.object(
-                Right::Deploy,
-                "network",
-                reference,
-                &find_network(tables, reference)?.spec.labels,
-            ),
-            Request::CreateSecretOrConfig { kind, spec } => self
-                .allow_list(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
-                    list.secret_or_config(*kind, spec)
-                }),
+            Request::CreateNetwork { spec } => {
+                let stack = self.deployed_stack(&spec.name, &spec.labels)?;
+                self.allow_list(stack, |list| list.network(spec))
+            }
+            Request::GetNetwork { reference } => {
+                let network = find_network(tables, reference)?;
+                let is_visible = may_see_network(tables, self.rights, network);
+                self.require(is_visible, Right::View, "network", reference)
+            }
+            Request::RemoveNetwork { reference } => {
+                let network = find_network(tables, reference)?;
+                self.object(Right::Deploy, "network", reference, &network.spec.labels)
+            }
+            Request::CreateSecretOrConfig { kind, spec } => {
+                let stack = self.deployed_stack(&spec.name, &spec.labels)?;
+                self.allow_list(stack, |list| list.secret_or_config(*kind, spec))
+            }
             Request::UpdateSecretOrConfig {
                 kind,
                 reference,
@@ -208,17 +208,16 @@ impl Check<'_> {
             } => {
                 let stored = &find_secret_or_config(tables, *kind, reference)?.spec;
                 self.object(Right::Deploy, kind.as_str(), reference, &stored.labels)?;
-                self.allow_list(self.deployed_stack(reference, &stored.labels)?, |list| {
+                let stack = self.deployed_stack(reference, &stored.labels)?;
+                self.allow_list(stack, |list| {
                     list.secret_or_config(*kind, stored);
                     list.secret_or_config(*kind, spec);
                 })
             }
-            Request::RemoveSecretOrConfig { kind, reference } => self.object(
-                Right::Deploy,
-                kind.as_str(),
-                reference,
-                &find_secret_or_config(tables, *kind, reference)?.spec.labels,
-            ),
+            Request::RemoveSecretOrConfig { kind, reference } => {
+                let object = find_secret_or_config(tables, *kind, reference)?;
+                self.object(Right::Deploy, kind.as_str(), reference, &object.spec.labels)
+            }
             Request::GetSecretOrConfig { kind, reference } => {
                 let object = find_secret_or_config(tables, *kind, reference)?;
                 self.require(
@@ -231,7 +230,10 @@ impl Check<'_> {
             Request::CreateMove {
                 subject: MoveRequest::Task { reference },
                 target: _,
-            } => self.group_data(Right::Deploy, Some(find_slot(tables, reference)?.0)),
+            } => {
+                let (service, _) = find_slot(tables, reference)?;
+                self.group_data(Right::Deploy, Some(service))
+            }
             Request::GetMove { reference } => self.group_data(Right::View, self.moved_service(reference)?),
             Request::CancelMove { reference, force: _ } => {
                 self.group_data(Right::Deploy, self.moved_service(reference)?)
@@ -259,13 +261,11 @@ impl Check<'_> {
     /// Refuses the request unless it `is_allowed`. The other arguments say which right is missing, and for what.
     fn require(&self, is_allowed: bool, right: Right, kind: &str, name: &str) -> Checked {
         if is_allowed {
-            Ok(())
-        } else {
-            Err(forbidden(right.refusal(
-                self.name,
-                format!("{kind} {}", name.escape_debug()).trim_end(),
-            )))
+            return Ok(());
         }
+        // The name is empty if `kind` says it all, as "the whole swarm" does.
+        let subject = format!("{kind} {}", name.escape_debug());
+        Err(forbidden(right.refusal(self.name, subject.trim_end())))
     }
 
     fn whole_swarm(&self, right: Right) -> Checked {
@@ -337,16 +337,15 @@ impl Check<'_> {
     fn start_job(&self, job: &Service) -> Checked {
         let ServiceSpec { name, labels, task, .. } = &job.spec;
         self.service(Right::Exec, job)?;
-        self.allow_list(self.deployed_stack(name, labels)?, |list| {
-            list.task(labels.get(ONE_OFF_OF).unwrap_or(name), task)
-        })
+        let stack = self.deployed_stack(name, labels)?;
+        let parent_name = labels.get(ONE_OFF_OF).unwrap_or(name);
+        self.allow_list(stack, |list| list.task(parent_name, task))
     }
 
     /// Requires that the user may deploy to the spec's stack, and that the spec passes its allow-list.
     fn spec(&self, spec: &ServiceSpec) -> Checked {
-        self.allow_list(self.deployed_stack(&spec.name, &spec.labels)?, |list| {
-            list.service(spec)
-        })
+        let stack = self.deployed_stack(&spec.name, &spec.labels)?;
+        self.allow_list(stack, |list| list.service(spec))
     }
 
     /// Checks a spec that will be stored, and confines it.
@@ -393,25 +392,19 @@ impl Check<'_> {
             .map(|(service, ..)| service.spec.stack())
             .collect();
         if stacks.is_empty() {
-            stacks.push(
-                self.tables
-                    .paused_hosts()
-                    .get(host)
-                    .and_then(|paused| paused.stack.as_deref()),
-            );
+            let pauses = self.tables.paused_hosts();
+            stacks.push(pauses.get(host).and_then(|paused| paused.stack.as_deref()));
         }
-        self.require(
-            stacks.into_iter().all(|stack| self.rights.has(Right::Operate, stack)),
-            Right::Operate,
-            "host",
-            host,
-        )
+        let may_operate_all = stacks.into_iter().all(|stack| self.rights.has(Right::Operate, stack));
+        self.require(may_operate_all, Right::Operate, "host", host)
     }
 
     /// Checks the promotion of a canary. `Operate` is enough if the canary only scales or restarts the service.
     fn promote(&self, service: &Service) -> Checked {
-        let is_restart = only_scales_or_restarts(self.tables, service.stable_spec().0, &service.spec);
-        self.service(if is_restart { Right::Operate } else { Right::Deploy }, service)
+        let (stable_spec, _) = service.stable_spec();
+        let is_restart = only_scales_or_restarts(self.tables, stable_spec, &service.spec);
+        let right = if is_restart { Right::Operate } else { Right::Deploy };
+        self.service(right, service)
     }
 
     /// Checks a dry run. Its spec needs the same rights as deploying it. A dry run that changes nodes, or has no spec,
@@ -525,10 +518,10 @@ impl Check<'_> {
     /// `None`.
     fn backed_up_service(&self, reference: &str) -> Result<Option<&Service>, ControlError> {
         if reference.is_empty() {
-            Ok(None)
-        } else {
-            Ok(Some(find_service(self.tables, split_slot(reference).0)?))
+            return Ok(None);
         }
+        let (service, _) = split_slot(reference);
+        Ok(Some(find_service(self.tables, service)?))
     }
 
     /// Checks a request about notifications. A silence needs `Operate` in the stack that it affects, and everything

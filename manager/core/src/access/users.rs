@@ -48,16 +48,11 @@ pub(crate) fn apply(
             if let Some(trust) = &user.oidc {
                 check_oidc(trust)?;
             }
-            put_user(
-                pending,
-                User {
-                    meta: Meta {
-                        created_at: pending.now(),
-                        ..Meta::default()
-                    },
-                    ..user
-                },
-            )?;
+            let meta = Meta {
+                created_at: pending.now(),
+                ..Meta::default()
+            };
+            put_user(pending, User { meta, ..user })?;
         }
         AccessRequest::RemoveUser { name } => pending.remove(ObjectKey::User(find_user(&name)?.id)),
         AccessRequest::Renew { name, serial, expires } => {
@@ -107,27 +102,20 @@ fn invalid(text: String) -> ControlError {
 /// Validates a user's name, the stacks of its roles and its size, and stores it.
 fn put_user(pending: &mut PendingState, user: User) -> Result<(), ControlError> {
     check_name("user", &user.name, "-_.@")?;
-    user.rights
-        .roles
-        .keys()
-        .filter(|scope| *scope != WHOLE_SWARM)
-        .try_for_each(|stack| check_name("stack", stack, "-_"))?;
+    let roles = &user.rights.roles;
+    for stack in roles.keys().filter(|scope| *scope != WHOLE_SWARM) {
+        check_name("stack", stack, "-_")?;
+    }
     // DNS ignores case, so two stacks whose names differ only in case would own the same DNS names.
-    let differs_only_in_case = |known: &&str| {
-        user.rights
-            .roles
+    for known in pending.tables().services().filter_map(|service| service.spec.stack()) {
+        let differs_only_in_case = roles
             .keys()
-            .any(|stack| stack != known && stack.eq_ignore_ascii_case(known))
-    };
-    if let Some(known) = pending
-        .tables()
-        .services()
-        .filter_map(|service| service.spec.stack())
-        .find(differs_only_in_case)
-    {
-        return Err(invalid(format!(
-            "a role's stack differs from the stack {known} only in case: use that name, or another"
-        )));
+            .any(|stack| stack != known && stack.eq_ignore_ascii_case(known));
+        if differs_only_in_case {
+            return Err(invalid(format!(
+                "a role's stack differs from the stack {known} only in case: use that name, or another"
+            )));
+        }
     }
     check_size(&user)?;
     pending.put(user);

@@ -29,7 +29,8 @@ use crate::store::Tables;
 /// The most problems that one refusal lists.
 const PROBLEMS_MAX: usize = 20;
 
-/// Collects the settings that the deployers of one stack may not use.
+/// Collects the settings that the deployers of one stack may not use. Most methods are named after the part of a spec
+/// that they check.
 pub(crate) struct AllowList<'a> {
     tables: &'a Tables,
     stack: &'a str,
@@ -138,15 +139,15 @@ impl<'a> AllowList<'a> {
             self.service_label(spec, key, value.trim());
         }
         let EndpointSpec { ports, mode: _ } = endpoint;
-        for PortConfig {
-            published_port,
-            name: _,
-            protocol: _,
-            target_port: _,
-            mode: _,
-            host_address: _,
-        } in ports
-        {
+        for port in ports {
+            let PortConfig {
+                published_port,
+                name: _,
+                protocol: _,
+                target_port: _,
+                mode: _,
+                host_address: _,
+            } = port;
             self.require(Allowance::Port, &published_port.to_string());
         }
         self.task(name, task);
@@ -196,11 +197,8 @@ impl<'a> AllowList<'a> {
         }
         let routes = effective_routes(spec);
         for auth in routes.forward_auths() {
-            if self
-                .tables
-                .service_named(&auth.service)
-                .is_some_and(|found| !self.owns(&found.spec.labels))
-            {
+            let sign_in_service = self.tables.service_named(&auth.service);
+            if sign_in_service.is_some_and(|service| !self.owns(&service.spec.labels)) {
                 self.require(Allowance::ForwardAuth, &auth.service);
             }
         }
@@ -215,17 +213,13 @@ impl<'a> AllowList<'a> {
             .strip_prefix(self.stack)
             .and_then(|rest| rest.strip_prefix('_'))
             .unwrap_or(name);
-        let is_awaited = self.tables.routed_services().any(|(user, routes)| {
-            let asks = |name: &str| {
-                routes
-                    .forward_auths()
-                    .any(|auth| auth.service.eq_ignore_ascii_case(name))
-            };
-            if self.owns(&user.spec.labels) {
-                !user.spec.labels.contains_key(CONFINED) && (asks(name) || asks(short))
-            } else {
-                asks(name)
+        let is_awaited = self.tables.routed_services().any(|(routed, routes)| {
+            if !self.owns(&routed.spec.labels) {
+                return signs_in_with(routes, name);
             }
+            // Within the stack, a route may also use the name without the stack's prefix.
+            let is_by_administrator = !routed.spec.labels.contains_key(CONFINED);
+            is_by_administrator && (signs_in_with(routes, name) || signs_in_with(routes, short))
         });
         if is_awaited {
             self.require(Allowance::ForwardAuth, name);
@@ -274,12 +268,12 @@ impl<'a> AllowList<'a> {
                 self.require(Allowance::LogDriver, address);
             }
         }
-        for NetworkAttachmentSpec {
-            target,
-            aliases,
-            driver_options,
-        } in networks
-        {
+        for attachment in networks {
+            let NetworkAttachmentSpec {
+                target,
+                aliases,
+                driver_options,
+            } = attachment;
             self.refuse_if(!driver_options.is_empty(), "driver options of a network attachment");
             let network = self.tables.resolve_network(target).map(|network| &network.spec);
             let needs_no_allowance = match network {
@@ -367,13 +361,13 @@ impl<'a> AllowList<'a> {
         for mount in mounts {
             self.mount(service, mount);
         }
-        for SecretOrConfigRef {
-            kind,
-            id,
-            name,
-            target: _,
-        } in secrets_and_configs
-        {
+        for reference in secrets_and_configs {
+            let SecretOrConfigRef {
+                kind,
+                id,
+                name,
+                target: _,
+            } = reference;
             match self.tables.secret_or_config(*id) {
                 Some(object) => self.reference(object),
                 None => self.refuse(format_args!("the {kind} {name:?}, which does not exist")),
@@ -381,7 +375,7 @@ impl<'a> AllowList<'a> {
         }
     }
 
-    /// Joining a service's namespaces is like entering its tasks, so deployers must be allowed all that those have.
+    /// Joining a service's namespaces gives access to its tasks, so their specs must pass the allow-list too.
     fn namespaces(&mut self, namespaces: Namespaces<'_>) {
         self.refuse_if(namespaces.ipc == Some(Owner::Host), "a namespace of the host");
         // `/proc/PID/root` leads to the other task's volumes, whose owners only a node can check.
@@ -403,10 +397,8 @@ impl<'a> AllowList<'a> {
             );
             if is_own && let Some(owner) = stored {
                 self.task(name, &owner.spec.task);
-                for task in tables
-                    .service_tasks(owner.id)
-                    .filter(|task| !task.status.state.is_terminal())
-                {
+                let tasks = tables.service_tasks(owner.id);
+                for task in tasks.filter(|task| !task.status.state.is_terminal()) {
                     self.task(name, &task.spec);
                 }
             }
@@ -432,30 +424,26 @@ impl<'a> AllowList<'a> {
             consistency: _,
         } = mount;
         match kind {
-            MountKind::Tmpfs {
-                options:
-                    TmpfsOptions {
-                        size_bytes: _,
-                        mode: _,
-                        exec: _,
-                        uid: _,
-                        gid: _,
-                    },
-            } => {}
+            MountKind::Tmpfs { options } => {
+                let TmpfsOptions {
+                    size_bytes: _,
+                    mode: _,
+                    exec: _,
+                    uid: _,
+                    gid: _,
+                } = options;
+            }
             // The node refuses the project files of another stack, whatever the image is called.
             MountKind::Image { source: _, subpath: _ } => {}
             MountKind::Cluster { source } => self.require(Allowance::Volume, source),
             // An allowance covers only its exact path, because a task can put symlinks below it.
-            MountKind::Bind {
-                source,
-                options:
-                    BindOptions {
-                        propagation,
-                        read_only_non_recursive,
-                        non_recursive: _,
-                        create_source: _,
-                    },
-            } => {
+            MountKind::Bind { source, options } => {
+                let BindOptions {
+                    propagation,
+                    read_only_non_recursive,
+                    non_recursive: _,
+                    create_source: _,
+                } = options;
                 self.refuse_if(
                     matches!(propagation, MountPropagation::Shared | MountPropagation::RShared),
                     "shared mount propagation",
@@ -471,17 +459,14 @@ impl<'a> AllowList<'a> {
                     self.require(Allowance::Bind, &format!("{source}{suffix}"));
                 }
             }
-            MountKind::Volume {
-                source,
-                options:
-                    VolumeOptions {
-                        driver,
-                        driver_options,
-                        no_copy: _,
-                        labels: _,
-                        subpath: _,
-                    },
-            } => {
+            MountKind::Volume { source, options } => {
+                let VolumeOptions {
+                    driver,
+                    driver_options,
+                    no_copy: _,
+                    labels: _,
+                    subpath: _,
+                } = options;
                 let is_plain = matches!(driver.as_str(), "" | "local") && driver_options.is_empty();
                 let mut stored = self
                     .tables
@@ -584,6 +569,13 @@ impl<'a> AllowList<'a> {
             }
         }
     }
+}
+
+/// Returns whether one of the routes names `service` in its `forward-auth` option.
+fn signs_in_with(routes: &ServiceRoutes, service: &str) -> bool {
+    routes
+        .forward_auths()
+        .any(|auth| auth.service.eq_ignore_ascii_case(service))
 }
 
 fn is_privileged(hook: &Hook) -> bool {
