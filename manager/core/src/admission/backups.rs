@@ -1,4 +1,7 @@
 //! Validation of the labels for backups and standby copies, and of the secret that they name.
+//!
+//! Both are made from snapshots of a service's mounts. Services that share data form a *group*, which runs on one node,
+//! its *home*, and whose mounts go into one snapshot.
 
 use std::path::Path;
 
@@ -91,18 +94,13 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
             )),
         }
     }
-    // Every path starts with itself, so a source is nested if it starts with more than one of the sources.
-    let is_nested = |inner: &str| {
-        sources
-            .iter()
-            .filter(|outer| Path::new(inner).starts_with(outer))
-            .count()
-            > 1
-    };
-    for inner in sources.iter().filter(|source| is_nested(source)) {
-        problems.add(format!(
-            "label {SNAPSHOT_BINDS}: {inner:?} is part of another listed mount: list only that one"
-        ));
+    for inner in &sources {
+        let enclosing = sources.iter().filter(|outer| Path::new(inner).starts_with(outer));
+        // Every path starts with itself, which is one match.
+        let is_nested = enclosing.count() > 1;
+        problems.add_if(is_nested, || {
+            format!("label {SNAPSHOT_BINDS}: {inner:?} is part of another listed mount: list only that one")
+        });
     }
     for mount in mounts {
         if let MountKind::Volume { source, .. } = &mount.kind {
@@ -129,7 +127,9 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
              directory in it"
         ));
     }
-    problems.add_if(written.is_empty() && settings.binds.is_empty() && !spec.has_home(), || {
+    // In a group, the data may be another member's.
+    let has_no_data = written.is_empty() && settings.binds.is_empty() && !spec.has_home();
+    problems.add_if(has_no_data, || {
         format!("label {label}: the service writes to no named local volume: mount one, or list bind mounts in {SNAPSHOT_BINDS}")
     });
     problems.add_if(sources.len() > SNAPSHOT_TREES_MAX, || {
@@ -185,8 +185,8 @@ pub(super) fn backup_users<'a>(
     let services = tables
         .services()
         .map(|service| (service.spec.name.as_str(), &service.spec.labels));
-    let all = services.chain(tables.cluster().map(|cluster| ("the swarm", &cluster.spec.labels)));
+    let swarm = tables.cluster().map(|cluster| ("the swarm", &cluster.spec.labels));
     let names_secret = |labels: &Labels| credentials::secret(tables, labels).is_some_and(|named| named.id == secret.id);
-    let users = all.filter(move |(_, labels)| names_secret(labels));
+    let users = services.chain(swarm).filter(move |(_, labels)| names_secret(labels));
     users.filter_map(|(name, labels)| Some((name, labels.get(BACKUP_TO)?)))
 }

@@ -1,4 +1,4 @@
-//! Checks that a supplied certificate fits each host that is to get it.
+//! Checks that a TLS certificate that the user supplies in a secret is valid, and covers the hosts of its routes.
 
 use std::collections::BTreeMap;
 
@@ -30,8 +30,8 @@ pub(crate) fn check_certificates<'a>(
     // Parsing is slow, and many services may share a secret.
     let mut parsed: BTreeMap<SecretOrConfigId, Result<Leaf, String>> = BTreeMap::new();
     for spec in specs {
-        let routes = effective_routes(spec);
-        for (name, routes) in by_certificate(&routes) {
+        let service_routes = effective_routes(spec);
+        for (name, routes) in by_certificate(&service_routes) {
             let Some(new_secret) = secret(after, spec, name) else {
                 continue;
             };
@@ -43,12 +43,13 @@ pub(crate) fn check_certificates<'a>(
                 }
                 let was_uncovered =
                     old_secret.is_some_and(|old_secret| fitting_version(before, old_secret, host).is_none());
-                let problem = match parsed
+                let leaf = parsed
                     .entry(new_secret.id)
-                    .or_insert_with(|| valid_leaf(new_secret, now))
-                {
+                    .or_insert_with(|| valid_leaf(new_secret, now));
+                let problem = match leaf {
                     Err(problem) => problem.clone(),
                     Ok(leaf) => {
+                        // This fails if the certificate does not cover the host.
                         let Err(problem) = leaf.expiry_for(host) else { continue };
                         // A host that the old certificate did not cover must not block a renewal for the others.
                         if was_uncovered && routes.iter().any(|route| leaf.covers(&route.host)) {

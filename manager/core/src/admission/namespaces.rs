@@ -1,4 +1,5 @@
-//! Validation of `shoal.namespaces`: the service that joins namespaces, and the services that own them.
+//! Validation of the container label `shoal.namespaces`, with which a service runs in the network, PID or IPC namespace
+//! of another. A *deployer* is a user who may change a stack but is not an administrator.
 
 use std::collections::BTreeSet;
 
@@ -54,16 +55,15 @@ pub(crate) fn check_namespaces(tables: &Tables, spec: &ServiceSpec) -> Result<()
 /// because a stack file's service always has a network.
 fn check_no_own_network(spec: &ServiceSpec, problems: &mut Problems) {
     let container = &spec.task.container;
-    for (setting, is_used) in [
-        (
-            "networks",
-            spec.task.networks.iter().any(|network| network.target != "none"),
-        ),
+    let has_networks = spec.task.networks.iter().any(|network| network.target != "none");
+    let settings = [
+        ("networks", has_networks),
         ("published ports", !spec.endpoint.ports.is_empty()),
         ("a route", spec.labels.contains_key(ROUTE)),
         ("DNS settings", container.dns != DnsConfig::default()),
         ("extra hosts", !container.hosts.is_empty()),
-    ] {
+    ];
+    for (setting, is_used) in settings {
         problems.add_if(is_used, || {
             format!("a service that joins another's network namespace cannot have {setting}: give the other service {setting} instead")
         });

@@ -89,12 +89,9 @@ pub(crate) fn check_network_removal(tables: &Tables, network: &Network) -> Resul
         return reject(format!("{name} is a pre-defined network and cannot be removed"));
     }
     let references_network = |spec: &ServiceSpec| {
-        let referenced = spec
-            .task
-            .networks
-            .iter()
-            .filter_map(|attachment| tables.resolve_network(&attachment.target));
-        referenced.into_iter().any(|referenced| referenced.id == network.id)
+        let attachments = spec.task.networks.iter();
+        let mut networks = attachments.filter_map(|attachment| tables.resolve_network(&attachment.target));
+        networks.any(|referenced| referenced.id == network.id)
     };
     let users: Vec<&str> = tables
         .services()
@@ -112,7 +109,7 @@ pub(crate) fn check_network_removal(tables: &Tables, network: &Network) -> Resul
             "network {name} is in use by a release of stack {stack}: wait for it to end"
         ));
     }
-    let containers: Vec<String> = attached_containers(tables, network).collect();
+    let containers = attached_containers(tables, network);
     if !containers.is_empty() {
         return reject(format!(
             "network {name} is in use by container {}: remove the containers, or run `network disconnect {name} CONTAINER` on their hosts",
@@ -148,27 +145,24 @@ fn check_ingress_removal(tables: &Tables) -> Result<(), ControlError> {
 
 /// Lists the standalone containers attached to a network, each with its node. Containers on down nodes do not block
 /// removal and are skipped.
-fn attached_containers(tables: &Tables, network: &Network) -> impl Iterator<Item = String> {
-    let nodes = tables.nodes().filter(|node| node.status.state != NodeState::Down);
-    nodes.flat_map(|node| {
-        let attached = node
-            .attachments
-            .values()
-            .filter(|attachment| attachment.spec.network == network.id && attachment.address().is_some());
-        attached.map(|attachment| {
-            format!(
-                "{} on {}",
-                attachment.spec.names.first().unwrap_or(&attachment.spec.container),
-                display_name(node)
-            )
-        })
-    })
+fn attached_containers(tables: &Tables, network: &Network) -> Vec<String> {
+    let mut containers = Vec::new();
+    for node in tables.nodes().filter(|node| node.status.state != NodeState::Down) {
+        for attachment in node.attachments.values() {
+            if attachment.spec.network == network.id && attachment.address().is_some() {
+                let name = attachment.spec.names.first().unwrap_or(&attachment.spec.container);
+                containers.push(format!("{name} on {}", display_name(node)));
+            }
+        }
+    }
+    containers
 }
 
 fn check_name(name: &str, problems: &mut Problems) {
     let is_inner = |char: char| char.is_ascii_alphanumeric() || matches!(char, '-' | '_' | '.');
     let has_valid_start = name.chars().next().is_some_and(|char| char.is_ascii_alphanumeric());
-    problems.add_if(!has_valid_start || !name.chars().all(is_inner) || name.len() > NETWORK_NAME_LENGTH, || {
+    let is_valid = has_valid_start && name.chars().all(is_inner) && name.len() <= NETWORK_NAME_LENGTH;
+    problems.add_if(!is_valid, || {
         format!(
             "network name '{name}' is invalid: use 1 to {NETWORK_NAME_LENGTH} letters, digits, '-', '_' and '.', beginning with a letter or digit"
         )
@@ -179,7 +173,7 @@ fn check_name(name: &str, problems: &mut Problems) {
 }
 
 /// Validates a network of which each host has its own instance. Only a bridge can do without a config-only network,
-/// because its addresses are private to its host.
+/// because its addresses are private to its host. A spec `configures_each_host` if it names no config-only network.
 fn check_per_host(spec: &NetworkSpec, per_host: &PerHost, problems: &mut Problems) {
     let driver = per_host.driver.name();
     problems.add_if(spec.configures_each_host() && per_host.driver != LocalDriver::Bridge, || {

@@ -26,6 +26,7 @@ pub(super) fn check_endpoint(spec: &EndpointSpec, problems: &mut Problems) {
          endpoint mode vip"
             .to_owned()
     });
+    // The host addresses on which each combination of protocol and published port is bound so far.
     let mut seen: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for port in &spec.ports {
         problems.add_if(port.target_port == 0, || {
@@ -48,22 +49,29 @@ const DEFAULT_MANAGER_PORT: u16 = 2377;
 
 /// Rejects ports that nodes use for cluster traffic. A service on such a port would cut the nodes off from each other.
 pub(super) fn check_reserved_ports(tables: &Tables, spec: &EndpointSpec, problems: &mut Problems) {
-    let manager_ports = tables
-        .members()
-        .into_iter()
-        .filter_map(|member| member.address.rsplit_once(':')?.1.parse().ok());
-    let manager_ports: BTreeSet<u16> = manager_ports.chain([DEFAULT_MANAGER_PORT]).collect();
+    let mut manager_ports = BTreeSet::from([DEFAULT_MANAGER_PORT]);
+    for member in tables.members() {
+        if let Some((_, port)) = member.address.rsplit_once(':')
+            && let Ok(port) = port.parse::<u16>()
+        {
+            manager_ports.insert(port);
+        }
+    }
     let data_path_port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
     // The fallback VXLAN port and WireGuard's port lie at fixed distances from the data path port.
     let vxlan_ports = [data_path_port, data_path_port.saturating_sub(3)];
     let wireguard_port = data_path_port.saturating_add(1);
     for port in spec.ports.iter().filter(|port| port.published_port != AUTOMATIC_PORT) {
         let number = port.published_port;
-        let used_by = match port.protocol {
-            _ if manager_ports.contains(&number) => "managers",
-            PortProtocol::Udp if vxlan_ports.contains(&number) => "overlay networks",
-            PortProtocol::Udp if number == wireguard_port => "encrypted networks",
-            _ => continue,
+        let is_udp = port.protocol == PortProtocol::Udp;
+        let used_by = if manager_ports.contains(&number) {
+            "managers"
+        } else if is_udp && vxlan_ports.contains(&number) {
+            "overlay networks"
+        } else if is_udp && number == wireguard_port {
+            "encrypted networks"
+        } else {
+            continue;
         };
         problems.add(format!(
             "port '{number}' can't be published: the swarm uses it for {used_by}; choose another"

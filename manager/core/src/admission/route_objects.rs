@@ -1,4 +1,5 @@
-//! Validation of the secrets, configs and sign-in services that routes name.
+//! Validation of the secrets, configs and sign-in services that routes name. A *sign-in service* is the one that the
+//! proxy asks whether to admit a request, by the route option `forward-auth`.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -37,47 +38,41 @@ fn fix_for(data: &[u8], content: Content) -> Option<&'static str> {
         return Some("it can have at most 64 KiB");
     }
     match content {
-        Content::Users => {
-            let text = text::decode_lossy(data);
-            let is_entry = |line: &str| {
-                line.split_once(':')
-                    .is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == BCRYPT_LENGTH)
-            };
-            let mut lines = text
-                .lines()
-                .map(str::trim)
-                .filter(|line| !line.is_empty() && !line.starts_with('#'))
-                .peekable();
-            let is_valid = lines.peek().is_some() && lines.all(is_entry);
-            if is_valid {
-                None
-            } else {
-                Some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
-            }
+        Content::Users if !is_htpasswd(data) => {
+            Some("each line must be USER:HASH with a bcrypt hash, as from `htpasswd -nB USER`")
         }
-        Content::Certificate => {
-            let text = text::pem(data);
-            let is_whole = text.contains("-----BEGIN CERTIFICATE-----")
-                && text.contains("PRIVATE KEY-----")
-                && !text.contains("ENCRYPTED");
-            if is_whole {
-                None
-            } else {
-                Some("it must hold the certificate chain and the unencrypted key, both in PEM")
-            }
+        Content::Certificate if !has_certificate_and_key(data) => {
+            Some("it must hold the certificate chain and the unencrypted key, both in PEM")
         }
-        Content::Roots => {
-            let text = text::pem(data);
-            let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-            let is_valid = roots.is_ok_and(|roots| !roots.is_empty()) && !text.contains("PRIVATE KEY");
-            if is_valid {
-                None
-            } else {
-                Some("it must hold only certificates, in PEM")
-            }
-        }
-        Content::ErrorPage => None,
+        Content::Roots if !has_only_certificates(data) => Some("it must hold only certificates, in PEM"),
+        Content::Users | Content::Certificate | Content::Roots | Content::ErrorPage => None,
     }
+}
+
+/// Returns whether the data lists at least one user, and each with a bcrypt hash.
+fn is_htpasswd(data: &[u8]) -> bool {
+    let text = text::decode_lossy(data);
+    let is_entry = |line: &str| {
+        line.split_once(':')
+            .is_some_and(|(_, hash)| hash.starts_with("$2") && hash.len() == BCRYPT_LENGTH)
+    };
+    let mut lines = text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .peekable();
+    lines.peek().is_some() && lines.all(is_entry)
+}
+
+fn has_certificate_and_key(data: &[u8]) -> bool {
+    let text = text::pem(data);
+    text.contains("-----BEGIN CERTIFICATE-----") && text.contains("PRIVATE KEY-----") && !text.contains("ENCRYPTED")
+}
+
+fn has_only_certificates(data: &[u8]) -> bool {
+    let text = text::pem(data);
+    let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    roots.is_ok_and(|roots| !roots.is_empty()) && !text.contains("PRIVATE KEY")
 }
 
 pub(super) fn check_content(spec: &SecretOrConfigSpec, content: Content, problems: &mut Problems) {
@@ -121,8 +116,8 @@ pub(super) fn is_awaited_by_routes(tables: &Tables, object: &SecretOrConfig) -> 
     let mut updating = tables
         .services()
         .filter(|service| update_state(service) == Some(UpdateState::Updating));
-    updating.any(|service| service.previous_spec.as_deref().is_some_and(uses))
-        || tables.release_that_needs(uses).is_some()
+    let rollback_would_use = updating.any(|service| service.previous_spec.as_deref().is_some_and(uses));
+    rollback_would_use || tables.release_that_needs(uses).is_some()
 }
 
 /// Checks that the routes which use `object` can also use its new `spec`. Only the first problem is reported.

@@ -41,22 +41,25 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
         "a route needs the ingress network: create it with `network create --driver overlay --ingress ingress`"
             .to_owned()
     });
-    let is_host = |target: &str| {
-        target == "host"
-            || tables
-                .resolve_network(target)
-                .is_some_and(|network| network.spec.driver == NetworkDriver::Host)
-    };
-    problems.add_if(
-        spec.task.networks.iter().any(|network| is_host(&network.target)),
-        || "a service on the host's network cannot have a route: use an overlay network".to_owned(),
-    );
+    let mut networks = spec.task.networks.iter();
+    let uses_host_network = networks.any(|network| is_host_network(tables, &network.target));
+    problems.add_if(uses_host_network, || {
+        "a service on the host's network cannot have a route: use an overlay network".to_owned()
+    });
     check_named_objects(tables, spec, &routes, problems);
     check_wildcards(tables, existing, &routes, problems);
     if !routes.suits_older_nodes() {
         problems.add_error(check_serving_nodes(tables, "these route options"));
     }
     check_hosts(tables, spec, &routes, problems);
+}
+
+fn is_host_network(tables: &Tables, target: &str) -> bool {
+    if target == "host" {
+        return true;
+    }
+    let network = tables.resolve_network(target);
+    network.is_some_and(|network| network.spec.driver == NetworkDriver::Host)
 }
 
 /// Refuses to publish one of the proxy's ports while this service or another has routes. `routes` are those of `spec`.
@@ -67,11 +70,10 @@ fn check_published_ports(tables: &Tables, spec: &ServiceSpec, routes: Option<&Se
     let Some(port) = proxy_port_of(spec, &settings(tables)) else {
         return;
     };
-    let keeps_routes =
-        |other: &Service| !gives_up(tables, other, spec, |next| !effective_routes(next).routes.is_empty());
+    let has_routes = |next_spec: &ServiceSpec| !effective_routes(next_spec).routes.is_empty();
     let other_routed = tables
         .routed_services()
-        .find(|(other, _)| other.spec.name != spec.name && keeps_routes(other));
+        .find(|(other, _)| other.spec.name != spec.name && !gives_up(tables, other, spec, has_routes));
     let user = if routes.is_some() {
         &spec.name
     } else if let Some((other, _)) = other_routed {
@@ -112,11 +114,7 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
     for route in &routes.routes {
         for (other, other_routes, _) in tables.host_services(&route.host).filter(|(other, ..)| is_other(other)) {
             let name = &other.spec.name;
-            let has_route = |routes: &[Route]| {
-                routes
-                    .iter()
-                    .any(|known| known.host == route.host && known.path == route.path)
-            };
+            let still_has_route = |next_spec: &ServiceSpec| has_host_and_path(&effective_routes(next_spec), route);
             if other.spec.stack() != spec.stack() {
                 let owner = match other.spec.stack() {
                     Some(stack) => format!("stack {stack} (service {name})"),
@@ -126,15 +124,18 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
                     "host {} belongs to {owner}: choose another host, or remove its route first",
                     route.host
                 ));
-            } else if has_route(&other_routes.routes)
-                && !gives_up(tables, other, spec, |next| has_route(&effective_routes(next).routes))
-            {
+            } else if has_host_and_path(other_routes, route) && !gives_up(tables, other, spec, still_has_route) {
                 problems.add(format!(
                     "route {route} belongs to service {name}: choose another path, or remove its route first"
                 ));
             }
         }
     }
+}
+
+fn has_host_and_path(routes: &ServiceRoutes, route: &Route) -> bool {
+    let mut known_routes = routes.routes.iter();
+    known_routes.any(|known| known.host == route.host && known.path == route.path)
 }
 
 const MOVE_PORTS: &str =
@@ -208,7 +209,8 @@ pub(crate) fn admit_route_defaults(tables: &Tables, labels: &Labels) -> Result<L
     let stored = |key: &String| tables.cluster().and_then(|cluster| cluster.spec.labels.get(key));
     let mut defaults = labels.clone();
     defaults.retain(|key, value| {
-        key.starts_with(label::ROUTE_OPTION_PREFIX) && (in_effect.contains_key(key) || stored(key) != Some(value))
+        let stays_ignored = !in_effect.contains_key(key) && stored(key) == Some(value);
+        key.starts_with(label::ROUTE_OPTION_PREFIX) && !stays_ignored
     });
     if defaults == *in_effect {
         return Ok(defaults);
@@ -239,6 +241,7 @@ pub(crate) fn admit_route_defaults(tables: &Tables, labels: &Labels) -> Result<L
     problems.into_result().map(|()| defaults)
 }
 
+/// Checks the swarm's labels for the proxy and for ACME.
 pub(super) fn check_proxy_settings(tables: &Tables, labels: &Labels) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     match ProxySettings::from_labels(labels) {

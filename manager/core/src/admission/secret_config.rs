@@ -80,6 +80,7 @@ pub(crate) fn check_secret_or_config_change(
     }
     // An update without data keeps the stored data.
     let has_other_data = !spec.data.is_empty() && spec.data != stored.data;
+    // A secret that the swarm itself uses, such as a DNS provider's credentials, must stay valid for that use.
     if let Some(credential) = swarm_use(tables, object) {
         let data = if has_other_data { &spec.data } else { &stored.data };
         problems.add_error(credential.check(&SecretOrConfigSpec {
@@ -104,33 +105,27 @@ pub(crate) fn check_secret_or_config_change(
 
 /// Returns whether this is a superseded version that nothing uses and no service can roll back to.
 pub(crate) fn is_unused_old_version(tables: &Tables, object: &SecretOrConfig) -> bool {
-    let refers = |spec: &ServiceSpec| {
-        spec.task
-            .container
-            .secrets_and_configs
-            .iter()
-            .any(|reference| reference.id == object.id)
-    };
-    object.spec.labels.contains_key(VERSION_OF)
-        && !tables
-            .services()
-            .any(|service| service.previous_spec.as_deref().is_some_and(refers))
-        && !tables.revision_entries().any(|entry| entry.specs().any(refers))
-        && !is_served(tables, object)
-        && check_secret_or_config_removal(tables, object).is_ok()
+    if !object.spec.labels.contains_key(VERSION_OF) {
+        return false;
+    }
+    let refers = |spec: &ServiceSpec| refers_to(&spec.task, object);
+    let mut previous_specs = tables.services().filter_map(|service| service.previous_spec.as_deref());
+    let rollback_needs_it =
+        previous_specs.any(refers) || tables.revision_entries().any(|entry| entry.specs().any(refers));
+    !rollback_needs_it && !is_served(tables, object) && check_secret_or_config_removal(tables, object).is_ok()
 }
 
-/// Checks that no service, volume or task uses the secret or config.
+fn refers_to(spec: &TaskSpec, object: &SecretOrConfig) -> bool {
+    let references = &spec.container.secrets_and_configs;
+    references.iter().any(|reference| reference.id == object.id)
+}
+
+/// Checks that nothing uses the secret or config: no service, release, route, swarm setting, backup, volume or task.
 pub(crate) fn check_secret_or_config_removal(tables: &Tables, object: &SecretOrConfig) -> Result<(), ControlError> {
     let reject = |text| Err(ControlError::new(ControlErrorKind::Invalid, text));
     let kind = object.kind;
     let name = &object.spec.name;
-    let refers = |spec: &TaskSpec| {
-        spec.container
-            .secrets_and_configs
-            .iter()
-            .any(|reference| reference.id == object.id)
-    };
+    let refers = |spec: &TaskSpec| refers_to(spec, object);
     let uses = |service: &Service| refers(&service.spec.task) || rollback_target(service).is_some_and(refers);
     let users: Vec<&str> = tables
         .services()

@@ -27,7 +27,8 @@ pub(crate) fn check_service(
     existing: Option<&Service>,
     spec: &ServiceSpec,
 ) -> Result<(), ControlError> {
-    check_name_free(tables, existing.map(|existing| existing.id), &spec.name)?;
+    let existing_id = existing.map(|existing| existing.id);
+    check_name_free(tables, existing_id, &spec.name)?;
     let mut problems = Problems::default();
     check_service_name(&spec.name, &mut problems);
     check_task(&spec.task, &mut problems);
@@ -35,10 +36,10 @@ pub(crate) fn check_service(
     check_schedule(spec, &mut problems);
     check_at_most_one(spec, &mut problems);
     check_reschedule_after(spec, &mut problems);
-    problems.add_if(
-        spec.mode.is_global() && spec.labels.get(HOME).is_some_and(|value| value == "true"),
-        || format!("label {HOME}=true keeps a service on one node, but a global service runs on all: remove the label"),
-    );
+    let wants_home = spec.labels.get(HOME).is_some_and(|value| value == "true");
+    problems.add_if(spec.mode.is_global() && wants_home, || {
+        format!("label {HOME}=true keeps a service on one node, but a global service runs on all: remove the label")
+    });
     problems.add_error(check_watched_tag(spec));
     check_update("update", &spec.update, &mut problems);
     check_update("rollback", &spec.rollback, &mut problems);
@@ -49,12 +50,7 @@ pub(crate) fn check_service(
     check_templates(spec, &mut problems);
     check_control_characters(spec, existing.map(|existing| &existing.spec), &mut problems);
     if existing.is_none_or(|existing| existing.spec.endpoint != spec.endpoint) {
-        check_conflicts(
-            tables,
-            existing.map(|existing| existing.id),
-            &spec.endpoint,
-            &mut problems,
-        );
+        check_conflicts(tables, existing_id, &spec.endpoint, &mut problems);
         check_reserved_ports(tables, &spec.endpoint, &mut problems);
     }
     problems.check_size(

@@ -63,12 +63,8 @@ pub(super) fn check_subnets(tables: &Tables, spec: &NetworkSpec, problems: &mut 
     });
     for (position, config) in spec.ipam.iter().enumerate() {
         let subnet = config.subnet;
-        let overlapping = spec
-            .ipam
-            .iter()
-            .take(position)
-            .find(|other| other.subnet.overlaps(&subnet));
-        if let Some(other) = overlapping {
+        let earlier = &spec.ipam[..position];
+        if let Some(other) = earlier.iter().find(|other| other.subnet.overlaps(&subnet)) {
             problems.add(format!(
                 "subnets {} and {subnet} of this network overlap: use disjoint subnets",
                 other.subnet

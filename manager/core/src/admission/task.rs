@@ -51,7 +51,8 @@ fn check_container(container: &ContainerSpec, problems: &mut Problems) {
     let mut targets = BTreeSet::new();
     for mount in &container.mounts {
         let target = mount.target.as_str();
-        problems.add_if(!targets.insert(target.trim_end_matches('/')), || {
+        let is_new_target = targets.insert(target.trim_end_matches('/'));
+        problems.add_if(!is_new_target, || {
             format!("ContainerSpec: duplicate mount point: {target}: give each mount a target of its own")
         });
         problems.add_if(!may_be_absolute(target), || {
@@ -127,10 +128,11 @@ fn check_resources(resources: &Resources, problems: &mut Problems) {
             format!("invalid cpu value {value}: Must be at least {minimum} (CPU {field}; leave it out for none)")
         });
     }
-    for (field, bytes) in [
+    let memory_amounts = [
         ("limit", limits.memory_bytes),
         ("reservation", reservations.memory_bytes),
-    ] {
+    ];
+    for (field, bytes) in memory_amounts {
         problems.add_if(bytes != 0 && bytes < MEMORY_MIN, || {
             format!("invalid memory value {bytes}: Must be at least 4MiB (memory {field}; leave it out for none)")
         });
@@ -149,31 +151,24 @@ fn check_resources(resources: &Resources, problems: &mut Problems) {
             format!("invalid generic resource '{kind}': a NamedResourceSpec needs a Value, such as GPU-1a")
         });
     }
-    let swap = resources.swap_bytes;
-    problems.add_if(swap.is_some_and(|bytes| bytes != 0) && limits.memory_bytes == 0, || {
-        "memory swap provided, but no memory-limit was set: set a memory limit as well".to_owned()
-    });
-    problems.add_if(swap.is_some_and(|bytes| bytes < -1), || {
+    if let Some(swap_bytes) = resources.swap_bytes {
+        problems.add_if(swap_bytes != 0 && limits.memory_bytes == 0, || {
+            "memory swap provided, but no memory-limit was set: set a memory limit as well".to_owned()
+        });
+        problems.add_if(swap_bytes < -1, || {
+            format!("invalid memory swap {swap_bytes}: use bytes, or -1 for no limit")
+        });
+    }
+    if let Some(swappiness) = resources.memory_swappiness {
+        problems.add_if(!(-1..=100).contains(&swappiness), || {
+            format!("invalid memory swappiness {swappiness}: use 0 to 100, or -1 for the node's default")
+        });
+    }
+    let reserves_above_limit = limits.memory_bytes > 0 && reservations.memory_bytes > limits.memory_bytes;
+    problems.add_if(reserves_above_limit, || {
         format!(
-            "invalid memory swap {}: use bytes, or -1 for no limit",
-            swap.unwrap_or_default()
+            "memory reservation {} is above the memory limit {}: lower one or raise the other",
+            reservations.memory_bytes, limits.memory_bytes
         )
     });
-    let swappiness = resources.memory_swappiness;
-    problems.add_if(swappiness.is_some_and(|value| !(-1..=100).contains(&value)), || {
-        format!(
-            "invalid memory swappiness {}: use 0 to 100, or -1 for the node's default",
-            swappiness.unwrap_or_default()
-        )
-    });
-    let has_memory_limit = limits.memory_bytes > 0;
-    problems.add_if(
-        has_memory_limit && reservations.memory_bytes > limits.memory_bytes,
-        || {
-            format!(
-                "memory reservation {} is above the memory limit {}: lower one or raise the other",
-                reservations.memory_bytes, limits.memory_bytes
-            )
-        },
-    );
 }

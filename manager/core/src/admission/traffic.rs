@@ -1,9 +1,10 @@
-//! Validation of the labels for canaries and autoscaling.
+//! Validation of the labels for canaries and autoscaling. A *canary* runs a service's new spec beside the *stable*
+//! version, and gets a share of the requests until it is promoted or rolled back.
 
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceSpec, Share, TaskTls,
+    CANARY, CanaryDeadlines, ControlError, MountKind, ROUTE, RouteSpec, ServiceRoutes, ServiceSpec, Share, TaskTls,
 };
 
 use super::Problems;
@@ -43,19 +44,23 @@ pub(crate) fn canary_problem(spec: &ServiceSpec) -> Option<String> {
 
 fn deadline_problem(spec: &ServiceSpec) -> Option<String> {
     let label = CanaryDeadlines::label(&spec.labels)?;
-    match CanaryDeadlines::from_labels(&spec.labels) {
-        Err(problem) => Some(problem.into()),
-        Ok(_) if Share::from_labels(&spec.labels) == Ok(Some(Share::NONE)) => Some(format!(
+    let deadlines = match CanaryDeadlines::from_labels(&spec.labels) {
+        Ok(deadlines) => deadlines,
+        Err(problem) => return Some(problem.into()),
+    };
+    if Share::from_labels(&spec.labels) == Ok(Some(Share::NONE)) {
+        return Some(format!(
             "label {label}: with {CANARY}=0%, the decision is by hand: remove the label, or use a share above 0%"
-        )),
-        Ok(CanaryDeadlines {
-            promote_after: Some(promote),
-            rollback_after: Some(rollback),
-        }) if promote >= rollback => Some(format!(
-            "label {label}: the canary is rolled back first, after {rollback:?}: use a shorter time"
-        )),
-        Ok(_) => None,
+        ));
     }
+    let promote = deadlines.promote_after?;
+    let rollback = deadlines.rollback_after?;
+    if promote >= rollback {
+        return Some(format!(
+            "label {label}: the canary is rolled back first, after {rollback:?}: use a shorter time"
+        ));
+    }
+    None
 }
 
 /// Returns why no second version can run beside this one.
@@ -102,6 +107,23 @@ fn task_settings(options: &RouteSpec) -> TaskSettings<'_> {
     }
 }
 
+/// Compares each of the canary's routes with the stable route for the same host and path, or else with one to the same
+/// port.
+fn changes_task_settings(stable: &ServiceRoutes, canary: &ServiceRoutes) -> bool {
+    for (route, options) in canary.with_options() {
+        let same_address = stable
+            .with_options()
+            .find(|(known, _)| known.host == route.host && known.path == route.path);
+        let same_port = || stable.with_options().find(|(known, _)| known.port == route.port);
+        if let Some((_, stable_options)) = same_address.or_else(same_port)
+            && task_settings(stable_options) != task_settings(options)
+        {
+            return true;
+        }
+    }
+    false
+}
+
 /// Checks that the stable version still works with the routes, ports and networks of a canary's spec.
 pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> Result<(), ControlError> {
     let mut problems = Problems::default();
@@ -121,16 +143,7 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
     if let Some(route) = route_to_new_port {
         refuse(format!("has no route to port {}", route.port));
     }
-    // Each route is compared with the stable route for the same host and path, or else with one to the same port.
-    let changes_task_settings = canary_routes.with_options().any(|(route, options)| {
-        let same_address = stable_routes
-            .with_options()
-            .find(|(known, _)| known.host == route.host && known.path == route.path);
-        let counterpart =
-            same_address.or_else(|| stable_routes.with_options().find(|(known, _)| known.port == route.port));
-        counterpart.is_some_and(|(_, stable_options)| task_settings(stable_options) != task_settings(options))
-    });
-    if changes_task_settings {
+    if changes_task_settings(&stable_routes, &canary_routes) {
         refuse(format!(
             "needs its values of {ROUTE}.h2c and {ROUTE}.strip-prefix, and of replace-prefix and task-tls"
         ));
