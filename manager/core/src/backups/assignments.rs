@@ -1,5 +1,5 @@
-//! Builds the data jobs in a worker's assignments. A node has a repository's credentials only during a job that needs
-//! them.
+//! Builds the *data jobs* in a worker's assignments: its work on backups, restores and standby copies. A node has a
+//! repository's credentials only during a job that needs them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

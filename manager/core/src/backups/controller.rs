@@ -1,8 +1,11 @@
 //! The leader's controller for backups and standby copies. It keeps one backup record for each slot that needs copies,
 //! applies the nodes' reports on the record's jobs, and issues the next jobs.
 //!
-//! The reports are kept only in the leader's memory. The nodes repeat them to each new leader. The parent module
-//! defines the terms *tree*, *home*, *activity* and *switch*.
+//! The reports are kept only in the leader's memory. The nodes repeat them to each new leader.
+//!
+//! A *tree* is a volume or a host directory that is copied, and the *home* is the node with a slot's current data. A
+//! *switch* is a restore or a failover. An *activity* is what a job is for, such as a backup or a verification.
+//! Services that share data form a *group*, which is copied as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,10 +63,10 @@ impl Controller {
 
     /// Records a node's reports. Those on jobs that it does not perform are ignored.
     pub(crate) fn record(&mut self, tables: &Tables, node: NodeId, mut reports: DataJobReports) {
-        for (record, job) in tables
-            .node_data_jobs(node)
-            .filter(|(_, job)| job.node == node && job.issued_at.is_some())
-        {
+        for (record, job) in tables.node_data_jobs(node) {
+            if job.node != node || job.issued_at.is_none() {
+                continue;
+            }
             let Some(mut report) = reports.remove(&job.id) else {
                 continue;
             };
@@ -227,9 +230,14 @@ fn end_jobs(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timestamp) {
 /// A job that follows a decision cannot fail: it is retried until it succeeds, and counts as done if its node is
 /// removed.
 fn job_result(tables: &Tables, reports: &DataJobReports, job: &DataJob) -> Option<Result<DataJobSuccess, String>> {
-    match reports.get(&job.id).and_then(|report| report.result.clone()) {
+    let reported = reports.get(&job.id).and_then(|report| report.result.clone());
+    let has_succeeded = matches!(reported, Some(Ok(_)));
+    if !has_succeeded && follows_decision(job) {
+        let is_node_removed = tables.node(job.node).is_none();
+        return is_node_removed.then(|| Ok(DataJobSuccess::default()));
+    }
+    match reported {
         Some(Ok(details)) => Some(Ok(details)),
-        _ if follows_decision(job) => tables.node(job.node).is_none().then(|| Ok(DataJobSuccess::default())),
         Some(Err(error)) => Some(Err(format!("node {}: {error}", node_name(tables, job.node)))),
         None => job.nodes().find_map(|node| check_node(tables, node).err()).map(Err),
     }
@@ -288,15 +296,7 @@ fn issue_jobs(draft: &mut Draft<'_>) {
 /// - A node gets the jobs that follow a decision one at a time.
 fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
     let on_same_node = || earlier.iter().filter(|other| other.node == job.node);
-    // The switch of another record, such as one of the same group, may have yet to rename this job's trees.
-    let has_same_tree = |other: &DataJob| other.trees.iter().any(|tree| has_tree(&job.trees, tree.name()));
-    let mut other_records_jobs = draft
-        .tables
-        .node_data_jobs(job.node)
-        .filter(|(other, _)| other.id != draft.record.id);
-    let awaits_other_record = !follows_decision(job)
-        && other_records_jobs.any(|(_, other)| other.work.renames_trees() && has_same_tree(other));
-    if awaits_other_record || on_same_node().any(|other| other.work.renames_trees()) {
+    if awaits_other_record(draft, job) || on_same_node().any(|other| other.work.renames_trees()) {
         true
     } else if job.work.locks_repository() {
         earlier.iter().any(|other| other.work.locks_repository()) || is_repository_busy(draft, &job.work)
@@ -307,6 +307,17 @@ fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
     }
 }
 
+/// Returns whether the switch of another record, such as one of the same group, has yet to rename the job's trees.
+fn awaits_other_record(draft: &Draft<'_>, job: &DataJob) -> bool {
+    if follows_decision(job) {
+        return false;
+    }
+    let has_same_tree = |other: &DataJob| other.trees.iter().any(|tree| has_tree(&job.trees, tree.name()));
+    let mut node_jobs = draft.tables.node_data_jobs(job.node);
+    node_jobs.any(|(record, other)| record.id != draft.record.id && other.work.renames_trees() && has_same_tree(other))
+}
+
+/// Returns whether an issued job of any record that uses the same repository conflicts with `work`.
 fn is_repository_busy(draft: &Draft<'_>, work: &DataWork) -> bool {
     let Some((location, _)) = &draft.record.repository else {
         return false;

@@ -47,7 +47,8 @@ impl<'a> BackedUpSlot<'a> {
         Some(has_backups || self.settings.standby.is_some())
     }
 
-    /// Returns the limits of a deployer's jobs, with the volumes that any member may use.
+    /// Returns which volumes the jobs may touch if a user who is not an administrator has deployed the service. That
+    /// includes the volumes that any member of the group may use.
     pub(super) fn confinement(&self) -> Option<Confinement> {
         let mut confinement = Confinement::from_labels(self.labels?)?;
         let of_members = self.specs().filter_map(|spec| Confinement::from_labels(&spec.labels));
@@ -106,16 +107,19 @@ impl<'a> BackedUpSlot<'a> {
 
     /// Returns the members' bind mounts that are neither copied nor skipped, and whose source `matters`.
     fn unlisted_binds(&self, matters: fn(&ServiceSpec, &str) -> bool) -> Vec<(&ServiceSpec, &Mount)> {
-        let mut skipped = Vec::new();
+        let mut skipped_sources = Vec::new();
         for spec in self.specs() {
-            let listed = label::entries(&spec.labels, SNAPSHOT_SKIP);
-            let mounts = spec.task.container.mounts.iter();
-            skipped.extend(mounts.filter_map(|mount| listed.iter().find_map(|path| bind_source(mount, path))));
+            let skipped_paths = label::entries(&spec.labels, SNAPSHOT_SKIP);
+            for mount in &spec.task.container.mounts {
+                if let Some(source) = skipped_paths.iter().find_map(|path| bind_source(mount, path)) {
+                    skipped_sources.push(source);
+                }
+            }
         }
         let trees = self.trees();
         let mut unlisted = Vec::new();
         for spec in self.specs() {
-            let listed = label::entries(&spec.labels, SNAPSHOT_BINDS);
+            let copied_paths = label::entries(&spec.labels, SNAPSHOT_BINDS);
             for mount in &spec.task.container.mounts {
                 let MountKind::Bind { source, .. } = &mount.kind else {
                     continue;
@@ -123,9 +127,9 @@ impl<'a> BackedUpSlot<'a> {
                 // The trees hold the expanded form of a template, which would not match `source`, so check the label
                 // instead.
                 let is_listed_template =
-                    source.contains("{{") && listed.iter().any(|path| bind_source(mount, path).is_some());
+                    source.contains("{{") && copied_paths.iter().any(|path| bind_source(mount, path).is_some());
                 let is_copied_or_skipped =
-                    is_listed_template || has_path(trees.iter(), source) || skipped.contains(&source);
+                    is_listed_template || has_path(trees.iter(), source) || skipped_sources.contains(&source);
                 if !is_copied_or_skipped && matters(spec, source) {
                     unlisted.push((spec, mount));
                 }

@@ -1,4 +1,7 @@
 //! Handles users' requests for backups, restores and failovers. A request is applied to all of its slots or to none.
+//!
+//! Each slot with backups or a standby copy has a backup *record*. Services that share data form a *group*, which one
+//! member's record covers. A *switch* is a restore or a failover, and the *home* is the node with the current data.
 
 use std::sync::Arc;
 
@@ -30,12 +33,10 @@ pub(crate) fn list(
         Some(reference) => find(tables, reference)?,
         None => tables.backup_records().collect(),
     };
-    Ok(ControlReply::BackupRecords(
-        records
-            .into_iter()
-            .map(|record| view::view(tables, reports, record, now))
-            .collect(),
-    ))
+    let views = records
+        .into_iter()
+        .map(|record| view::view(tables, reports, record, now));
+    Ok(ControlReply::BackupRecords(views.collect()))
 }
 
 /// Returns the records that a reference names. A service stands for its slots that have a task, or for all of them if
@@ -54,16 +55,16 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRec
     let name = &spec.name;
     let mut records: Vec<_> = tables.service_backup_records(name).collect();
     if spec.has_home() {
-        // Prefer the service's own record for the slot, or else for its first slot. Without either, use the other
-        // members' first slots, whose records cover the whole group.
+        // The service is in a group. Prefer its own record for the slot, or else for its first slot.
         let own_record = tables
             .backup_record_of(name, slot.unwrap_or(1))
             .or_else(|| tables.backup_record_of(name, 1));
-        records = match own_record {
-            Some(record) => vec![record],
-            None => backup_records_of(tables, name, 1),
-        };
-        records.retain(|record| record.slot == 1 || own_record.is_some());
+        if let Some(record) = own_record {
+            return Ok(vec![record]);
+        }
+        // The record of another member's first slot covers the whole group.
+        records = backup_records_of(tables, name, 1);
+        records.retain(|record| record.slot == 1);
         if records.len() == 1 {
             return Ok(records);
         }
@@ -131,11 +132,8 @@ pub(crate) fn apply(
     }
     execute_all(pending, random, steps);
     let records = ids.iter().filter_map(|id| pending.tables().backup_record(*id));
-    Ok(ControlReply::BackupRecords(
-        records
-            .map(|record| view::view(pending.tables(), &DataJobReports::new(), record, pending.now()))
-            .collect(),
-    ))
+    let views = records.map(|record| view::view(pending.tables(), &DataJobReports::new(), record, pending.now()));
+    Ok(ControlReply::BackupRecords(views.collect()))
 }
 
 fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
@@ -201,6 +199,7 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
     Ok(())
 }
 
+/// Begins a restore on the node that the user has named, or else on the home, or else on the best other node.
 fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str>) -> Result<(), String> {
     let is_swarm_state = draft.record.service.is_empty();
     if is_swarm_state {
@@ -258,12 +257,8 @@ fn cancel(draft: &mut Draft<'_>, reason: &str) {
 
 /// Ends the work in progress in a recovered swarm, whose state may be older than the data.
 pub(crate) fn abandon(pending: &mut PendingState) {
-    for id in pending
-        .tables()
-        .backup_records()
-        .map(|record| record.id)
-        .collect::<Vec<_>>()
-    {
+    let ids: Vec<_> = pending.tables().backup_records().map(|record| record.id).collect();
+    for id in ids {
         // The caller has no random generator, so seed one for the IDs of new jobs from values that differ for each
         // record and recovery.
         let mut random = Random::new([

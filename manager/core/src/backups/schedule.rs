@@ -1,7 +1,8 @@
 //! Decides when a slot gets a backup, and when its restic repository is checked and verified.
 //!
 //! A *check* only opens the repository, and a *verification* reads all of its data. Schedules follow the wall clock,
-//! which the functions get as `wall`; the times of outcomes are in the swarm's time.
+//! which the functions get as `wall`; the times of outcomes are in the swarm's time, which never goes back. The *home*
+//! is the node with the slot's current data.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, SwitchStage, Timestamp, Tree};
@@ -25,8 +26,10 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
         return;
     }
     draft.forget(Activity::Check);
-    let is_other_location = wanted.as_ref().map(|(to, _)| to) != draft.record.repository.as_ref().map(|(to, _)| to);
-    if is_other_location {
+    // If only the secret has changed, the earlier backups are still there.
+    let old_location = draft.record.repository.as_ref().map(|(location, _)| location);
+    let new_location = wanted.as_ref().map(|(location, _)| location);
+    if new_location != old_location {
         draft.record.backup = None;
         draft.forget(Activity::Backup);
         draft.forget(Activity::Verify);
@@ -82,7 +85,8 @@ pub(super) fn begin_verification(draft: &mut Draft<'_>) -> Result<(), String> {
 
 /// Converts a swarm time to the wall clock, by which schedules go. That clock may be behind the swarm's time.
 fn wall_time(draft: &Draft<'_>, at: Timestamp, wall: Timestamp) -> Timestamp {
-    Timestamp(at.0 - (draft.now.0 - wall.0))
+    let wall_lag_nanos = draft.now.0 - wall.0;
+    Timestamp(at.0 - wall_lag_nanos)
 }
 
 /// Queues the check of the repository until one has succeeded, and the backup that is due.
@@ -125,16 +129,7 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         .is_none_or(|last| draft.now >= last.at + DATA_JOB_RETRY);
     if is_due && has_paused && draft.may_begin(Activity::Backup, BACKUP_BACKOFF) {
         let trees = draft.slot.trees_on(node);
-        // A node refuses to continue a series of backups with data of another identity. A restore or a failover gives a
-        // directory a new identity and clears the recorded ones, so the next backup may begin a new series. A volume
-        // keeps its identity, and needs no such exception.
-        let has_dropped_identities = draft
-            .record
-            .backup
-            .as_ref()
-            .is_some_and(|point| point.identities.is_empty());
-        let has_volumes = trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
-        let may_begin_series = has_dropped_identities && !has_volumes;
+        let may_begin_series = may_begin_series(draft, &trees);
         // The flag is part of format version 12, so it stays unset while a manager cannot read that version.
         let is_scheduled = can_store(draft.tables, FormatVersion::V12);
         draft.add_job(
@@ -146,6 +141,18 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
             trees,
         );
     }
+}
+
+/// Returns whether a scheduled backup may be of other data than the backups before it.
+///
+/// Each volume and directory has an *identity*, which tells it from other data with the same name. A node refuses to
+/// continue a series of backups with another identity. A restore or a failover gives a directory a new identity and
+/// clears the recorded ones, so the next backup needs this exception. A volume keeps its identity, and does not.
+fn may_begin_series(draft: &Draft<'_>, trees: &[Tree]) -> bool {
+    let last_backup = draft.record.backup.as_ref();
+    let has_dropped_identities = last_backup.is_some_and(|point| point.identities.is_empty());
+    let has_volumes = trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
+    has_dropped_identities && !has_volumes
 }
 
 /// Records a backup that has succeeded, which also proves that the repository works.

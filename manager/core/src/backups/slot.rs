@@ -1,7 +1,8 @@
 //! Finds the tasks that use the data of a backed-up slot, and checks whether its nodes can be given backup jobs.
 //!
 //! A *tree* is a volume or a host directory that is copied, and the *home* is the node that has the slot's current
-//! data.
+//! data. A *group* is a set of services that share data. A *deployer* is a user who may change a stack but is not an
+//! administrator, and a deployer's service is marked as *confined*.
 
 use std::sync::Arc;
 
@@ -138,17 +139,19 @@ enum Access {
 fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool {
     let Some(node) = task.node else { return false };
     let has_access = |is_writable: bool| is_writable || access == Access::Any;
-    let binds_a_tree = |mount: &Mount| {
-        let MountKind::Bind { source, .. } = &mount.kind else {
-            return false;
-        };
-        let source = volume_name(task, &NodeDescription::default(), source);
-        has_path(trees.iter(), &source)
-    };
     let has_volume = local_mounts(&task.spec)
         .any(|mount| has_access(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)));
     let mut mounts = task.spec.container.mounts.iter();
-    has_volume || mounts.any(|mount| has_access(!mount.read_only) && binds_a_tree(mount))
+    has_volume || mounts.any(|mount| has_access(!mount.read_only) && binds_a_tree(task, mount, trees))
+}
+
+fn binds_a_tree(task: &Task, mount: &Mount, trees: &[Tree]) -> bool {
+    let MountKind::Bind { source, .. } = &mount.kind else {
+        return false;
+    };
+    // The source may be a template, which is expanded like a volume's name.
+    let path = volume_name(task, &NodeDescription::default(), source);
+    has_path(trees.iter(), &path)
 }
 
 /// Returns whether a task must not be sent to its node yet, because the node has to rename its data first.

@@ -46,15 +46,8 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
     let has_started = !draft.slot.tasks.iter().any(|task| is_starting(task));
     let is_due = match &draft.record.standby {
         Some(Standby { point, .. }) => {
-            let lacks_tree = || {
-                draft
-                    .slot
-                    .trees_on(home)
-                    .iter()
-                    .any(|tree| !has_tree(&point.trees, tree.name()))
-            };
             let is_old = draft.now >= point.at + settings.interval;
-            is_old || (has_started && lacks_tree())
+            is_old || (has_started && lacks_a_tree(draft, point, home))
         }
         None => has_started,
     };
@@ -86,6 +79,12 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
     if let Some(&to) = to {
         draft.add_job(home, DataWork::Sync { to }, draft.slot.trees_on(home));
     }
+}
+
+/// Returns whether the slot has a tree on its home that is not in the snapshot.
+fn lacks_a_tree(draft: &Draft<'_>, snapshot: &RecoveryPoint, home: NodeId) -> bool {
+    let trees = draft.slot.trees_on(home);
+    trees.iter().any(|tree| !has_tree(&snapshot.trees, tree.name()))
 }
 
 fn retire_unwanted(draft: &mut Draft<'_>) {
@@ -139,13 +138,13 @@ fn is_unwanted(draft: &Draft<'_>, copy: StagedCopy) -> bool {
     is_settled(draft) && (is_turned_off || is_on_home)
 }
 
-/// Returns whether the slot has gone on without some data of the copy, which the next snapshot would therefore destroy.
+/// Returns whether the copy has data that the home has since replaced or given up. The next snapshot would destroy it.
 fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
     let Some(home) = draft.record.home else { return false };
     let mounted = draft.slot.trees();
-    point.trees.iter().any(|tree| {
+    for tree in &point.trees {
         let Some(copied) = point.identities.get(tree.name()) else {
-            return false;
+            continue;
         };
         let records = || draft.tables.copy_records(home, tree.name());
         let is_replaced = records().any(|record| record.identity.is_some_and(|identity| identity != *copied));
@@ -155,8 +154,11 @@ fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
             Tree::Directory { .. } => false,
         };
         let is_given_up = !is_present && !mounted.contains(tree);
-        is_replaced || is_given_up
-    })
+        if is_replaced || is_given_up {
+            return true;
+        }
+    }
+    false
 }
 
 /// Handles the home's answer to whether it has the data of an unwanted copy.

@@ -1,5 +1,8 @@
 //! Switches a slot, or its whole group, to another copy of its data, for a restore or a failover.
 //!
+//! A *group* is a set of services that share data. A task with a *lease* stops by itself if its node loses contact with
+//! the managers.
+//!
 //! A switch goes through the stages of [`SwitchStage`]. Its *commit* is the step that makes the copy's node the *home*,
 //! the node with the current data. The commit moves the volume records, and creates the jobs that *publish* the copy
 //! under the volumes' names and set the old data aside. A *tree* is a volume or a host directory that is copied.
@@ -153,11 +156,8 @@ pub(super) fn check_can_commit(slot: &BackedUpSlot<'_>, record: &BackupRecord, s
     let target = slot.check_node(switch.to.node)?;
     let is_unfinished = |other: &Move| !other.phase.is_outcome() || other.awaits(target.id);
     let moves_a_tree = |other: &Move| other.subject.volumes().iter().any(|name| has_tree(trees, name));
-    if slot
-        .tables
-        .moves()
-        .any(|other| is_unfinished(other) && moves_a_tree(other))
-    {
+    let mut moves = slot.tables.moves();
+    if moves.any(|other| is_unfinished(other) && moves_a_tree(other)) {
         return Err("a move of its volumes has not finished: see shoal move ls".to_owned());
     }
     if record.home != Some(target.id) {
@@ -182,7 +182,8 @@ fn is_forced(switch: &Switch) -> bool {
     switch.cause == SwitchCause::Failover { is_forced: true }
 }
 
-/// Checks that a failover leaves no writer on the home, and that only a forced one leaves reachable writes there.
+/// Checks that no task can go on writing on the home after a failover. If the home is reachable, the failover must also
+/// take its last writes along, unless it is forced.
 fn check_can_leave_home(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
     let tables = slot.tables;
     if record.home != switch.from {
@@ -204,6 +205,7 @@ fn check_can_leave_home(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: 
     if needs_last_writes {
         return Err(format!("node {} has returned", node_name(tables, home)));
     }
+    // From here on, the failover goes without the last writes. That leaves the question whether the home still writes.
     let Some(reason) = fence_reason(slot, record) else {
         return Ok(());
     };

@@ -98,6 +98,7 @@ pub fn problems(tables: &Tables, record: &BackupRecord, now: Timestamp) -> Vec<(
     problems
 }
 
+/// Returns `what` followed by the error, if the last attempt at the activity has failed.
 fn failure(record: &BackupRecord, activity: Activity, what: &str) -> Option<String> {
     let outcome = record.outcomes.get(&activity).filter(|outcome| outcome.failures > 0)?;
     Some(format!("{what}: {}", outcome.message))
@@ -221,15 +222,17 @@ pub(crate) fn notes(tables: &Tables, service: &Service, now: Timestamp) -> Vec<S
         if notes.len() >= LOSSES_MAX {
             break;
         }
-        let name = record.subject();
+        let subject = record.subject();
         if let Some(switch) = &record.switch {
-            notes.push(format!("{name}: a {} is {}", switch.activity(), stage(tables, switch)));
+            notes.push(format!(
+                "{subject}: a {} is {}",
+                switch.activity(),
+                stage(tables, switch)
+            ));
         }
-        notes.extend(
-            problems(tables, record, now)
-                .into_iter()
-                .map(|(_, text)| format!("{name}: {text}")),
-        );
+        for (_, text) in problems(tables, record, now) {
+            notes.push(format!("{subject}: {text}"));
+        }
     }
     notes.truncate(LOSSES_MAX);
     notes

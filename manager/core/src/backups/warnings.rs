@@ -1,4 +1,5 @@
-//! Warns about a spec whose copies do less than the user may expect, and about a change that ends or weakens them.
+//! Warns if a service's *copies*, which are its backups and its standby copy, protect less than the user may expect, or
+//! if an update ends or weakens them.
 
 use shoal_proto::model::{Mount, MountKind, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes};
 use shoal_syntax::label::{BACKUP_KEEP, BACKUP_SCHEDULE};
@@ -65,7 +66,7 @@ pub fn of_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
     if let Some(standby) = old.standby {
         losses.extend(weaker_standby(standby, new.standby));
     }
-    // Without copies of its own, a member's bind mounts may be in those of its group.
+    // Services that share data form a group. A member's bind mounts may be in the snapshots that another member takes.
     let is_copied_by_group = after.has_home() && !has_copies(&old);
     if has_copies(&new) || is_copied_by_group {
         let dropped = old.binds.iter().filter(|path| !new.binds.contains(path));

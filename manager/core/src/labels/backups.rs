@@ -22,7 +22,7 @@ pub(crate) struct Settings {
     pub(crate) standby: Option<StandbySettings>,
     /// The sources or targets of the bind mounts that snapshots include.
     pub(crate) binds: Vec<String>,
-    /// See `SnapshotOptions::skipped`.
+    /// The mounts that the user has chosen to leave out of snapshots. See `SnapshotOptions::skipped`.
     pub(crate) skipped: Vec<String>,
     pub(crate) command: Option<String>,
     /// The longest time for which a snapshot may freeze the task.
@@ -39,7 +39,7 @@ pub(crate) struct BackupSettings {
     /// The user has chosen to have no schedule.
     pub(crate) is_manual: bool,
     pub(crate) verify_schedule: Option<Schedule>,
-    /// See `Repository::keep`.
+    /// The retention rules, such as `daily=7`. See `Repository::keep`.
     pub(crate) keep: Vec<String>,
     pub(crate) command: Option<String>,
 }
@@ -134,7 +134,9 @@ fn backup(labels: &Labels) -> Result<Option<BackupSettings>, LabelError> {
 /// refused, because restic runs an external command for them.
 fn location(text: &str) -> Result<String, LabelError> {
     let text = text.strip_prefix("local:").unwrap_or(text);
-    if !text.starts_with('/') && !text.starts_with("sftp:") && text.contains('@') {
+    let is_path = text.starts_with('/');
+    // An `sftp` location is refused below for its type, whether or not it names a user.
+    if !is_path && !text.starts_with("sftp:") && text.contains('@') {
         return Err(LabelError::new(
             BACKUP_TO,
             "it must not contain a user or a password: put them in the secret",
@@ -143,7 +145,7 @@ fn location(text: &str) -> Result<String, LabelError> {
     let has_safe_type = text
         .split_once(':')
         .is_some_and(|(kind, rest)| ["s3", "b2", "azure", "gs", "swift", "rest"].contains(&kind) && !rest.is_empty());
-    if !(has_safe_type || text.starts_with('/')) || text.contains(char::is_control) || text.len() > 1024 {
+    if !(has_safe_type || is_path) || text.contains(char::is_control) || text.len() > 1024 {
         let fix = "use an absolute path or the type s3, b2, azure, gs, swift or rest, \
                    such as s3:https://s3.example.com/bucket";
         return Err(LabelError::invalid(BACKUP_TO, text, fix));
