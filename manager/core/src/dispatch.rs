@@ -1,7 +1,9 @@
 //! The dispatcher sends assignments to workers. They are derived from the committed state: a full set first, then
 //! diffs.
 //!
-//! It owns the worker sessions and the record of what each was sent. It makes no decisions.
+//! It owns the worker sessions and the record of what each was sent. It makes no decisions. A committed change only
+//! marks assignments as *stale*. A *flush* then rebuilds those, and sends the ones that differ. A task is *drained*
+//! once no node sends it new connections, and its worker may then stop it.
 
 mod assignments;
 mod discovery;
@@ -266,14 +268,13 @@ impl Dispatcher {
     }
 
     fn on_volume_change(&mut self, volume: &Difference<Volume>) {
-        let versions = [volume.before.as_deref(), volume.after.as_deref()];
-        for node in versions
-            .into_iter()
-            .flatten()
-            .flat_map(|volume| volume.publications.keys())
-        {
-            let [was, is] = versions.map(|volume| volume?.publications.get(node));
-            if was != is {
+        let before = volume.before.as_deref();
+        let after = volume.after.as_deref();
+        let versions = before.into_iter().chain(after);
+        for node in versions.flat_map(|volume| volume.publications.keys()) {
+            let old_publication = before.and_then(|volume| volume.publications.get(node));
+            let new_publication = after.and_then(|volume| volume.publications.get(node));
+            if old_publication != new_publication {
                 self.mark_stale(*node, |stale| stale.volumes = true);
             }
         }
@@ -318,10 +319,8 @@ impl Dispatcher {
             return;
         }
         let Some(id) = node.id(|node| node.id) else { return };
-        for task in tables
-            .node_tasks(id)
-            .filter(|task| is_backend(task) || is_starting(task))
-        {
+        let tasks = tables.node_tasks(id);
+        for task in tasks.filter(|task| is_backend(task) || is_starting(task)) {
             let networks = assignments::task_addresses(task).map(|(network, ..)| (network, task.service));
             self.discovery.stale.services.insert(task.service);
             self.discovery.stale.names.extend(networks);
@@ -336,12 +335,13 @@ impl Dispatcher {
         };
         // Whether the node is down matters too, because the names of its containers then do not resolve.
         let snapshot = |node: &Node| (node.attachments.clone(), node.status.state == NodeState::Down);
-        let [was, is] = [&difference.before, &difference.after].map(|node| node.as_deref().map(snapshot));
+        let before = difference.before.as_deref().map(snapshot);
+        let after = difference.after.as_deref().map(snapshot);
         let mut networks: BTreeSet<NetworkId> = BTreeSet::new();
         for node in difference.before.iter().chain(&difference.after) {
             networks.extend(node.attachments.values().map(|attachment| attachment.spec.network));
         }
-        if was == is || networks.is_empty() {
+        if before == after || networks.is_empty() {
             return;
         }
         self.discovery
@@ -355,37 +355,21 @@ impl Dispatcher {
         let Some(id) = service.id(|service| service.id) else {
             return;
         };
-        let versions = [service.before.as_deref(), service.after.as_deref()];
+        let before = service.before.as_deref();
+        let after = service.after.as_deref();
+        let versions = before.into_iter().chain(after);
         let networks: BTreeSet<NetworkId> = versions
-            .into_iter()
-            .flatten()
             .flat_map(|service| assignments::networks_of(tables, service))
             .collect();
-        // The tasks' assignments depend on these properties of the service, so they are stale if any has changed.
-        let [before, after] = versions.map(|service| {
-            let routed = service.filter(|service| service.spec.labels.contains_key(ROUTE));
-            // An option can decide whether a route's port is checked.
-            let route = routed.map(|service| {
-                (
-                    Vec::from_iter(RouteSpec::labels(&service.spec.labels)),
-                    update_state(service),
-                )
-            });
-            // A service with a home shares the standby copy of its group.
-            (
-                service.is_some_and(assignments::needs_task_samples),
-                route,
-                service.is_some_and(|service| service.spec.has_home()),
-            )
-        });
-        if before != after {
+        if changes_task_assignments(before, after) {
             for (task, node) in tables.service_tasks(id).filter_map(|task| Some((task.id, task.node?))) {
                 self.mark_stale(node, |stale| stale.tasks.insert(task));
             }
         }
-        let [before, after] = versions.map(|service| service.map(|service| &service.spec));
-        if before != after
-            && let Some(spec) = after.or(before)
+        let old_spec = before.map(|service| &service.spec);
+        let new_spec = after.map(|service| &service.spec);
+        if old_spec != new_spec
+            && let Some(spec) = new_spec.or(old_spec)
         {
             self.mark_local_volumes(tables.service_volume_records(&spec.name));
         }
@@ -401,25 +385,26 @@ impl Dispatcher {
             self.is_urgent = true;
             self.mark_stale(node, |stale| stale.drained.insert(id));
         }
-        let versions = [task.before.as_deref(), task.after.as_deref()];
-        let [desired_before, desired_after] =
-            versions.map(|task| task.filter(|task| task.node.is_some()).map(|task| task.desired));
+        let before = task.before.as_deref();
+        let after = task.after.as_deref();
+        let desired_if_assigned = |task: &Task| task.node.is_some().then_some(task.desired);
+        let desired_before = before.and_then(desired_if_assigned);
+        let desired_after = after.and_then(desired_if_assigned);
         // A change to an assigned task is urgent. A task that is new to its worker can wait to be batched with others.
         let was_assigned = desired_before.is_some();
         self.is_urgent |= was_assigned && desired_before != desired_after;
-        for task in versions.into_iter().flatten() {
+        for task in before.into_iter().chain(after) {
             if let Some(node) = task.node {
                 self.mark_stale(node, |stale| stale.tasks.insert(task.id));
             }
         }
         let addresses = |task: &Task| assignments::task_addresses(task).collect::<Vec<_>>();
-        let [old_addresses, new_addresses] = versions.map(|task| task.map(addresses).unwrap_or_default());
+        let old_addresses = before.map(addresses).unwrap_or_default();
+        let new_addresses = after.map(addresses).unwrap_or_default();
+        let all_addresses = || old_addresses.iter().chain(&new_addresses);
         if old_addresses != new_addresses {
-            let peers: BTreeSet<(NetworkId, NodeId)> = old_addresses
-                .iter()
-                .chain(&new_addresses)
-                .map(|(network, node, _)| (*network, *node))
-                .collect();
+            let peers: BTreeSet<(NetworkId, NodeId)> =
+                all_addresses().map(|(network, node, _)| (*network, *node)).collect();
             for (_, node) in &peers {
                 // The node may now need one network more or fewer.
                 self.mark_stale(*node, |stale| stale.networks = true);
@@ -429,15 +414,13 @@ impl Dispatcher {
         let Some(service) = task.id(|task| task.service) else {
             return;
         };
-        let [was_starting, starts] = versions.map(|task| task.is_some_and(is_starting));
-        if was_starting != starts {
-            self.discovery.stale.names.extend(
-                old_addresses
-                    .iter()
-                    .chain(&new_addresses)
-                    .map(|(network, ..)| (*network, service)),
-            );
+        // A task's own names resolve while it starts, before it is a backend.
+        if before.is_some_and(is_starting) != after.is_some_and(is_starting) {
+            for (network, ..) in all_addresses() {
+                self.discovery.stale.names.insert((*network, service));
+            }
         }
+        // What the load balancers and proxies know of a task, or `None` if it is not a backend.
         let backend_ports = |task: &Task| {
             let status = &task.status;
             is_backend(task).then(|| {
@@ -448,19 +431,14 @@ impl Dispatcher {
                 )
             })
         };
-        let [old_backend, new_backend] = versions.map(|task| task.and_then(backend_ports));
+        let old_backend = before.and_then(backend_ports);
+        let new_backend = after.and_then(backend_ports);
         if old_backend != new_backend {
-            let networks: BTreeSet<NetworkId> = old_addresses
-                .iter()
-                .chain(&new_addresses)
-                .map(|(network, ..)| *network)
-                .collect();
             self.is_urgent = true;
             self.discovery.stale.services.insert(service);
-            self.discovery
-                .stale
-                .names
-                .extend(networks.iter().map(|network| (*network, service)));
+            for (network, ..) in all_addresses() {
+                self.discovery.stale.names.insert((*network, service));
+            }
         }
     }
 
@@ -570,6 +548,28 @@ impl Dispatcher {
         }
         outputs
     }
+}
+
+/// Returns whether a change of a service touches a property that the assignments of its tasks depend on.
+fn changes_task_assignments(before: Option<&Service>, after: Option<&Service>) -> bool {
+    let differs = |property: fn(&Service) -> bool| before.is_some_and(property) != after.is_some_and(property);
+    // A service with a home node shares the standby copy of its group.
+    if differs(assignments::needs_task_samples) || differs(|service| service.spec.has_home()) || differs(has_route) {
+        return true;
+    }
+    let (Some(before), Some(after)) = (before, after) else {
+        return false;
+    };
+    if !has_route(after) {
+        return false;
+    }
+    // A route's options and the state of the update can decide whether its port is checked.
+    let has_same_options = RouteSpec::labels(&before.spec.labels).eq(RouteSpec::labels(&after.spec.labels));
+    !has_same_options || update_state(before) != update_state(after)
+}
+
+fn has_route(service: &Service) -> bool {
+    service.spec.labels.contains_key(ROUTE)
 }
 
 /// Returns the nodes that may forward connections and that the leader can reach. Suspected nodes are included, because

@@ -1,9 +1,9 @@
 //! Image distribution: decides where each node gets a pinned image that it lacks, and which nodes keep an image that is
 //! in no registry.
 //!
-//! This is leader memory. Nodes report what they hold, need and are downloading, so a new leader rebuilds it from their
-//! first reports. [`sources`] answers requests, [`spares`] chooses the nodes that keep copies, and [`reachability`]
-//! remembers blocked ports.
+//! The state is only in the leader's memory. Nodes report what they hold, need and are downloading, so a new leader
+//! rebuilds it from their first reports. [`sources`] answers requests, [`spares`] chooses the nodes that keep copies,
+//! and [`reachability`] remembers blocked ports.
 //!
 //! A *holder* is a node that has an image, and a *keeper* is one that is told not to delete it. A *grant* allows one
 //! node to download an image from a holder. A node's *plan* lists its sources, its grants and the images that it keeps.
@@ -193,14 +193,16 @@ impl Distribution {
                 self.stale_plans.insert(node);
             }
         }
-        let changed_plan = |node: NodeId| {
-            let (session, plan) = self.nodes.get_mut(&node)?.take_plan()?;
-            Some(Output::ImagePlan { node, session, plan })
-        };
-        std::mem::take(&mut self.stale_plans)
-            .into_iter()
-            .filter_map(changed_plan)
-            .collect()
+        let mut outputs = Vec::new();
+        for node in std::mem::take(&mut self.stale_plans) {
+            let Some(record) = self.nodes.get_mut(&node) else {
+                continue;
+            };
+            if let Some((session, plan)) = record.take_plan() {
+                outputs.push(Output::ImagePlan { node, session, plan });
+            }
+        }
+        outputs
     }
 
     /// Succeeds if a node has the image and has been told to keep it.
@@ -236,25 +238,28 @@ impl Distribution {
         let domain_of: BTreeMap<NodeId, usize> = domains
             .flat_map(|(index, domain)| domain.hosts.iter().map(move |host| (host.node, index)))
             .collect();
-        // Returns the index of the failure domain that has all copies of an image that is in no registry.
-        let only_domain = |reference: &str| {
-            let digest = ImageDigest::of_reference(reference)?;
-            let image = self
-                .images
-                .get(&digest)
-                .filter(|image| !image.is_in_registry(digest, &self.nodes))?;
-            let mut domains = image.holders.iter().filter_map(|node| domain_of.get(node));
-            let first = domains.next()?;
-            domains.all(|other| other == first).then_some(*first)
-        };
         for service in tables.services() {
             for reference in service.spec.task.container.images() {
-                if let Some(domain) = only_domain(reference).and_then(|index| survival.domains.get_mut(index)) {
+                if let Some(index) = self.only_domain(reference, &domain_of)
+                    && let Some(domain) = survival.domains.get_mut(index)
+                {
                     let name = reference.split('@').next().unwrap_or_default();
                     domain.images.push(format!("{name} of {}", service.spec.name));
                 }
             }
         }
+    }
+
+    /// Returns the index of the failure domain that has all copies of an image, unless the image is in a registry.
+    fn only_domain(&self, reference: &str, domain_of: &BTreeMap<NodeId, usize>) -> Option<usize> {
+        let digest = ImageDigest::of_reference(reference)?;
+        let image = self.images.get(&digest)?;
+        if image.is_in_registry(digest, &self.nodes) {
+            return None;
+        }
+        let mut domains = image.holders.iter().filter_map(|node| domain_of.get(node));
+        let first = domains.next()?;
+        domains.all(|other| other == first).then_some(*first)
     }
 
     /// Returns whether the wait for the nodes' first reports is over.
@@ -414,17 +419,17 @@ impl Distribution {
                 .is_some_and(|known| known.reported.attempt == reported.attempt);
             let mut source = reported.source.clone();
             let mut state = RequestState::Open;
+            let previous_answer = known.and_then(|known| known.source);
             // A repeated request keeps its answer. A new attempt shows that the source of the previous answer has
             // failed.
-            match known.and_then(|known| known.source) {
-                answer if is_same_attempt => source = source.or(answer),
-                Some(ImageSource::Peer(peer))
-                    if reported.failed_peers.get(&peer.node) == Some(&PeerFault::Unreachable) =>
-                {
+            if is_same_attempt {
+                source = source.or(previous_answer);
+            } else if let Some(ImageSource::Peer(peer)) = &previous_answer {
+                if reported.failed_peers.get(&peer.node) == Some(&PeerFault::Unreachable) {
                     self.reachability.failed(peer.node, now);
                 }
-                Some(ImageSource::Registry) if reported.skips_registry => state = RequestState::RegistryFailed,
-                Some(_) | None => {}
+            } else if previous_answer == Some(ImageSource::Registry) && reported.skips_registry {
+                state = RequestState::RegistryFailed;
             }
             changes.push((digest, state));
             record.requests.insert(

@@ -40,10 +40,12 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
     // A cluster mount may name a group of volumes, so the worker gets the ID of the volume that was chosen.
     for volume in tables.task_volumes(task) {
         let mounts = Arc::make_mut(&mut sent.spec).container.mounts.iter_mut().enumerate();
-        for (_, mount) in mounts.filter(|(index, _)| volume.users[&task.id].mounts.contains(index)) {
-            mount.kind = MountKind::Cluster {
-                source: volume.id.to_string(),
-            };
+        for (index, mount) in mounts {
+            if volume.users[&task.id].mounts.contains(&index) {
+                mount.kind = MountKind::Cluster {
+                    source: volume.id.to_string(),
+                };
+            }
         }
     }
     let previous_spec = tables
@@ -102,9 +104,9 @@ fn per_host<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = Host
         .iter()
         .filter_map(|attachment| tables.resolve_network(&attachment.target));
     requested.filter_map(|network| {
-        let (network, spec) = (network.id, &network.spec);
+        let spec = &network.spec;
         Some(HostAttachment {
-            network,
+            network: network.id,
             name: spec.name.clone(),
             config: spec.per_host.clone()?,
             internal: spec.internal,
@@ -122,16 +124,17 @@ fn local_network(tables: &Tables, task: &Task, per_host: &[HostAttachment]) -> L
         .networks
         .iter()
         .find_map(|attachment| predefined_network(tables, &attachment.target));
-    let mut overlays = overlays(tables, &task.spec)
-        .map(|(network, _)| network.spec.internal)
-        .peekable();
-    let has_others = overlays.peek().is_some() || !per_host.is_empty();
-    let needs_no_bridge = has_others && overlays.all(|internal| internal) && task.host_ports.is_empty();
-    requested.unwrap_or(if needs_no_bridge {
-        LocalNetwork::None
-    } else {
+    if let Some(requested) = requested {
+        return requested;
+    }
+    let mut overlays = overlays(tables, &task.spec).peekable();
+    let has_networks = overlays.peek().is_some() || !per_host.is_empty();
+    let needs_egress = overlays.any(|(network, _)| !network.spec.internal);
+    if !has_networks || needs_egress || !task.host_ports.is_empty() {
         LocalNetwork::Bridge
-    })
+    } else {
+        LocalNetwork::None
+    }
 }
 
 /// Returns the local network that `target` selects, or `None` unless it is `host`, `bridge` or `none`.
@@ -191,13 +194,19 @@ pub(super) fn is_starting(task: &Task) -> bool {
 /// Returns the backends of one version of a service. Lost stable tasks are included only if there are no others,
 /// because they may still be running.
 pub(super) fn backends(tables: &Tables, service: ServiceId, side: Side) -> impl Iterator<Item = &Arc<Task>> {
-    let stored = tables.service(service);
-    let is_on_side =
-        move |task: &Task| stored.is_some_and(|service| service.is_canary_slot(task.slot)) == (side == Side::Canary);
-    let is_chosen = move |task: &Task| is_backend(task) && is_on_side(task) && !yields_to_ready_task(tables, task);
-    let candidates = move || tables.service_tasks(service).filter(move |task| is_chosen(task));
+    let candidates = || backends_with_lost(tables, service, side);
     let are_all_lost = side == Side::Stable && candidates().all(|task| is_lost(tables, task));
     candidates().filter(move |task| are_all_lost || !is_lost(tables, task))
+}
+
+/// Like [`backends`], but always includes the lost tasks.
+fn backends_with_lost(tables: &Tables, service: ServiceId, side: Side) -> impl Iterator<Item = &Arc<Task>> {
+    let stored = tables.service(service);
+    let wants_canary = side == Side::Canary;
+    let is_canary = move |task: &Task| stored.is_some_and(|service| service.is_canary_slot(task.slot));
+    tables
+        .service_tasks(service)
+        .filter(move |task| is_backend(task) && is_canary(task) == wants_canary && !yields_to_ready_task(tables, task))
 }
 
 /// Returns whether the task could serve connections if it were sent any.
@@ -240,14 +249,8 @@ pub(super) fn nodes_on(tables: &Tables, network: NetworkId) -> BTreeSet<NodeId> 
         .map(|(_, node, _)| node);
     let is_ingress = tables.ingress().is_some_and(|ingress| ingress.id == network);
     let has_attachments = |node: &Node| node.attachment_addresses().any(|(attached, _)| attached == network);
-    of_tasks
-        .chain(
-            tables
-                .nodes()
-                .filter(|node| is_ingress || has_attachments(node))
-                .map(|node| node.id),
-        )
-        .collect()
+    let attached_nodes = tables.nodes().filter(|node| is_ingress || has_attachments(node));
+    of_tasks.chain(attached_nodes.map(|node| node.id)).collect()
 }
 
 /// Returns the user-defined networks that a service is attached to.
@@ -306,23 +309,7 @@ pub(super) fn network_service(
 ) -> Option<NetworkService> {
     let service = tables.service(id)?;
     let (stored, attachment) = overlays(tables, &service.spec.task).find(|(requested, _)| requested.id == network)?;
-    let on_network = |task: &Arc<Task>| {
-        let (_, node, address) = task_addresses(task).find(|(held, ..)| *held == network)?;
-        let hostname = tables.node(node).and_then(|node| hostname(task, node));
-        let compose_name = task.compose_name();
-        let listening = task.status.ports.listening;
-        Some((
-            task.id,
-            NetworkTask {
-                name: task.name(),
-                hostname,
-                compose_name,
-                address,
-                node,
-                listening,
-            },
-        ))
-    };
+    let on_network = |task: &Arc<Task>| Some((task.id, network_task(tables, task, network)?));
     let mut tasks: BTreeMap<_, _> = backends(tables, id, Side::Stable).filter_map(on_network).collect();
     exclude_suspects(&mut tasks, |task| suspects.contains(&task.node));
     let starting = tables
@@ -344,6 +331,19 @@ pub(super) fn network_service(
         tasks,
         starting,
         resolves_to_tasks: service.spec.compose_container().is_some() && chosen_ip(&service.spec, stored).is_none(),
+    })
+}
+
+/// Returns a task's names and address on a network, or `None` if it has no address there.
+fn network_task(tables: &Tables, task: &Task, network: NetworkId) -> Option<NetworkTask> {
+    let (_, node, address) = task_addresses(task).find(|(attached, ..)| *attached == network)?;
+    Some(NetworkTask {
+        name: task.name(),
+        hostname: tables.node(node).and_then(|node| hostname(task, node)),
+        compose_name: task.compose_name(),
+        address,
+        node,
+        listening: task.status.ports.listening,
     })
 }
 

@@ -40,7 +40,9 @@ pub(super) struct StaleRecords {
 /// The records of one network.
 #[derive(Debug)]
 struct NetworkRecords {
+    /// How to reach each node's addresses on the network.
     peers: BTreeMap<NodeId, Arc<PeerEndpoints>>,
+    /// Each service's DNS names, virtual IP and tasks on the network.
     names: BTreeMap<ServiceId, Arc<NetworkService>>,
 }
 
@@ -77,11 +79,9 @@ impl DiscoveryChanges {
         // worker that has had its first diff.
         let can_omit_ports = format_version >= FormatVersion::V3 && diff.base != Revision(0);
         if can_omit_ports {
-            diff.services.extend(
-                self.without_ports
-                    .iter()
-                    .map(|(id, record)| (*id, Some(Arc::clone(record)))),
-            );
+            for (id, record) in &self.without_ports {
+                diff.services.insert(*id, Some(Arc::clone(record)));
+            }
         }
         let peers = self
             .peers
@@ -114,16 +114,12 @@ impl Discovery {
                 if let Some(record) = &record
                     && before.is_some_and(|before| before.ports == record.ports)
                 {
-                    let name = record.name.clone();
-                    let backends = record.backends.clone();
-                    changes.without_ports.insert(
-                        id,
-                        Arc::new(ServiceEndpoints {
-                            name,
-                            ports: Vec::new(),
-                            backends,
-                        }),
-                    );
+                    let without_ports = ServiceEndpoints {
+                        name: record.name.clone(),
+                        ports: Vec::new(),
+                        backends: record.backends.clone(),
+                    };
+                    changes.without_ports.insert(id, Arc::new(without_ports));
                 }
                 changes.services.insert(id, record);
             }
@@ -189,15 +185,14 @@ impl Discovery {
             .networks
             .entry(network)
             .or_insert_with(|| NetworkRecords::build(network, tables, suspects));
-        let peers = records.peers.iter().filter(|(peer, _)| **peer != node);
-        diff.peers
-            .extend(peers.map(|(peer, record)| ((network, *peer), Some(Arc::clone(record)))));
-        diff.discovery.extend(
-            records
-                .names
-                .iter()
-                .map(|(service, record)| ((network, *service), Some(Arc::clone(record)))),
-        );
+        for (peer, record) in &records.peers {
+            if *peer != node {
+                diff.peers.insert((network, *peer), Some(Arc::clone(record)));
+            }
+        }
+        for (service, record) in &records.names {
+            diff.discovery.insert((network, *service), Some(Arc::clone(record)));
+        }
     }
 
     /// Removes all records of a network from the worker.
@@ -244,20 +239,19 @@ impl Discovery {
 
 impl NetworkRecords {
     fn build(network: NetworkId, tables: &Tables, suspects: &BTreeSet<NodeId>) -> Self {
-        let peer = |node| Some((node, Arc::new(assignments::peer_endpoints(tables, network, node)?)));
-        let name = |service| {
-            Some((
-                service,
-                Arc::new(assignments::network_service(tables, suspects, network, service)?),
-            ))
-        };
-        Self {
-            peers: assignments::nodes_on(tables, network)
-                .into_iter()
-                .filter_map(peer)
-                .collect(),
-            names: tables.services().filter_map(|service| name(service.id)).collect(),
+        let mut peers = BTreeMap::new();
+        for node in assignments::nodes_on(tables, network) {
+            if let Some(record) = assignments::peer_endpoints(tables, network, node) {
+                peers.insert(node, Arc::new(record));
+            }
         }
+        let mut names = BTreeMap::new();
+        for service in tables.services() {
+            if let Some(record) = assignments::network_service(tables, suspects, network, service.id) {
+                names.insert(service.id, Arc::new(record));
+            }
+        }
+        Self { peers, names }
     }
 }
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, ProxySettings, Route, RouteBackend,
-    RouteDiff, RouteKey, RouteRecord, RouteTable, SecretOrConfig, ServiceId, ServiceRecord, ServiceRoutes, ServiceSpec,
-    Share, Side, Task, TaskId,
+    CanaryRoute, CanaryStage, CertificateSubject, HostRecord, Id, NodeId, ProxySettings, RouteBackend, RouteDiff,
+    RouteKey, RouteRecord, RouteTable, SecretOrConfig, ServiceId, ServiceRecord, ServiceRoutes, ServiceSpec, Share,
+    Side, Task, TaskId,
 };
 use shoal_syntax::text;
 
@@ -43,23 +43,22 @@ pub(super) struct Routes {
 impl Routes {
     /// Marks the records that a committed change makes stale.
     pub(super) fn on_change(&mut self, change: &Change) {
-        if let Change::Certificate(certificate) = change
-            && let Some(CertificateSubject::Host(host)) = certificate.id(|certificate| certificate.subject.clone())
-            // Other hosts may share a wildcard certificate, so that takes the next branch, which rebuilds everything.
-            && !host.starts_with('*')
-        {
-            self.stale_hosts.insert(host);
-        } else if matches!(
-            change,
-            Change::Certificate(_) | Change::Cluster(_) | Change::SecretOrConfig(_)
-        ) {
-            self.is_built = false;
-        } else if let Change::Service(service) = change {
-            let before = service.before.as_ref().map(|service| &service.spec.labels);
-            let after = service.after.as_ref().map(|service| &service.spec.labels);
-            self.is_forward_auth_stale |= before != after;
-        } else if matches!(change, Change::StackPolicy(_)) {
-            self.is_forward_auth_stale = true;
+        match change {
+            Change::Certificate(certificate) => match certificate.id(|certificate| certificate.subject.clone()) {
+                Some(CertificateSubject::Host(host)) if !host.starts_with('*') => {
+                    self.stale_hosts.insert(host);
+                }
+                // Anything else, such as a wildcard certificate, may concern several hosts.
+                _ => self.is_built = false,
+            },
+            Change::Cluster(_) | Change::SecretOrConfig(_) => self.is_built = false,
+            Change::Service(service) => {
+                let before = service.before.as_ref().map(|service| &service.spec.labels);
+                let after = service.after.as_ref().map(|service| &service.spec.labels);
+                self.is_forward_auth_stale |= before != after;
+            }
+            Change::StackPolicy(_) => self.is_forward_auth_stale = true,
+            _ => {}
         }
     }
 
@@ -76,6 +75,7 @@ impl Routes {
             return;
         }
         let mut services = stale_services.clone();
+        // Everything is also rebuilt when the last route has gone, or the first one has appeared.
         if !self.is_built || !has_routes || self.table.0.is_empty() {
             self.set(
                 RouteKey::Settings,
@@ -101,10 +101,9 @@ impl Routes {
                 let routes = versions.into_iter().flatten().flat_map(|record| &record.spec.routes);
                 hosts.extend(routes.map(|route| route.host.clone()));
             }
-            if tables
-                .route_spec(id)
-                .is_some_and(|routes| routes.forward_auths().next().is_some())
-            {
+            let routes = tables.route_spec(id);
+            let has_forward_auth = routes.is_some_and(|routes| routes.forward_auths().next().is_some());
+            if has_forward_auth {
                 self.with_forward_auth.insert(id);
             } else {
                 self.with_forward_auth.remove(&id);
@@ -178,26 +177,27 @@ pub fn route_backends(tables: &Tables, service: ServiceId, side: Side) -> BTreeM
         .collect()
 }
 
-/// Maps the port of each route to the port that the route had when the task was created, for as long as the task
-/// listens only on the latter. The proxy then keeps using the port that works.
+/// Maps a route's new port to its old one, if the port has changed since the task was created and the task listens only
+/// on the old one. The proxy then keeps using the port that works.
 fn original_ports(tables: &Tables, task: &Task) -> BTreeMap<u16, u16> {
     let ports = &task.status.ports;
-    let routes = tables
-        .route_spec(task.service)
-        .into_iter()
-        .flat_map(|spec| spec.to_tasks());
-    let original = |route: &Route| {
-        let known = task
-            .original_routes()
-            .into_iter()
-            .find(|known| known.host == route.host && known.path == route.path)?;
-        ports.is_open(known.port).then_some((route.port, known.port))
+    let mut original_by_new = BTreeMap::new();
+    let Some(routes) = tables.route_spec(task.service) else {
+        return original_by_new;
     };
     // An older worker does not report which routed ports are open, so its tasks get no mapping.
-    routes
-        .filter(|route| !ports.routed.is_empty() && !ports.is_open(route.port))
-        .filter_map(original)
-        .collect()
+    if ports.routed.is_empty() {
+        return original_by_new;
+    }
+    for route in routes.to_tasks().filter(|route| !ports.is_open(route.port)) {
+        let mut original_routes = task.original_routes().into_iter();
+        if let Some(original) = original_routes.find(|known| known.host == route.host && known.path == route.path)
+            && ports.is_open(original.port)
+        {
+            original_by_new.insert(route.port, original.port);
+        }
+    }
+    original_by_new
 }
 
 fn settings_record(tables: &Tables) -> ProxySettings {
@@ -210,7 +210,8 @@ fn settings_record(tables: &Tables) -> ProxySettings {
     }
 }
 
-/// Returns a record with the options and what they name. The proxy fails closed if any of that is missing.
+/// Returns a record with the routes' options, and the secrets, configs and sign-in services that those name. The proxy
+/// fails closed if any of them is missing.
 fn options_record(tables: &Tables, service: &ServiceSpec, routes: &ServiceRoutes) -> ServiceRecord {
     let is_paused = routes
         .routes

@@ -45,6 +45,8 @@ pub(super) struct Session {
     revision: Revision,
     /// The services whose endpoints were sent but not acknowledged, each with the revision that carried them.
     unacknowledged: BTreeMap<ServiceId, Revision>,
+
+    // The remaining fields hold what the worker has been sent, against which the next diff is made.
     drained: BTreeMap<TaskId, Drained>,
     tasks: BTreeMap<TaskId, SentTask>,
     networks: BTreeMap<NetworkId, NetworkAssignment>,
@@ -198,11 +200,11 @@ impl Session {
                 self.revision = diff.result;
                 self.await_acknowledgement(&diff);
                 let next = self.next_diff(tables);
-                let diff = std::mem::replace(&mut diff, next);
+                let finished = std::mem::replace(&mut diff, next);
                 outputs.push(Output::Assign {
                     node,
                     session: self.id,
-                    diff,
+                    diff: finished,
                 });
             }
             if !is_more {
@@ -318,10 +320,14 @@ impl Session {
         let tables = flush.tables;
         let needed = assignments::networks_needed(tables, node);
         let stored = tables.node(node);
-        let current: BTreeMap<NetworkId, NetworkAssignment> = needed
-            .into_iter()
-            .filter_map(|id| Some((id, assignments::network(tables, id, stored?)?)))
-            .collect();
+        let mut current = BTreeMap::new();
+        for id in needed {
+            if let Some(stored) = stored
+                && let Some(network) = assignments::network(tables, id, stored)
+            {
+                current.insert(id, network);
+            }
+        }
         let before = std::mem::replace(&mut self.networks, current);
         let stays = |id: &NetworkId| before.contains_key(id) && self.networks.contains_key(id);
         flush.changes.add_to_diff(node, self.format_version, stays, diff);

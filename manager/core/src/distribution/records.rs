@@ -79,17 +79,15 @@ impl NodeImages {
             return None;
         }
         let session = self.session?;
-        let answer = |(digest, request): (&ImageDigest, &TrackedRequest)| {
-            Some((
-                *digest,
-                ImageAnswer {
-                    attempt: request.reported.attempt,
-                    source: request.source.clone()?,
-                },
-            ))
-        };
+        let mut answers = BTreeMap::new();
+        for (digest, request) in &self.requests {
+            if let Some(source) = request.source.clone() {
+                let attempt = request.reported.attempt;
+                answers.insert(*digest, ImageAnswer { attempt, source });
+            }
+        }
         let plan = ImagePlan {
-            answers: self.requests.iter().filter_map(answer).collect(),
+            answers,
             grants: self.grants.clone(),
             keep: self.is_keep_decided.then(|| self.keep.values().cloned().collect()),
         };
@@ -167,7 +165,10 @@ impl Image {
     pub(super) fn set_holder(&mut self, node: NodeId, holds: bool) {
         if !holds {
             self.holders.remove(&node);
-        } else if self.holders.insert(node) {
+            return;
+        }
+        let is_new_holder = self.holders.insert(node);
+        if is_new_holder {
             self.registry_failures = 0;
         }
     }
@@ -179,7 +180,10 @@ impl Image {
         }
         if state != RequestState::Ended {
             self.requesters.insert(node);
-        } else if self.requesters.remove(&node) && self.requesters.is_empty() {
+            return;
+        }
+        let was_requester = self.requesters.remove(&node);
+        if was_requester && self.requesters.is_empty() {
             self.registry_failures = 0;
         }
     }
@@ -227,13 +231,14 @@ impl Image {
 
     /// Makes the grants match the answered requests. Returns the sources whose grants have changed.
     pub(super) fn update_grants(&mut self, digest: ImageDigest, nodes: &mut Nodes) -> Vec<NodeId> {
-        let transfers = self
-            .requests(digest, nodes)
-            .filter_map(|(id, _, request)| match &request.source {
-                Some(ImageSource::Peer(peer)) if self.holders.contains(&peer.node) => Some((peer.node, id)),
-                _ => None,
-            });
-        let transfers: BTreeSet<(NodeId, NodeId)> = transfers.collect();
+        let mut transfers = BTreeSet::new();
+        for (requester, _, request) in self.requests(digest, nodes) {
+            if let Some(ImageSource::Peer(peer)) = &request.source
+                && self.holders.contains(&peer.node)
+            {
+                transfers.insert((peer.node, requester));
+            }
+        }
         let mut changed = Vec::new();
         for &(source, node) in transfers.symmetric_difference(&self.transfers) {
             let Some(record) = nodes.get_mut(&source) else { continue };

@@ -1,4 +1,5 @@
-//! Chooses a source for each waiting request for one image.
+//! Chooses where each node that waits for an image downloads it: from a peer that has it, a *holder*, or from the
+//! registry.
 //!
 //! A peer is preferred, and one with the fewest uploads first. Uploads per node are bounded and every finished download
 //! adds a source, so the transfers form a tree. Without a usable peer, one node per platform uses the registry and the
@@ -41,16 +42,20 @@ pub(super) fn choose(context: &SourceContext<'_>) -> Vec<(NodeId, ImageSource)> 
         downloads.all += 1;
         downloads.stalled += usize::from(request.reported.is_stalled);
     }
-    waiting
-        .filter_map(|(id, node, request)| Some((id, chooser.choose(id, node, request)?)))
-        .collect()
+    let mut answers = Vec::new();
+    for (id, node, request) in waiting {
+        if let Some(source) = chooser.choose(id, node, request) {
+            answers.push((id, source));
+        }
+    }
+    answers
 }
 
 /// The capacity that is left while answers are given.
 #[derive(Debug)]
 struct Chooser<'a> {
     context: &'a SourceContext<'a>,
-    /// The holders that can be sent grants, by their number of uploads.
+    /// The holders that can be told to upload now. Each is paired with its number of uploads, so the idlest is first.
     online: BTreeSet<(usize, NodeId)>,
     /// The holders that have no session at the moment.
     away: Vec<NodeId>,
@@ -78,10 +83,11 @@ impl<'a> Chooser<'a> {
         } = *context;
         let mut online = BTreeSet::new();
         let mut away = Vec::new();
-        for (id, node, _) in image
-            .copies(digest, nodes)
-            .filter(|(_, node, _)| node.address.is_some())
-        {
+        for (id, node, _) in image.copies(digest, nodes) {
+            let listens_for_peers = node.address.is_some();
+            if !listens_for_peers {
+                continue;
+            }
             if node.has_reported {
                 online.insert((node.grants.len(), id));
             } else {
@@ -152,6 +158,7 @@ impl<'a> Chooser<'a> {
         (self.is_blocked || self.context.reachability.is_unreachable(node)) && !is_manager(self.context.tables, node)
     }
 
+    /// Counts one more upload for the holder, which has `uploads` so far. Returns `None` if it is at its limit.
     fn use_peer(&mut self, uploads: usize, holder: NodeId) -> Option<ImageSource> {
         if uploads >= UPLOADS_PER_NODE {
             return None;
@@ -174,7 +181,8 @@ impl<'a> Chooser<'a> {
     /// node that does not listen for its peers does not count, because waiting for it would help no other node.
     fn use_registry(&mut self, node: &'a NodeImages, is_unlimited: bool) -> Option<ImageSource> {
         let downloads = self.downloads.entry(&node.platform).or_default();
-        let limit = 2_usize.saturating_pow(self.context.image.registry_failures.saturating_sub(1));
+        let doublings = self.context.image.registry_failures.saturating_sub(1);
+        let limit = 2_usize.saturating_pow(doublings);
         let running = downloads.all.saturating_sub(downloads.stalled.min(1));
         if running >= limit && !is_unlimited {
             return None;

@@ -1,5 +1,9 @@
-//! Chooses the nodes that keep a service's image because it is in no registry, they have a standby copy, or the
-//! service may sleep.
+//! Chooses the *keepers* of a service's image: the nodes that must have it and must not delete it. There are three
+//! reasons to keep an image:
+//!
+//! - It is in no registry, so a few nodes keep *spare* copies.
+//! - The node has the standby copy of the service's volumes, so the service may fail over to it.
+//! - The service may *sleep*, that is, scale to zero until a request arrives.
 //!
 //! Nodes that already hold the image come first, so that a copy is never released for one that does not exist yet.
 //! Otherwise managers are preferred, because they are replaced less often and every node can reach them.
@@ -75,7 +79,7 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
         return Choice::default();
     }
 
-    let rank = |(id, node): (NodeId, &NodeImages)| Rank {
+    let rank = |id: NodeId, node: &NodeImages| Rank {
         has_failed: image.failed_keepers.contains(&id),
         is_new_keeper: !image.keepers.contains(&id),
         is_not_fetching: !image.requesters.contains(&id),
@@ -83,28 +87,26 @@ fn choose_spares(digest: ImageDigest, image: &Image, nodes: &Nodes, tables: &Tab
         kept_images: node.keep.len(),
         node: id,
     };
-    let holders = image
-        .copies(digest, nodes)
-        .map(|(id, node, _)| (id, node))
-        .filter(|(id, node)| has_room(image, *id, node));
-    let mut ranked: Vec<_> = holders.map(rank).collect();
+    let mut ranked = Vec::new();
+    for (id, node, _) in image.copies(digest, nodes) {
+        if has_room(image, id, node) {
+            ranked.push(rank(id, node));
+        }
+    }
     ranked.sort();
     let is_short = ranked.len() < IMAGE_COPIES;
     if is_short {
-        let can_fetch = |node: &NodeImages| {
-            node.has_reported
-                && image
-                    .copies(digest, nodes)
-                    .any(|(.., copy)| copy.serves(&node.platform))
-        };
-        let others = nodes
-            .iter()
-            .map(|(id, node)| (*id, node))
-            .filter(|(id, _)| !image.holders.contains(id));
-        let mut others: Vec<_> = others
-            .filter(|(id, node)| has_room(image, *id, node) && can_fetch(node))
-            .map(rank)
-            .collect();
+        // Too few nodes have the image, so others must fetch it.
+        let mut others = Vec::new();
+        for (&id, node) in nodes {
+            if image.holders.contains(&id) || !has_room(image, id, node) || !node.has_reported {
+                continue;
+            }
+            let mut copies = image.copies(digest, nodes);
+            if copies.any(|(.., copy)| copy.serves(&node.platform)) {
+                others.push(rank(id, node));
+            }
+        }
         others.sort();
         ranked.extend(others);
     }
