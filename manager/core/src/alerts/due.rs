@@ -1,4 +1,4 @@
-//! Decides which news of a problem is due for an alert channel, given the channel's filters and the silences.
+//! Decides what each alert channel must be told about a problem, given the channel's filters and the silences.
 //!
 //! A *record* is one occurrence of a problem in the store. *News* is its start or its end, until the channel has
 //! accepted a message about that. A problem is *folded* for a channel that also accepts the problem's cause: the
@@ -16,10 +16,11 @@ use crate::store::Tables;
 /// Shortens a delay to the swarm's `shoal.alert-delay`.
 #[must_use]
 pub fn delay_cap(tables: &Tables, delay: Duration) -> Duration {
-    let cap = tables
-        .cluster()
-        .and_then(|cluster| label::duration(&cluster.spec.labels, ALERT_DELAY).ok()?);
-    cap.map_or(delay, |cap| cap.min(delay))
+    let Some(cluster) = tables.cluster() else { return delay };
+    match label::duration(&cluster.spec.labels, ALERT_DELAY) {
+        Ok(Some(cap)) => cap.min(delay),
+        Ok(None) | Err(_) => delay,
+    }
 }
 
 /// Returns the end of the longest silence that covers the problem.
@@ -93,12 +94,8 @@ pub(super) fn is_wanted(tables: &Tables, channel: &AlertChannel, problem: &Probl
 /// Returns whether the problem belongs to one of the channel's stacks. A channel without stacks gets all problems.
 pub(super) fn is_in_stacks(channel: &AlertChannel, problem: &Problem) -> bool {
     let stacks = &channel.spec.stacks;
-    stacks.is_empty()
-        || problem
-            .subject
-            .stack
-            .as_ref()
-            .is_some_and(|stack| stacks.contains(stack))
+    let problem_stack = problem.subject.stack.as_ref();
+    stacks.is_empty() || problem_stack.is_some_and(|stack| stacks.contains(stack))
 }
 
 /// Returns the record of the problem's cause, then that of its cause, and so on.

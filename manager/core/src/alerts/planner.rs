@@ -1,4 +1,8 @@
-//! Turns the news that is due into messages, and paces each channel on its own.
+//! Decides which alert messages a manager sends, and limits their rate for each channel.
+//!
+//! The leader sends *news*: the start or end of a problem that a channel has not been told of. The result of each
+//! delivery becomes a *report*, a request that stores it. If the swarm stays without a leader, which is an *outage*,
+//! another manager announces that.
 //!
 //! A channel has one message in flight, and gets no other news until the result is stored. Delivery is at least once: a
 //! message is repeated only if its sender fails between the receiver's answer and the commit.
@@ -185,9 +189,13 @@ impl Planner {
             return false;
         };
         let since = *self.leaderless_since.get_or_insert(now);
-        let announces_outage = speaks_at(tables, self.own, reachable, since).is_some_and(|at| due.has_come(at, now));
+        let Some(announce_at) = speaks_at(tables, self.own, reachable, since) else {
+            return false;
+        };
+        let announces_outage = due.has_come(announce_at, now);
         if announces_outage && self.outage.is_none() {
-            self.outage = Some(Outage::new(self.own, (self.describe)(tables, self.own, since)));
+            let problem = (self.describe)(tables, self.own, since);
+            self.outage = Some(Outage::new(self.own, problem));
         }
         announces_outage
     }
@@ -249,6 +257,7 @@ impl Planner {
 }
 
 impl Pace {
+    /// Returns whether the channel may get a message now. If it is only too early, this asks `due` for a wake-up.
     fn is_ready(&self, now: Timestamp, due: &mut Due) -> bool {
         !self.is_sending && due.has_come(self.next_send, now)
     }
@@ -295,9 +304,12 @@ impl Pace {
                 Vec::new(),
             ));
         }
-        let record_with_news =
-            |record: &'_ Arc<ProblemRecord>| Some((record.clone(), news(tables, channel, record, now)?));
-        let due_news: Vec<_> = tables.problem_records().filter_map(record_with_news).collect();
+        let mut due_news = Vec::new();
+        for record in tables.problem_records() {
+            if let Some(news) = news(tables, channel, record, now) {
+                due_news.push((Arc::clone(record), news));
+            }
+        }
         if due_news.is_empty() {
             self.due_since = None;
             return None;
@@ -357,16 +369,16 @@ fn compose(
 
 /// Returns the subjects of the problems that this occurrence has caused, as far as the channel may know of them.
 fn affected(tables: &Tables, channel: &AlertChannel, cause: &ProblemRecord) -> Vec<String> {
-    let caused = tables.problem_records().filter(|record| {
-        record.end.is_none_or(|end| end.at >= cause.problem.since)
-            && record.problem.subject != cause.problem.subject
-            && record.problem.subject.kind != SubjectKind::Swarm
-            && is_in_stacks(channel, &record.problem)
-            && causes(tables, &record.problem).any(|other| other.id == cause.id)
-    });
-    caused
-        .map(|record| record.problem.subject.name.clone())
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .collect()
+    let mut names = BTreeSet::new();
+    for record in tables.problem_records() {
+        let subject = &record.problem.subject;
+        let ended_earlier = record.end.is_some_and(|end| end.at < cause.problem.since);
+        if ended_earlier || *subject == cause.problem.subject || subject.kind == SubjectKind::Swarm {
+            continue;
+        }
+        if is_in_stacks(channel, &record.problem) && causes(tables, &record.problem).any(|other| other.id == cause.id) {
+            names.insert(subject.name.clone());
+        }
+    }
+    names.into_iter().collect()
 }

@@ -24,8 +24,10 @@ use crate::volumes::{advice, records};
 /// A failure analysis in progress.
 #[derive(Debug)]
 pub(crate) struct FailureAnalysis {
+    /// The label that defines the failure domains, or empty if each node is its own.
     by: String,
     sandbox: Sandbox,
+    /// The allocator's initial position, to which the sandbox is reset after each domain.
     cursor: AllocatorCursor,
     remaining: VecDeque<FailureDomain>,
     results: Vec<DomainSurvival>,
@@ -123,8 +125,8 @@ impl FailureAnalysis {
         let lost: BTreeSet<NodeId> = domain.hosts.iter().map(|host| host.node).collect();
         let tables = self.sandbox.tables();
         let quorum = Quorum::without(tables, members, &lost);
-        let affected = lost.iter().flat_map(|node| tables.node_tasks(*node));
-        let affected: BTreeSet<ServiceId> = affected
+        let lost_tasks = lost.iter().flat_map(|node| tables.node_tasks(*node));
+        let affected: BTreeSet<ServiceId> = lost_tasks
             .filter(|task| is_live(task) && occupies(task))
             .map(|task| task.service)
             .collect();
@@ -229,6 +231,8 @@ pub fn local_volumes_on(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String>
     [advice::volume_list(tables, &data), advice::path_list(tables, lost)].concat()
 }
 
+/// Describes the volumes on these nodes that a backup or a standby copy can replace, and the writes that each would
+/// lose.
 fn recoverable_volumes(tables: &Tables, lost: &BTreeSet<NodeId>) -> Vec<String> {
     let mut lines = Vec::new();
     for record in records::service_data_on(tables, lost) {

@@ -98,13 +98,11 @@ impl PlanRun {
         let mut left_volumes = self.left_behind();
         // One copy of the store serves for both ends: read the final state, then revert it to read the initial one.
         self.sandbox.undo();
-        let before = touched
-            .keys()
-            .map(|id| ServiceSnapshot::capture(self.sandbox.tables(), *id, None));
-        let pairs = before.zip(after).zip(&touched);
-        let forecasts =
-            pairs.filter_map(|((before, after), (id, counts))| service_forecast(*id, *counts, before, after));
-        let mut services: Vec<ServiceForecast> = forecasts.collect();
+        let mut services: Vec<ServiceForecast> = Vec::new();
+        for ((id, counts), after) in touched.iter().zip(after) {
+            let before = ServiceSnapshot::capture(self.sandbox.tables(), *id, None);
+            services.extend(service_forecast(*id, *counts, before, after));
+        }
         services.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let tables = self.sandbox.tables();
         // Leave out the copies that had been left behind even before the change.
@@ -127,7 +125,7 @@ impl PlanRun {
         }
     }
 
-    /// Returns the copies that the affected services have left behind.
+    /// Returns the local volumes whose tasks have gone to another node without them, in the affected services.
     fn left_behind(&self) -> Records {
         let tables = self.sandbox.tables();
         let services = self.sandbox.touched().keys().filter_map(|id| tables.service(*id));
@@ -157,24 +155,23 @@ impl ServiceSnapshot {
     /// Captures a service. If `at` is given, also explains its waiting tasks at that time.
     fn capture(tables: &Tables, id: ServiceId, at: Option<Timestamp>) -> Self {
         let service = tables.service(id).cloned();
-        let slot_task = |(slot, tasks): (Slot, Vec<&Arc<Task>>)| {
-            let task = live_task(&tasks)?;
-            Some((
-                slot,
-                SlotTask {
-                    task: task.id,
-                    name: task_name(task),
-                    host: host(tables, task),
-                },
-            ))
-        };
+        let mut slots = BTreeMap::new();
+        for (slot, tasks) in tables.service_slots(id) {
+            let Some(task) = live_task(&tasks) else { continue };
+            let slot_task = SlotTask {
+                task: task.id,
+                name: task_name(task),
+                host: host(tables, task),
+            };
+            slots.insert(slot, slot_task);
+        }
         let explained = service
             .as_deref()
             .zip(at)
             .map(|(service, at)| explain::service(tables, service, at));
         Self {
             desired: service.as_ref().map_or(0, |service| status(tables, service).desired),
-            slots: tables.service_slots(id).filter_map(slot_task).collect(),
+            slots,
             unplaced: tables.service_tasks(id).filter(|task| is_unplaced(task)).count(),
             waiting: explained.map(|explanation| explanation.tasks).unwrap_or_default(),
             service,
@@ -213,10 +210,8 @@ fn evacuation_warnings(tables: &Tables, what_if: &WhatIf) -> Result<Vec<String>,
         ));
     }
     let runs_on_nodes = |service: &Service| nodes.iter().any(|node| tables.active_on(service.id, *node) > 0);
-    for service in tables
-        .services()
-        .filter(|service| is_paused(service) && runs_on_nodes(service))
-    {
+    let paused_services = tables.services().filter(|service| is_paused(service));
+    for service in paused_services.filter(|service| runs_on_nodes(service)) {
         let name = &service.spec.name;
         warnings.push(format!(
             "the update of {name} is paused, and tasks that move get the version that failed: roll it back first"
@@ -368,16 +363,23 @@ fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForeca
         let host = |slot_task: Option<&SlotTask>| slot_task.and_then(|slot_task| slot_task.host.clone());
         let from = host(old_task);
         let to = host(new_task);
-        let change = match (old_task, new_task, &from, &to) {
-            (Some(old_task), Some(new_task), ..) if old_task.task == new_task.task && from == to => {
-                unchanged += u64::from(to.is_some());
-                continue;
-            }
-            (_, None, ..) => TaskChange::Stops,
-            (_, Some(_), _, None) => TaskChange::Waits,
-            (_, Some(_), None, Some(_)) => TaskChange::Starts,
-            (_, Some(_), Some(from), Some(to)) if from == to => TaskChange::Replaced,
-            (_, Some(_), Some(_), Some(_)) => TaskChange::Moves,
+        if let (Some(old_task), Some(new_task)) = (old_task, new_task)
+            && old_task.task == new_task.task
+            && from == to
+        {
+            unchanged += u64::from(to.is_some());
+            continue;
+        }
+        let change = if new_task.is_none() {
+            TaskChange::Stops
+        } else if to.is_none() {
+            TaskChange::Waits
+        } else if from.is_none() {
+            TaskChange::Starts
+        } else if from == to {
+            TaskChange::Replaced
+        } else {
+            TaskChange::Moves
         };
         if let Some(slot_task) = new_task.or(old_task) {
             changed.push(TaskForecast {

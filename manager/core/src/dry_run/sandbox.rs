@@ -204,10 +204,12 @@ impl Sandbox {
                 return false;
             }
             let next = self.pending_state.now() + DRY_RUN_STEP;
-            if self.simulate_workers() {
+            let workers_acted = self.simulate_workers();
+            if workers_acted {
                 self.pending_state.set_now(next);
                 continue;
             }
+            // Only timers are left, so skip ahead to the first one.
             let Some(due) = self.timers.values().min().copied() else {
                 return true;
             };
@@ -251,7 +253,8 @@ impl Sandbox {
         let services = std::mem::take(&mut self.dirty).services;
         let tables = self.tables();
         let slots: usize = services.iter().map(|id| slots_to_examine(tables, *id)).sum();
-        budget.spend((slots + tables.nodes().count() * services.len() + 1) as u64);
+        let scheduling = tables.nodes().count() * services.len();
+        budget.spend((slots + scheduling + 1) as u64);
         let Ok(()) = replace_lost(&mut SandboxTarget { sandbox: self, cache }, services);
     }
 
@@ -334,11 +337,8 @@ impl Sandbox {
     fn simulate_workers(&mut self) -> bool {
         let mut has_acted = false;
         for id in std::mem::take(&mut self.unsettled) {
-            let Some(state) = self
-                .tables()
-                .task(id)
-                .and_then(|task| next_worker_state(self.tables(), task))
-            else {
+            let Some(task) = self.tables().task(id) else { continue };
+            let Some(state) = next_worker_state(self.tables(), task) else {
                 continue;
             };
             let now = self.pending_state.now();

@@ -214,7 +214,7 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
                 "{completed} of {total_completions} completed; at most {max_concurrent} run at once, and the others are queued"
             ));
         }
-        _ if has_no_node(tables, service) => {
+        ServiceMode::Global | ServiceMode::GlobalJob if has_no_node(tables, service) => {
             notes.push("no node is active and meets the service's constraints".to_owned());
         }
         _ => {}
@@ -266,12 +266,12 @@ fn count_tasks(tables: &Tables, service: &Service, is_match: impl Fn(&Task) -> b
     tables.service_tasks(service.id).filter(|task| is_match(task)).count() as u64
 }
 
-/// Counts a service's desired, running and completed tasks. A task on a lost node does not count as running, because
-/// its last reported state is stale.
-pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
+fn desired_tasks(tables: &Tables, service: &Service) -> u64 {
+    if service.spec.is_stopped() || service.skips_tasks() {
+        return 0;
+    }
     let is_of_current_run = |task: &Task| task.job_iteration == service.job_iteration;
-    let desired = match service.mode() {
-        _ if service.spec.is_stopped() || service.skips_tasks() => 0,
+    match service.mode() {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global => count_tasks(tables, service, |task| {
             task.desired == TaskState::Running && !is_lost(tables, task)
@@ -282,12 +282,19 @@ pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
         ServiceMode::GlobalJob => count_tasks(tables, service, |task| {
             is_of_current_run(task) && task.desired == TaskState::Complete && task.status.state != TaskState::Complete
         }),
-    };
+    }
+}
+
+/// Counts a service's desired, running and completed tasks. A task on a lost node does not count as running, because
+/// its last reported state is stale.
+pub(crate) fn status(tables: &Tables, service: &Service) -> ServiceStatus {
+    let desired = desired_tasks(tables, service);
     // If both a task on an unreachable node and its replacement completed, the slot counts once.
     let mut completed_slots: BTreeSet<Slot> = BTreeSet::new();
     if service.spec.mode.is_job() {
         for task in tables.service_tasks(service.id) {
-            if is_of_current_run(task) && task.status.state == TaskState::Complete {
+            let is_of_current_run = task.job_iteration == service.job_iteration;
+            if is_of_current_run && task.status.state == TaskState::Complete {
                 completed_slots.insert(Slot::of(task));
             }
         }

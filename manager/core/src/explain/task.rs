@@ -251,13 +251,8 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
         .node
         .and_then(|node| tables.node(node))
         .is_some_and(|node| node.status.state == NodeState::Ready);
-    if let Some(missing) = task
-        .spec
-        .container
-        .secrets_and_configs
-        .iter()
-        .find(|reference| tables.secret_or_config(reference.id).is_none())
-    {
+    let mut references = task.spec.container.secrets_and_configs.iter();
+    if let Some(missing) = references.find(|reference| tables.secret_or_config(reference.id).is_none()) {
         let kind = missing.kind;
         let name = &missing.name;
         let remedy = format!("update the service to use an existing {kind}: service update --{kind}-rm {name} ...");
@@ -312,20 +307,23 @@ pub(super) fn crash_loop(task: &Task, slot: &[&Arc<Task>], now: Timestamp) -> Op
     let previous = earlier()
         .next()
         .filter(|other| matches!(other.status.state, TaskState::Failed | TaskState::Complete))?;
-    let has_crashed = |other: &&&Arc<Task>| {
-        let status = &other.status;
-        status.state == TaskState::Failed
-            && other.spec_version == task.spec_version
-            && other.job_iteration == task.job_iteration
-            && status
-                .ran_from
-                .is_none_or(|from| status.timestamp.since(from) < BACKOFF_RESET_AFTER)
-    };
+    let stored_crashes = earlier().take_while(|other| has_crashed_before(other, task)).count();
     // Either count may be too low, so take the higher one: the stored history is short, and `task.failures` omits the
     // tasks that became healthy before they crashed.
-    let exits = earlier().take_while(has_crashed).count().max(task.failures as usize);
+    let exits = stored_crashes.max(task.failures as usize);
     let last = failure(previous, "").unwrap_or_else(|| "completed".to_owned());
     (exits > 1).then(|| format!("the previous {exits} tasks exited too soon; the last one {last}"))
+}
+
+/// Returns whether `earlier` had the same spec and job run as `task`, and failed soon after its start.
+fn has_crashed_before(earlier: &Task, task: &Task) -> bool {
+    let status = &earlier.status;
+    let is_same_work = earlier.spec_version == task.spec_version && earlier.job_iteration == task.job_iteration;
+    status.state == TaskState::Failed
+        && is_same_work
+        && status
+            .ran_from
+            .is_none_or(|from| status.timestamp.since(from) < BACKOFF_RESET_AFTER)
 }
 
 /// Explains a running task, and mentions anything that is wrong with it nevertheless.
@@ -453,6 +451,12 @@ fn ended(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
             ..diagnosis
         };
     }
+    not_replaced(task, service, &how)
+}
+
+/// Explains an ended task that its restart policy does not replace. `how` says how it ended.
+fn not_replaced(task: &Task, service: &Service, how: &str) -> Diagnosis {
+    let status = &task.status;
     let policy = &task.spec.restart;
     let why = match policy.condition {
         RestartCondition::None => "its restart condition is none".to_owned(),
@@ -486,16 +490,16 @@ const OPEN_PORT: &str =
 /// The advice for a task that was rejected. It has no logs, because its container never ran.
 const FIX_START: &str = "fix the cause of the error in the service or on the node";
 
-/// Describes a failed or rejected task. `node` is inserted after the verb.
-pub(super) fn failure(task: &Task, node: &str) -> Option<String> {
+/// Describes a failed or rejected task. `place`, such as " on host1", is inserted after the verb, and may be empty.
+pub(super) fn failure(task: &Task, place: &str) -> Option<String> {
     let how = match task.status.state {
         TaskState::Failed => "failed",
         TaskState::Rejected => "could not start",
         _ => return None,
     };
     Some(match error_or_message(&task.status.error, &task.status.message) {
-        "" => format!("{how}{node}"),
-        why => format!("{how}{node}: {why}"),
+        "" => format!("{how}{place}"),
+        why => format!("{how}{place}: {why}"),
     })
 }
 

@@ -1,4 +1,6 @@
-//! Chooses the holder of each floating address among the serving nodes, which are those that serve routes now.
+//! Chooses the *holder* of each floating address: the one node that has this IP address at a time. The candidates are
+//! the *serving* nodes, whose proxies serve the HTTP routes now. In a cloud, the administrator's *command* then tells
+//! the provider where to route the address.
 //!
 //! A holder keeps its address for as long as it serves, and also if no other node can take it. If its host still runs
 //! when the address moves, a *handover* follows: it is recorded as `previous` and finishes its open connections.
@@ -121,8 +123,8 @@ impl Controller {
         self.conflicts.get(&record.holder)?.get(&record.address)
     }
 
-    /// Returns whether the next holder must probe an address. A former holder answers as an owner would, so only an
-    /// address that no node has taken yet is probed.
+    /// Returns whether no node has taken the address yet. Only then does the next holder probe for another machine that
+    /// uses it, because a former holder would answer that probe too.
     fn is_untaken(&self, record: Option<&FloatingAddress>) -> bool {
         record.is_none_or(|record| record.terms.probes_first && self.conflict(record).is_some())
     }
@@ -172,13 +174,10 @@ impl Controller {
             let ready = successors.into_iter().filter(|node| contact.is_current(*node));
             let next = ready.min_by_key(|node| (*node == self.leader, held_by(node)));
             let id = floating_id(address);
-            let stored = tables
-                .floating_address(id)
-                .map(AsRef::as_ref)
-                .filter(|record| is_valid(record));
+            let stored: Option<&FloatingAddress> = tables.floating_address(id).map(AsRef::as_ref);
             if let Some(next) = next {
                 // The record of a removed holder counts too, because its host may still have the address.
-                let is_untaken = self.is_untaken(tables.floating_address(id).map(AsRef::as_ref));
+                let is_untaken = self.is_untaken(stored);
                 let terms = hold_terms(tables, address, next, &candidates, is_untaken);
                 holders.insert(address, next);
                 // A node that has found another owner has no connections, and must not take the address to hand it over.
@@ -196,7 +195,10 @@ impl Controller {
                     terms,
                 })));
                 self.command.hurry(now);
-            } else if let Some(record) = stored {
+            } else if let Some(record) = stored
+                && is_valid(record)
+            {
+                // The holder stays. Only the terms on which it holds the address, or its handover, may change.
                 let terms = hold_terms(tables, address, record.holder, &candidates, record.terms.probes_first);
                 if record.previous.is_none() && terms != record.terms {
                     steps.push(Step::SetFloatingAddress(Box::new(FloatingAddress {
@@ -224,7 +226,8 @@ impl Controller {
         let mut overdue = BTreeSet::new();
         for holder in expiring.map(|record| record.holder).filter(is_disconnected) {
             self.is_waiting = true;
-            if now.since(*self.disconnected_at.entry(holder).or_insert(now)) >= patience {
+            let disconnected_at = *self.disconnected_at.entry(holder).or_insert(now);
+            if now.since(disconnected_at) >= patience {
                 overdue.insert(holder);
             }
         }
@@ -252,17 +255,17 @@ impl Controller {
         let candidate_ids: Vec<NodeId> = candidates.iter().map(|node| node.id).collect();
         let mut without_failures = candidate_ids.clone();
         without_failures.retain(|node| !self.errors.contains_key(node) && !self.failed_at.contains_key(node));
-        match holder {
-            Some(holder) if candidate_ids.contains(&holder) => {
-                if self.errors.contains_key(&holder) {
-                    without_failures
-                } else {
-                    Vec::new()
-                }
-            }
-            // Without a holder that serves, even a node that has failed is worth a try.
-            Some(_) | None if without_failures.is_empty() => candidate_ids,
-            Some(_) | None => without_failures,
+        if let Some(holder) = holder
+            && candidate_ids.contains(&holder)
+        {
+            let has_failed = self.errors.contains_key(&holder);
+            return if has_failed { without_failures } else { Vec::new() };
+        }
+        // Without a holder that serves, even a node that has failed is worth a try.
+        if without_failures.is_empty() {
+            candidate_ids
+        } else {
+            without_failures
         }
     }
 
@@ -361,7 +364,9 @@ impl Controller {
         if !is_running(tables, contact, record.holder) {
             return Some(format!("its holder {holder} is unreachable"));
         }
-        if let Some(owner) = self.conflict(record).filter(|_| can_probe(tables, record.address)) {
+        if let Some(owner) = self.conflict(record)
+            && can_probe(tables, record.address)
+        {
             return Some(format!("{holder} finds it in use by {owner}"));
         }
         self.errors
