@@ -101,23 +101,27 @@ impl LeaderState {
     /// probes are then too little evidence.
     fn is_lost_manager(&self, node: NodeId) -> bool {
         let tables = self.pending_state.tables();
-        self.is_host_silent(node, Duration::ZERO)
-            && tables
-                .node(node)
-                .is_some_and(|node| node.manager.is_some() && !is_about_to_restart(&node.status))
-            && self
-                .heartbeats
-                .is_unheard_for(node, heartbeat_timeout(tables.cluster().map(AsRef::as_ref)))
+        if !self.is_host_silent(node, Duration::ZERO) {
+            return false;
+        }
+        let Some(stored) = tables.node(node) else { return false };
+        if stored.manager.is_none() || is_about_to_restart(&stored.status) {
+            return false;
+        }
+        let timeout = heartbeat_timeout(tables.cluster().map(AsRef::as_ref));
+        self.heartbeats.is_unheard_for(node, timeout)
     }
 
     /// Returns whether the node's peers agree that its kernel does not answer, and at least one of them has had no
     /// answer for `duration`.
     fn is_host_silent(&self, node: NodeId, duration: Duration) -> bool {
-        let since = || {
-            self.fault_reports
-                .kernel_silent_since(self.pending_state.tables(), node)
-        };
-        self.dispatcher.is_suspect(node) && since().is_some_and(|since| self.now.since(since) >= duration)
+        if !self.dispatcher.is_suspect(node) {
+            return false;
+        }
+        let silent_since = self
+            .fault_reports
+            .kernel_silent_since(self.pending_state.tables(), node);
+        silent_since.is_some_and(|since| self.now.since(since) >= duration)
     }
 }
 

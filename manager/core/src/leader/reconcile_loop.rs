@@ -93,7 +93,8 @@ impl ReconcileTarget for ReconcileCtx<'_> {
             return Ok(true);
         }
         let slots = slots_to_examine(self.tables(), service);
-        let is_complete = reconcile(self, service, self.leader.throttle.step_limit(service, slots, now))?;
+        let step_limit = self.leader.throttle.step_limit(service, slots, now);
+        let is_complete = reconcile(self, service, step_limit)?;
         self.leader.effort += slots;
         self.leader
             .throttle

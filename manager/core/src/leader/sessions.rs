@@ -188,7 +188,8 @@ impl LeaderState {
         for (id, since) in volumes {
             self.pending_state.change(id, |volume| {
                 if let Some(publication) = volume.publications.get_mut(&node)
-                    && (publication.state, publication.since) == (PublicationState::PendingNodeUnpublish, since)
+                    && publication.state == PublicationState::PendingNodeUnpublish
+                    && publication.since == since
                 {
                     publication.state = PublicationState::PendingUnpublish;
                 }
@@ -218,10 +219,10 @@ impl LeaderState {
         if rejection.is_none() {
             self.pending_state.change(node, |node| {
                 let mut known = std::mem::take(&mut node.attachments);
-                let requests = sanitize::attachments(requests);
-                node.attachments = requests
-                    .map(|(id, request)| (id, updated_attachment(known.remove(&id), request)))
-                    .collect();
+                for (id, request) in sanitize::attachments(requests) {
+                    let attachment = updated_attachment(known.remove(&id), request);
+                    node.attachments.insert(id, attachment);
+                }
             });
         }
         rejection
@@ -310,10 +311,11 @@ fn is_status_update(task: &Task, status: &TaskStatus) -> bool {
     if known.state.is_terminal() || status.state <= TaskState::Assigned {
         return false;
     }
-    let has_same_details = TaskStatus {
+    let with_known_timestamp = TaskStatus {
         timestamp: known.timestamp,
         ..status.clone()
-    } == *known;
+    };
+    let has_same_details = with_known_timestamp == *known;
     status.state > known.state || (status.state == known.state && !has_same_details)
 }
 

@@ -57,13 +57,12 @@ impl LeaderState {
         let rejection = self.heartbeat(node, session);
         if rejection.is_none() {
             let state = self.host_state(node, &verification);
-            // A later result also satisfies earlier requests.
             let tables = self.pending_state.tables();
-            for waiting in self
-                .verifications
-                .iter_mut()
-                .filter(|waiting| waiting.number <= verification.number)
-            {
+            for waiting in &mut self.verifications {
+                // A result satisfies its own request and all earlier ones.
+                if waiting.number > verification.number {
+                    continue;
+                }
                 waiting.found.insert(node, state.clone());
                 // A worker may report only its own tasks.
                 let is_requested = |task: &TaskId| {

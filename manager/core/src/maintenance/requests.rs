@@ -1,4 +1,9 @@
-//! Begins, renews and ends runs, and gives and takes back their grants.
+//! Handles the requests of a client that takes nodes down one at a time, such as `shoal swarm upgrade` or
+//! `shoal node reboot`.
+//!
+//! A *run* is the stored record of one such command. A swarm has at most one, so it also acts as a lock. Its *driver*
+//! is the client that carries it out, which identifies itself with a token and keeps renewing the run. A *grant* is the
+//! leader's permission to take one node down. An *earlier client* is one of an older release, which knows no runs.
 
 use shoal_proto::model::{
     ControlError, ControlErrorKind, ControlReply, MaintenancePurpose, MaintenanceRequest, MaintenanceRun,
@@ -90,7 +95,7 @@ fn check_texts(texts: [&String; 3]) -> Result<(), ControlError> {
     Err(ControlError::new(ControlErrorKind::Invalid, text))
 }
 
-/// Stores the `new` run, or hands the run `resumes` to its client.
+/// Stores the `new` run. If `resumes` names the stored run, the new run's client takes that one over instead.
 fn begin(
     pending: &mut PendingState,
     new: MaintenanceRun,
@@ -106,6 +111,7 @@ fn begin(
         pending.put(new);
         return Ok(());
     };
+    // The client has repeated its request.
     if stored.driver == new.driver {
         return Ok(());
     }
@@ -150,6 +156,7 @@ fn renewed_run(pending: &PendingState, token: String) -> Result<MaintenanceRun, 
     })
 }
 
+/// Allows the run to take the node `reference` down, if the swarm can spare that node.
 fn grant(
     pending: &mut PendingState,
     members: &MembersView,
@@ -210,10 +217,12 @@ fn delete(pending: &mut PendingState, run: &MaintenanceRun) {
     pending.remove(ObjectKey::MaintenanceRun(run.id));
 }
 
+/// Fails if the run's client may have left a package installation running on its node.
 fn check_no_installation(pending: &PendingState, run: &MaintenanceRun) -> Result<(), ControlError> {
-    let Some(node) = run.granted.filter(|_| may_be_installing(run, pending.now())) else {
+    let Some(node) = run.granted else { return Ok(()) };
+    if !may_be_installing(run, pending.now()) {
         return Ok(());
-    };
+    }
     Err(conflict(format!(
         "{} may still be installing a package on {}; run that command again to finish it, or wait until {}",
         describe(run),
@@ -222,7 +231,7 @@ fn check_no_installation(pending: &PendingState, run: &MaintenanceRun) -> Result
     )))
 }
 
-/// A node still looks ready while its host shuts down.
+/// Fails if the run has just begun to reboot the node, which still looks ready while its host shuts down.
 fn check_no_shutdown(run: &MaintenanceRun, node: &Node, now: Timestamp) -> Result<(), ControlError> {
     let is_over_at = run.renewed_at + SHUTDOWN_TIME;
     if !node.spec.labels.contains_key(REBOOT_FROM) || now >= is_over_at {

@@ -1,4 +1,5 @@
-//! Judges whether the quorum and every service can spare a node.
+//! Decides whether a node may go down for maintenance now, without costing the managers their quorum or a service its
+//! last task. An *obstacle* is the reason for a refusal, as text for the user.
 //!
 //! Some losses cannot be avoided: a swarm of one or two managers has no quorum while one restarts, and a service with its
 //! only data on the node has to wait for it. Those are allowed. A loss is refused if waiting or a repair would prevent it.
@@ -73,6 +74,7 @@ impl Outage<'_> {
             .collect();
         let remaining = voters.len() - absent.len() - 1;
         let keeps_majority = remaining * 2 > voters.len();
+        // If no other manager is absent, the swarm is too small to keep its quorum, and waiting would not help.
         if keeps_majority || absent.is_empty() {
             return None;
         }
@@ -96,6 +98,7 @@ impl Outage<'_> {
         services.find_map(|service| self.obstacle_of(service))
     }
 
+    /// Returns why this service cannot spare the node, if it cannot.
     fn obstacle_of(&self, service: &Service) -> Option<String> {
         let is_global = match service.spec.mode {
             ServiceMode::Replicated { .. } => false,
@@ -118,11 +121,13 @@ impl Outage<'_> {
             .iter()
             .filter(|task| task.node.is_some_and(|id| self.stays_up(id)))
             .count();
+        // One task stands for all of them in the checks for data and room.
         let task = here.first().or(running.first())?;
         if !is_global && has_local_data(self.tables, service, task) {
             let slots: BTreeSet<u64> = live.iter().map(|task| task.slot).collect();
             let available = here.len() + unaffected;
-            // A retirement moves the data, or refuses.
+            // A task with local data waits for its node to return, so no other slot may be down at the same time. A
+            // node that is retired does not return: its data is moved first, or the retirement fails.
             let waits_for_node = !here.is_empty() && self.purpose != MaintenancePurpose::Retirement;
             if waits_for_node && available < slots.len() {
                 let name = &service.spec.name;
@@ -142,6 +147,8 @@ impl Outage<'_> {
             return None;
         }
         if here.is_empty() {
+            // All running tasks are on other nodes in maintenance, and this node may be the only one that can take
+            // them.
             let is_last_destination = !is_global && has_room_for(self.tables, task, self.node);
             return is_last_destination.then(|| self.wait_for_others(service));
         }

@@ -122,12 +122,8 @@ pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<Ad
             continue;
         };
         let service = tables.service_named(&user.service_name);
-        let next = next_task(
-            tables,
-            service.map_or(user.service, |service| service.id),
-            &user.service_name,
-            user.slot,
-        );
+        let service_id = service.map_or(user.service, |service| service.id);
+        let next = next_task(tables, service_id, &user.service_name, user.slot);
         let is_replicated = service.is_none_or(|service| matches!(service.spec.mode, ServiceMode::Replicated { .. }));
         let is_admitted = admitted
             .iter()
@@ -171,9 +167,7 @@ fn admit_drained_groups(
     names.sort_by_cached_key(|name| (tables.service_named(name).is_none(), *name));
     let mut seen = BTreeSet::new();
     for name in names {
-        let mut moves = tables
-            .moves()
-            .filter(|other| other.source == source.id && other.phase < MovePhase::Committed);
+        let mut moves = uncommitted_moves_from(tables, source.id);
         if seen.contains(name) || moves.any(|other| other.subject.has_member(name)) {
             continue;
         }
@@ -187,9 +181,9 @@ fn admit_drained_groups(
             continue;
         }
         let chosen = choose_target(tables, &slots, source, targets).and_then(|chosen| {
-            admitted
-                .iter()
-                .try_for_each(|other| check_separate(&chosen.subject, &other.subject))?;
+            for other in &admitted {
+                check_separate(&chosen.subject, &other.subject)?;
+            }
             Ok(chosen)
         });
         match chosen {
@@ -226,10 +220,13 @@ fn choose_target(
 
 /// Returns whether a move that has not been committed yet takes the volume off its node.
 fn is_leaving(tables: &Tables, record: &VolumeRecord) -> bool {
-    let mut moves = tables
+    uncommitted_moves_from(tables, record.node).any(|other| other.subject.volumes().contains(&record.name))
+}
+
+fn uncommitted_moves_from(tables: &Tables, source: NodeId) -> impl Iterator<Item = &Arc<Move>> {
+    tables
         .moves()
-        .filter(|other| other.source == record.node && other.phase < MovePhase::Committed);
-    moves.any(|other| other.subject.volumes().contains(&record.name))
+        .filter(move |other| other.source == source && other.phase < MovePhase::Committed)
 }
 
 /// Refuses to move a slot without a live task while the swarm keeps no volume records. Without them, only a task on the
@@ -287,10 +284,7 @@ fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &N
     for earlier in tables.moves().filter(|other| is_same_subject(&other.subject, subject)) {
         check_earlier_move(tables, earlier, [source.id, target.id])?;
     }
-    for other in tables
-        .moves()
-        .filter(|other| other.source == source.id && other.phase < MovePhase::Committed)
-    {
+    for other in uncommitted_moves_from(tables, source.id) {
         check_separate(subject, &other.subject)?;
     }
     if source.id == target.id {

@@ -1,5 +1,8 @@
 //! Advances moves from phase to phase as their nodes report, and keeps the tasks of a moving slot with their data.
 //!
+//! A *move* takes a standalone container, a service's slot, or a *group* of services that share data to another node,
+//! together with the local volumes.
+//!
 //! A move's `home` is the node with the authoritative data: the source until the move's commit, and the target after
 //! it. While a move *holds* a slot, or all slots of a group, their tasks may run only on the home, and in phase
 //! `Stopping` nowhere. This module stops tasks on other nodes, and the scheduler places none there (see
@@ -149,10 +152,8 @@ impl<'a> MoveChange<'a> {
 
     fn check_node(&self, role: &str, node: NodeId) -> Result<(), String> {
         let name = || node_name(self.tables, node);
-        if let Some(error) = self
-            .reports
-            .get(self.next.id, node)
-            .and_then(|report| report.error.as_ref())
+        if let Some(report) = self.reports.get(self.next.id, node)
+            && let Some(error) = &report.error
         {
             return Err(format!("{role} node {}: {error}", name()));
         }
@@ -171,8 +172,11 @@ impl<'a> MoveChange<'a> {
             .filter_map(|task| task.spec.container.stop_grace_period)
             .max();
         let limit = MOVE_STALL.saturating_add(grace.unwrap_or(Duration::ZERO));
-        let last = self.reports.last_change(&self.next);
-        last.is_some_and(|at| self.now.since(at.max(self.next.meta.updated_at)) >= limit)
+        let Some(reported_at) = self.reports.last_change(&self.next) else {
+            return false;
+        };
+        let progressed_at = reported_at.max(self.next.meta.updated_at);
+        self.now.since(progressed_at) >= limit
     }
 
     /// Makes the target the move's home. The executor updates the volume records and the group's home in the same log
@@ -217,7 +221,8 @@ impl<'a> MoveChange<'a> {
             let completed = self.reports.get(self.next.id, node).and_then(|report| report.completed);
             completed.is_some_and(MovePhase::is_outcome) || self.tables.node(node).is_none()
         };
-        let [source_done, target_done] = [self.next.source, self.next.target].map(is_done);
+        let source_done = is_done(self.next.source);
+        let target_done = is_done(self.next.target);
         self.next.source_done |= source_done;
         self.next.target_done |= target_done;
         self.next.holds_slot = self.next.holds_slot && self.must_hold_slot();
@@ -255,18 +260,22 @@ impl<'a> MoveChange<'a> {
         if needs_no_pin || is_idle {
             return !is_settled && !is_down_or_removed(tables, home);
         }
-        let runs_at_home =
-            |task: &&Arc<Task>| is_live(task) && task.node == Some(home) && task.status.state == TaskState::Running;
-        let awaits_task = |tasks: &Vec<&Arc<Task>>| {
-            let needs_task = moved_members.is_empty() || tasks.iter().any(|task| is_wanted(task));
-            needs_task && !tasks.iter().any(runs_at_home)
-        };
         let is_drained_source = home == self.next.source && node.spec.availability == Availability::Drain;
         !is_settled
             || is_drained_source
             || node.status.state != NodeState::Ready
             || self.slots.is_empty()
-            || self.slots.iter().any(awaits_task)
+            || self.slots.iter().any(|tasks| self.awaits_task_at_home(tasks))
+    }
+
+    /// Returns whether the slot with these tasks should have a running task on the move's home, and has none yet.
+    fn awaits_task_at_home(&self, tasks: &[&Arc<Task>]) -> bool {
+        let is_single_slot = self.next.subject.members().is_empty();
+        let needs_task = is_single_slot || tasks.iter().any(|task| is_wanted(task));
+        let runs_at_home = |task: &&Arc<Task>| {
+            is_live(task) && task.node == Some(self.next.home) && task.status.state == TaskState::Running
+        };
+        needs_task && !tasks.iter().any(runs_at_home)
     }
 
     /// Stops the tasks that are assigned to a node on which the slot must not run, and creates their replacement. The
@@ -299,7 +308,8 @@ impl<'a> MoveChange<'a> {
                 state: TaskState::Shutdown,
             });
             self.next.stopped.push(task.id);
-            if has_task.insert(slot_and_run(task)) {
+            let needs_replacement = has_task.insert(slot_and_run(task));
+            if needs_replacement {
                 self.steps.extend(successor(self.tables, task));
             }
         }
