@@ -25,6 +25,16 @@ enum Operator {
     NotEquals,
 }
 
+impl Operator {
+    /// Returns whether the constraint is met, given whether the node's value equals the constraint's.
+    fn accepts(self, is_equal: bool) -> bool {
+        match self {
+            Self::Equals => is_equal,
+            Self::NotEquals => !is_equal,
+        }
+    }
+}
+
 /// A syntax error in a constraint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConstraintError {
@@ -64,10 +74,8 @@ impl<'a> Constraint<'a> {
             (None, Some(at)) => (at, Operator::NotEquals),
             (None, None) => return Err(ConstraintError::Operator(text.to_owned())),
         };
-        let key = &text[..at];
-        let value = &text[at + 2..];
-        let key = key.trim();
-        let value = value.trim();
+        let key = text[..at].trim();
+        let value = text[at + 2..].trim();
         if !is_key(key) {
             return Err(ConstraintError::Key {
                 text: text.to_owned(),
@@ -160,7 +168,7 @@ impl<'a> Constraint<'a> {
         // Unicode case folding allocates, so it is used only for a value that is not ASCII.
         let equal_ignoring_case = || !found.is_ascii() && self.value.to_lowercase() == found.to_lowercase();
         let equal = self.value.eq_ignore_ascii_case(found) || equal_ignoring_case();
-        (self.operator == Operator::Equals) == equal
+        self.operator.accepts(equal)
     }
 
     fn matches_address(&self, found: &str) -> bool {
@@ -172,7 +180,7 @@ impl<'a> Constraint<'a> {
             (_, Ok(subnet)) => subnet.contains(found),
             _ => return false,
         };
-        (self.operator == Operator::Equals) == matches
+        self.operator.accepts(matches)
     }
 }
 
@@ -196,12 +204,10 @@ pub(crate) fn remedy<'a>(constraints: &'a [String], node: &Node) -> ConstraintFi
         .iter()
         .filter_map(|text| Constraint::parse(text).ok())
         .collect();
-    let mut pairs = all
-        .iter()
-        .enumerate()
-        .flat_map(|(index, one)| all[..index].iter().map(move |other| (*other, *one)));
-    if let Some((one, other)) = pairs.find(|(one, other)| one.contradicts(other)) {
-        return ConstraintFix::RemoveOne(one, other);
+    for (index, later) in all.iter().enumerate() {
+        if let Some(earlier) = all[..index].iter().find(|earlier| earlier.contradicts(later)) {
+            return ConstraintFix::RemoveOne(*earlier, *later);
+        }
     }
     let unmet: Vec<Constraint<'a>> = all
         .into_iter()

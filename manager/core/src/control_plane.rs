@@ -173,6 +173,7 @@ impl ControlPlane {
             self.outputs.extend(leader_state.poll_barriers(&self.tables));
             self.outputs.extend(leader_state.poll_verifications(&self.tables));
             if leader_state.take_dry_runs_due() {
+                // `members` borrows all of `self`, so the leader state must be borrowed again afterwards.
                 let members = self.members();
                 if let Some(leader_state) = &mut self.leader {
                     self.outputs
@@ -187,6 +188,7 @@ impl ControlPlane {
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Output(output) => self.outputs.push(output),
+            // A halted plane still passes outputs on, but ignores every other effect.
             _ if self.halted.is_some() => {}
             Effect::Install { index, store_snapshot } => self.install(index, store_snapshot),
             Effect::Committed(entry) => self.commit(&entry),
@@ -224,10 +226,9 @@ impl ControlPlane {
             }
         };
         if let Some(leader_state) = &mut self.leader {
-            let leader_outputs = changes
-                .iter()
-                .filter_map(|change| leader_state.on_change(change, &self.tables));
-            self.outputs.extend(leader_outputs);
+            for change in &changes {
+                self.outputs.extend(leader_state.on_change(change, &self.tables));
+            }
             self.outputs.extend(leader_state.take_committed_replies(&self.tables));
         }
         if !changes.is_empty() {
@@ -324,11 +325,8 @@ impl ControlPlane {
             0 => RaftConfig::default().snapshot_interval,
             interval => interval,
         };
-        if self.halted.is_none()
-            && self
-                .raft
-                .is_snapshot_due(interval, settings.log_entries_for_slow_followers)
-        {
+        let kept_entries = settings.log_entries_for_slow_followers;
+        if self.halted.is_none() && self.raft.is_snapshot_due(interval, kept_entries) {
             let store_snapshot = self.store_snapshot();
             self.outputs.push(self.raft.save(store_snapshot));
         }
@@ -363,13 +361,8 @@ impl ControlPlane {
                 .get(id)
                 .is_some_and(|at| self.now.since(*at) < timeout);
             let reachable = *id == self.config.raft_id || is_recent;
-            (
-                *id,
-                MemberHealth {
-                    reachable,
-                    lag: self.raft.lag(*id).unwrap_or(u64::MAX),
-                },
-            )
+            let lag = self.raft.lag(*id).unwrap_or(u64::MAX);
+            (*id, MemberHealth { reachable, lag })
         };
         MembersView {
             own: self.config.raft_id,

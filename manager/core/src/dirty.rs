@@ -1,5 +1,8 @@
 //! Tracks what needs reconciling. It is derived from store changes, so that the cost of a round is proportional to what
 //! changed.
+//!
+//! Services that share data form a *group*, which runs on one node, its *home*. A *volume record* says which node has a
+//! slot's local volume.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -68,16 +71,9 @@ impl Dirty {
 
     /// Takes the next service in round-robin order, so that frequently changing services cannot starve the others.
     pub(crate) fn take_service(&mut self) -> Option<ServiceId> {
-        let next_after = |last| {
-            self.services
-                .range((Bound::Excluded(last), Bound::Unbounded))
-                .next()
-                .copied()
-        };
-        self.taken = self
-            .taken
-            .and_then(next_after)
-            .or_else(|| self.services.first().copied());
+        let start = self.taken.map_or(Bound::Unbounded, Bound::Excluded);
+        let next = self.services.range((start, Bound::Unbounded)).next();
+        self.taken = next.or_else(|| self.services.first()).copied();
         if let Some(service) = self.taken {
             self.services.remove(&service);
         }
@@ -199,16 +195,10 @@ impl Dirty {
 
     /// Marks the groups that a service has left and joined.
     fn mark_groups(&mut self, difference: &Difference<Service>, tables: &Tables) {
-        let versions = || {
-            difference
-                .before
-                .iter()
-                .chain(&difference.after)
-                .map(|service| &service.spec)
-        };
-        let has_home = versions().any(|spec| spec.has_home() || tables.home_of(&spec.name).is_some());
         let before = difference.before.as_ref().map(|service| &service.spec);
         let after = difference.after.as_ref().map(|service| &service.spec);
+        let versions = || before.into_iter().chain(after);
+        let has_home = versions().any(|spec| spec.has_home() || tables.home_of(&spec.name).is_some());
         if !has_home || before == after {
             return;
         }
@@ -249,6 +239,7 @@ impl Dirty {
         self.allocate |= state == Some(TaskState::New);
         // The task is waiting for a node, or has freed capacity for another.
         self.schedule |= state.is_none_or(|state| state == TaskState::Pending || state.is_terminal());
+        // The task may have freed its addresses.
         self.allocate |= state.is_none_or(TaskState::is_terminal);
         // A migration may have finished.
         let has_ended = state.is_some_and(TaskState::is_terminal);
@@ -268,6 +259,7 @@ impl Dirty {
         // An update reports why its new task is blocked, which may be a resource held by the task that it replaces.
         let error_changed = before.status.error != after.status.error;
         // With Compose's life cycle, an update goes on as soon as the container has started, even if it is not ready.
+        // The pairs are ordered: first the task gets a process, and then it reports that it runs but is not ready.
         let progress = |task: &Task| (task.status.pid.is_some(), task.status.runs_unready());
         let has_started = progress(before) < progress(after);
         let affects_update = error_changed || has_started;
@@ -371,10 +363,11 @@ impl Sweep {
                 Self::Services(last) => match tables.service_after(*last) {
                     Some(service) => {
                         dirty.services.insert(service);
-                        let spec = tables.service(service).map(|service| &service.spec);
-                        dirty
-                            .homes
-                            .extend(spec.filter(|spec| spec.has_home()).map(|spec| spec.name.clone()));
+                        if let Some(stored) = tables.service(service)
+                            && stored.spec.has_home()
+                        {
+                            dirty.homes.insert(stored.spec.name.clone());
+                        }
                         dirty.allocate = true;
                         dirty.schedule = true;
                         Self::Slots((service, Slot::FIRST))

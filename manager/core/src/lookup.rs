@@ -164,11 +164,8 @@ pub(crate) fn find_move<'a>(tables: &'a Tables, reference: &str) -> Result<&'a A
                 || object.subject.has_member(reference)
         }
     };
-    match tables
-        .moves()
-        .filter(is_named)
-        .max_by_key(|object| object.meta.created_at)
-    {
+    let named = tables.moves().filter(is_named);
+    match named.max_by_key(|object| object.meta.created_at) {
         Some(object) => Ok(object),
         None => by_prefix(
             "move",
@@ -204,7 +201,7 @@ fn ambiguous(kind: &str, reference: &str, count: usize) -> ControlError {
 }
 
 /// Resolves a reference to a service and a slot number. The reference names a task, a slot, or a service with only one
-/// slot. A service with a home may have several, because any of them stands for its whole group.
+/// slot. A service with a *home* may have several: all its slots stay on that one node, so any of them stands for all.
 pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service>, u64), ControlError> {
     let service = match find_service(tables, reference) {
         Ok(service) => service,
@@ -240,8 +237,10 @@ pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a 
 
 /// Splits `SERVICE[.SLOT]`.
 pub(crate) fn split_slot(reference: &str) -> (&str, Option<u64>) {
-    let numbered = reference
-        .rsplit_once('.')
-        .and_then(|(name, slot)| Some((name, Some(slot.parse().ok()?))));
-    numbered.unwrap_or((reference, None))
+    if let Some((name, suffix)) = reference.rsplit_once('.')
+        && let Ok(slot) = suffix.parse()
+    {
+        return (name, Some(slot));
+    }
+    (reference, None)
 }

@@ -136,13 +136,13 @@ impl Reader<'_> {
             }
             ControlRequest::ListTasks { filter } => ControlReply::Tasks(self.tasks(filter)?),
             ControlRequest::GetTask { reference } => {
-                ControlReply::Task(Box::new(Task::clone(&as_shown(tables, find_task(tables, reference)?))))
+                let task = as_shown(tables, find_task(tables, reference)?);
+                ControlReply::Task(Box::new(Task::clone(&task)))
             }
-            ControlRequest::ExplainTask { reference } => ControlReply::TaskExplained(Box::new(explain::task(
-                tables,
-                find_task_in_slot(tables, reference)?,
-                self.now,
-            ))),
+            ControlRequest::ExplainTask { reference } => {
+                let task = find_task_in_slot(tables, reference)?;
+                ControlReply::TaskExplained(Box::new(explain::task(tables, task, self.now)))
+            }
             ControlRequest::ExplainService { reference } => {
                 let service = find_service(tables, reference)?;
                 let mut explanation = explain::service(tables, &self.traffic.with_evidence(service), self.now);
@@ -161,9 +161,10 @@ impl Reader<'_> {
                 let all = tables.secrets_and_configs().filter(|object| object.kind == *kind);
                 ControlReply::SecretsOrConfigs(all.map(|object| secrets::redacted(object)).collect())
             }
-            ControlRequest::GetSecretOrConfig { kind, reference } => ControlReply::SecretOrConfig(Box::new(
-                secrets::redacted(find_secret_or_config(tables, *kind, reference)?),
-            )),
+            ControlRequest::GetSecretOrConfig { kind, reference } => {
+                let object = find_secret_or_config(tables, *kind, reference)?;
+                ControlReply::SecretOrConfig(Box::new(secrets::redacted(object)))
+            }
             ControlRequest::ListVolumes => {
                 ControlReply::Volumes(tables.volumes().map(|volume| (**volume).clone()).collect())
             }
@@ -223,16 +224,14 @@ impl Reader<'_> {
 
     fn tasks(&self, filter: &TaskFilter) -> Result<Vec<Arc<Task>>, ControlError> {
         let tables = self.tables;
-        let services = filter
-            .services
-            .iter()
-            .map(|reference| find_service(tables, reference).map(|service| service.id));
-        let services: BTreeSet<ServiceId> = services.collect::<Result<_, _>>()?;
-        let nodes = filter
-            .nodes
-            .iter()
-            .map(|reference| find_node(tables, reference).map(|node| node.id));
-        let nodes: BTreeSet<NodeId> = nodes.collect::<Result<_, _>>()?;
+        let mut services: BTreeSet<ServiceId> = BTreeSet::new();
+        for reference in &filter.services {
+            services.insert(find_service(tables, reference)?.id);
+        }
+        let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
+        for reference in &filter.nodes {
+            nodes.insert(find_node(tables, reference)?.id);
+        }
         let up_to_date = |task: &Task| {
             tables
                 .service(task.service)
@@ -293,6 +292,7 @@ fn as_shown(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
     })
 }
 
+/// An empty list matches everything, and `text` is then not built.
 fn matches_any_prefix(prefixes: &[String], text: impl FnOnce() -> String) -> bool {
     if prefixes.is_empty() {
         return true;

@@ -43,10 +43,15 @@ fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
     };
     // A copy without a user is shown as current only if no other node has a volume of that name.
     let is_current = record.is_current && (record.user.is_some() || is_only_copy());
-    let (safe_until, at_risk) = match risk::recovery(tables, record, &BTreeSet::from([record.node])) {
-        _ if !record.is_current || !record.is_written => (None, String::new()),
-        Some((at, text)) => (Some(at), text),
-        None => (None, "everything".to_owned()),
+    // What the loss of the copy's node would cost.
+    let (safe_until, at_risk) = if record.is_current && record.is_written {
+        let lost_nodes = BTreeSet::from([record.node]);
+        match risk::recovery(tables, record, &lost_nodes) {
+            Some((at, text)) => (Some(at), text),
+            None => (None, "everything".to_owned()),
+        }
+    } else {
+        (None, String::new())
     };
     VolumeRecordView {
         at_risk,
@@ -65,6 +70,7 @@ fn view(tables: &Tables, record: &VolumeRecord) -> VolumeRecordView {
     }
 }
 
+/// Returns whether the slot's tasks wait for this copy even after its node has been removed.
 fn always_waits(tables: &Tables, record: &VolumeRecord) -> bool {
     let service = record
         .user

@@ -98,7 +98,9 @@ impl Expression {
         {
             return Some((hour, minute));
         }
-        Some((first_member(self.hours, hour + 1)?, first_member(self.minutes, 0)?))
+        let next_hour = first_member(self.hours, hour + 1)?;
+        let first_minute = first_member(self.minutes, 0)?;
+        Some((next_hour, first_minute))
     }
 }
 
@@ -116,18 +118,22 @@ impl CronField {
     }
 
     fn parse(&self, text: &str) -> Result<u64, String> {
-        text.split(',')
-            .try_fold(0, |set, part| Ok(set | self.parse_part(part)?))
+        let mut set = 0;
+        for part in text.split(',') {
+            set |= self.parse_part(part)?;
+        }
+        Ok(set)
     }
 
+    /// Parses one element of a list, such as `*`, `5` or `10-20/2`, into a bit set.
     fn parse_part(&self, text: &str) -> Result<u64, String> {
         let (span, step) = match text.split_once('/') {
             Some((span, step)) => (span, Some(step)),
             None => (text, None),
         };
         let (from, to) = match span.split_once('-') {
-            _ if span == "*" => (self.min, self.max),
             Some((from, to)) => (self.number(from)?, self.number(to)?),
+            None if span == "*" => (self.min, self.max),
             // A single value with a step runs from that value to the maximum.
             None if step.is_some() => (self.number(span)?, self.max),
             None => {
@@ -145,20 +151,13 @@ impl CronField {
         if from > to {
             return Err(format!("has the {} '{span}', which ends before it begins", self.name));
         }
-        let step = match step {
-            None => 1,
-            Some(step) => step
-                .parse()
-                .ok()
-                .filter(|step| (1..=self.max).contains(step))
-                .ok_or_else(|| {
-                    format!(
-                        "has the {} '{text}', whose step is not a number from 1 to {}",
-                        self.name, self.max
-                    )
-                })?,
-        };
-        Ok(bit_set(from, to, step))
+        match step.unwrap_or("1").parse::<u8>() {
+            Ok(step) if (1..=self.max).contains(&step) => Ok(bit_set(from, to, step)),
+            _ => Err(format!(
+                "has the {} '{text}', whose step is not a number from 1 to {}",
+                self.name, self.max
+            )),
+        }
     }
 
     /// Parses one value of the field, given as a number or as a name such as `jan`.
@@ -198,8 +197,12 @@ fn has_member(set: u64, number: i8) -> bool {
 
 /// Returns the first member of the set that is at least `from`.
 fn first_member(set: u64, from: i8) -> Option<i8> {
-    let rest = set.checked_shr(u32::try_from(from).ok()?).filter(|rest| *rest > 0)?;
-    i8::try_from(rest.trailing_zeros()).ok().map(|ahead| from + ahead)
+    let rest = set.checked_shr(u32::try_from(from).ok()?)?;
+    if rest == 0 {
+        return None;
+    }
+    let distance = i8::try_from(rest.trailing_zeros()).ok()?;
+    Some(from + distance)
 }
 
 const ALIASES: [(&str, &str); 7] = [
