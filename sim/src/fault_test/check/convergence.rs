@@ -71,33 +71,39 @@ impl Swarm<'_> {
     }
 
     fn check_nodes(&self) -> Option<String> {
-        let known = &self.committed().nodes;
-        self.hosts.iter().find_map(|host| {
-            let Some(node) = known.get(&host.node) else { return Some(format!("{:?} is not a node", host.id)) };
-            let live = host.agent.as_ref().is_some_and(|agent| agent.session.is_some());
-            let manages = node.manager.is_some();
-            (!live
-                || node.status.state != NodeState::Ready
-                || node.role != node.spec.role
-                || manages != (node.spec.role == Role::Manager)
-                || node.manager.as_ref().is_some_and(|manager| manager.address != host.address())
-                || manages != host.manager.is_some()
-                || host.certificate != Some(node.role))
-            .then(|| {
-                format!(
-                    "{:?} is {:?}, desired role {:?}, role {:?}, certificate {:?}, manager {:?} (process {}), session {live}",
-                    host.id,
-                    node.status.state,
-                    node.spec.role,
-                    node.role,
-                    host.certificate,
-                    node.manager,
-                    host.manager.is_some()
-                )
-            })
-        })
+        self.hosts.iter().find_map(|host| self.check_node(host))
     }
 
+    /// Checks that the host is a ready node, and that its certificate and its manager process match its desired role.
+    fn check_node(&self, host: &SimHost) -> Option<String> {
+        let Some(node) = self.committed().nodes.get(&host.node) else {
+            return Some(format!("{:?} is not a node", host.id));
+        };
+        let has_session = host.agent.as_ref().is_some_and(|agent| agent.session.is_some());
+        let is_ready = has_session && node.status.state == NodeState::Ready;
+        let has_desired_role = node.role == node.spec.role && host.certificate == Some(node.role);
+        let should_manage = node.spec.role == Role::Manager;
+        let manager_matches = match &node.manager {
+            Some(manager) => should_manage && manager.address == host.address() && host.manager.is_some(),
+            None => !should_manage && host.manager.is_none(),
+        };
+        if is_ready && has_desired_role && manager_matches {
+            return None;
+        }
+        Some(format!(
+            "{:?} is {:?}, desired role {:?}, role {:?}, certificate {:?}, manager {:?} (process {}), \
+             session {has_session}",
+            host.id,
+            node.status.state,
+            node.spec.role,
+            node.role,
+            host.certificate,
+            node.manager,
+            host.manager.is_some()
+        ))
+    }
+
+    /// Checks that there is one leader, and that every manager has applied the whole log and is idle.
     fn check_managers(&self) -> Option<String> {
         let processes = || {
             self.hosts
@@ -108,14 +114,21 @@ impl Swarm<'_> {
         if leaders != 1 {
             return Some(format!("{leaders} leaders"));
         }
-        processes().find_map(|(host, process)| {
-            let at = self.history.index_of(host.id);
-            if at != Some(self.history.index()) {
-                return Some(format!("{:?} is at entry {at:?} of {}", host.id, self.history.index()));
+        for (host, process) in processes() {
+            let applied = self.history.index_of(host.id);
+            if applied != Some(self.history.index()) {
+                return Some(format!(
+                    "{:?} is at entry {applied:?} of {}",
+                    host.id,
+                    self.history.index()
+                ));
             }
-            let waits = process.inbox.len() + process.outputs.len() + process.pending.len();
-            (waits > QUIET_QUEUE).then(|| format!("{waits} items are queued for {:?}", host.id))
-        })
+            let queued = process.inbox.len() + process.outputs.len() + process.pending.len();
+            if queued > QUIET_QUEUE {
+                return Some(format!("{queued} items are queued for {:?}", host.id));
+            }
+        }
+        None
     }
 
     fn node_of(&self, task: &Task) -> Option<&Node> {
@@ -130,32 +143,22 @@ impl Swarm<'_> {
             .filter(move |task| task.service == service)
     }
 
-    /// Returns whether another service's task holds a host port on the node that this service needs.
-    fn is_port_taken(&self, service: &Service, node: NodeId) -> bool {
-        let requested = || {
-            service
-                .spec
-                .endpoint
-                .ports
-                .iter()
-                .filter(|port| port.mode == PublishMode::Host)
-        };
-        let mut others = self
-            .committed()
+    fn tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Task> {
+        self.committed()
             .tasks
             .values()
-            .filter(|task| task.node == Some(node) && task.service != service.id);
-        let same = |first: &PortConfig, other: &PortConfig| {
-            first.published_port == other.published_port && first.protocol == other.protocol
-        };
-        requested().next().is_some()
-            && others.any(|task| {
-                runs(task)
-                    && task
-                        .host_ports
-                        .iter()
-                        .any(|held| requested().any(|port| same(held, port)))
-            })
+            .map(AsRef::as_ref)
+            .filter(move |task| task.node == Some(node))
+    }
+
+    /// Returns whether another service's task holds a host port on the node that this service needs.
+    fn is_port_taken(&self, service: &Service, node: NodeId) -> bool {
+        let ports = &service.spec.endpoint.ports;
+        let mut host_ports = ports.iter().filter(|port| port.mode == PublishMode::Host);
+        host_ports.any(|port| {
+            self.tasks_on(node)
+                .any(|task| task.service != service.id && runs(task) && holds_port(task, port))
+        })
     }
 
     /// A job has converged when every due run has started and every schedulable task has exited.
@@ -188,24 +191,16 @@ impl Swarm<'_> {
             .then(|| format!("job {name}: no run has started since {:?}", cron_state.processed_until))
     }
 
+    /// Checks that a service runs one task in as many slots as its nodes allow, and that its update has finished.
     fn check_tasks(&self, service: &Service) -> Option<String> {
         if service.spec.mode.is_job() {
             return self.check_runs(service);
         }
         let name = &service.spec.name;
         let running: Vec<&Task> = self.tasks_of(service.id).filter(|task| runs(task)).collect();
-        let wanted = self.tasks_of(service.id).filter(|task| is_live(task)).count();
-        let fits = |node: &&Node| satisfies_all(&service.spec.task.placement.constraints, node);
-        let able = |node: &&Node| {
-            node.spec.availability == Availability::Active && fits(node) && !self.is_port_taken(service, node.id)
-        };
-        let eligible: Vec<&Node> = self
-            .committed()
-            .nodes
-            .values()
-            .map(AsRef::as_ref)
-            .filter(able)
-            .collect();
+        let live = self.tasks_of(service.id).filter(|task| is_live(task)).count();
+        let eligible = self.eligible_nodes(service);
+        // The tasks of a global service all have slot 0, so their node identifies the slot.
         let slots: BTreeSet<_> = running
             .iter()
             .map(|task| (task.slot, (task.slot == 0).then_some(task.node)))
@@ -217,13 +212,10 @@ impl Swarm<'_> {
                 slots.len()
             ));
         }
-        let paused = |task: &&&Task| {
-            self.node_of(task)
-                .is_some_and(|node| node.spec.availability == Availability::Pause && fits(&node))
-        };
+        // These tasks keep running on nodes that accept no new ones.
         let kept = running
             .iter()
-            .filter(|task| paused(task) || self.is_stranded(task))
+            .filter(|task| self.stays_on_paused_node(service, task) || self.is_stranded(task))
             .count();
         let expected = match &service.spec.mode {
             ServiceMode::Replicated { replicas } => {
@@ -232,31 +224,23 @@ impl Swarm<'_> {
             }
             _ => eligible.len() + kept,
         };
-        let waits = wanted - running.len();
-        if waits > 0 && self.lacks_generic_resources(service, &eligible) {
+        let waiting = live - running.len();
+        if waiting > 0 && self.lacks_generic_resources(service, &eligible) {
             return None;
         }
         // Tasks that a blocked update has not reached still follow the previous spec's rules.
-        let is_update_blocked = waits > 0 && service.is_updating() && !service.spec.mode.is_global();
-        let is_filled =
-            (slots.len() <= expected || is_update_blocked) && slots.len() + self.exhausted_slots(service) >= expected;
+        let is_update_blocked = waiting > 0 && service.is_updating() && !service.spec.mode.is_global();
+        let has_too_many = slots.len() > expected && !is_update_blocked;
+        let is_filled = !has_too_many && slots.len() + self.exhausted_slots(service) >= expected;
         let is_as_full_as_can_be = eligible.is_empty() && slots.len() <= expected.max(kept);
         if !is_filled && !is_as_full_as_can_be {
-            let waiting = self.tasks_of(service.id).find(|task| is_live(task) && !runs(task));
-            let why = waiting.map(|task| format!("{} {:?} {}", task.id, task.status.state, task.status.error));
-            let why = why.unwrap_or_default();
-            let hostname = |task: &Task| {
-                self.node_of(task)
-                    .map_or("no node", |node| &node.description.hostname)
-                    .to_owned()
-            };
-            let up: Vec<String> = running
-                .iter()
-                .map(|task| format!("{} on {}", task.slot, hostname(task)))
-                .collect();
-            let up = up.join(", ");
+            let first_waiting = self.tasks_of(service.id).find(|task| is_live(task) && !runs(task));
+            let why = first_waiting
+                .map(|task| format!("{} {:?} {}", task.id, task.status.state, task.status.error))
+                .unwrap_or_default();
+            let placements = self.describe_placements(&running);
             return Some(format!(
-                "service {name}: {} slots run of {expected} ({up}), {waits} wait: {why}",
+                "service {name}: {} slots run of {expected} ({placements}), {waiting} wait: {why}",
                 slots.len()
             ));
         }
@@ -264,23 +248,65 @@ impl Swarm<'_> {
         if let Some(task) = self.tasks_of(service.id).filter(|task| is_live(task)).find(is_starting) {
             return Some(format!("service {name}: task {} is still starting", task.id));
         }
-        let complete = waits == 0;
+        if waiting > 0 || is_paused(service) {
+            return None;
+        }
+        self.check_update_finished(service, &running)
+    }
+
+    /// Checks that no update is in progress, and that the running tasks have the current spec.
+    fn check_update_finished(&self, service: &Service, running: &[&Task]) -> Option<String> {
+        let name = &service.spec.name;
         let state = service.update_status.as_ref().map(|status| status.state);
-        if complete && matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted)) {
+        if matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted)) {
             return Some(format!("service {name}: {state:?}"));
         }
-        let is_old = |task: &&&Task| {
-            let is = &task.spec;
-            let requested = &service.spec.task;
-            is.container.image != requested.container.image
-                || is.force_update != requested.force_update
-                || is.networks != requested.networks
+        let current = &service.spec.task;
+        for task in running {
+            // On a paused node, a global service keeps its old task.
+            if task.slot == 0 && self.stays_on_paused_node(service, task) {
+                continue;
+            }
+            let is_old = task.spec.container.image != current.container.image
+                || task.spec.force_update != current.force_update
+                || task.spec.networks != current.networks;
+            if is_old {
+                return Some(format!("service {name}: task {} has an old spec", task.id));
+            }
+        }
+        None
+    }
+
+    /// Returns the active nodes that satisfy the service's constraints and have its host ports free.
+    fn eligible_nodes(&self, service: &Service) -> Vec<&Node> {
+        let is_eligible = |node: &&Node| {
+            node.spec.availability == Availability::Active
+                && satisfies_all(&service.spec.task.placement.constraints, node)
+                && !self.is_port_taken(service, node.id)
         };
-        // On a paused node, a global service keeps its old task.
-        let may_stay = |task: &&&Task| task.slot == 0 && paused(task);
-        let old = running.iter().filter(|task| !may_stay(task)).find(is_old);
-        let old = old.filter(|_| complete && !is_paused(service));
-        old.map(|task| format!("service {name}: task {} has an old spec", task.id))
+        self.committed()
+            .nodes
+            .values()
+            .map(AsRef::as_ref)
+            .filter(is_eligible)
+            .collect()
+    }
+
+    /// Returns whether the task's node is paused and still satisfies the service's constraints.
+    fn stays_on_paused_node(&self, service: &Service, task: &Task) -> bool {
+        let constraints = &service.spec.task.placement.constraints;
+        self.node_of(task)
+            .is_some_and(|node| node.spec.availability == Availability::Pause && satisfies_all(constraints, node))
+    }
+
+    /// Lists each task's slot and host, as in `1 on h3, 2 on h5`.
+    fn describe_placements(&self, tasks: &[&Task]) -> String {
+        let mut placements = Vec::new();
+        for task in tasks {
+            let hostname = self.node_of(task).map_or("no node", |node| &node.description.hostname);
+            placements.push(format!("{} on {hostname}", task.slot));
+        }
+        placements.join(", ")
     }
 
     /// Counts the slots whose restart attempts are exhausted.
@@ -295,36 +321,39 @@ impl Swarm<'_> {
                 *last = task;
             }
         }
-        let is_over = |task: &&&Task| task.spec.restart.max_attempts > 0 && exited_on_its_own(task);
-        newest.values().filter(is_over).count()
+        newest
+            .values()
+            .filter(|task| exited_with_limited_restarts(task))
+            .count()
     }
 
     /// Returns whether no eligible node has enough free generic resources for the service's pending tasks.
     fn lacks_generic_resources(&self, service: &Service, eligible: &[&Node]) -> bool {
-        let reserved = &service.spec.task.resources.generic;
-        let count = |resources: &GenericResources, kind: &str| resources.get(kind).map_or(0, GenericAmount::count);
-        let has_room = |node: &Node| {
-            let on_it = || {
-                self.committed()
-                    .tasks
-                    .values()
-                    .filter(|task| task.node == Some(node.id))
-            };
-            let own = on_it().filter(|task| task.service == service.id && runs(task)).count();
-            let is_free = |(kind, needed): (&String, &u64)| {
-                let holders = on_it().filter(|task| !task.status.state.is_terminal());
-                let held: u64 = holders.map(|task| count(&task.generic, kind)).sum();
-                held + needed <= count(&node.description.generic, kind)
-            };
-            own < capacity(service, 1) && reserved.iter().all(is_free)
-        };
-        let waits = |task: &&Task| is_live(task) && task.status.state < TaskState::Assigned;
-        let mut waiting = self.tasks_of(service.id).filter(waits);
-        !reserved.is_empty()
-            && waiting.all(|task| match self.node_of(task) {
-                Some(node) => !eligible.iter().any(|other| other.id == node.id) || !has_room(node),
-                None => !eligible.iter().any(|node| has_room(node)),
-            })
+        if service.spec.task.resources.generic.is_empty() {
+            return false;
+        }
+        let mut pending = self.tasks_of(service.id).filter(|task| awaits_assignment(task));
+        pending.all(|task| match self.node_of(task) {
+            // A global service's task has its node from the start, and can run nowhere else.
+            Some(node) => !eligible.iter().any(|other| other.id == node.id) || !self.has_room(service, node),
+            None => !eligible.iter().any(|node| self.has_room(service, node)),
+        })
+    }
+
+    /// Returns whether one more task of the service fits the node's replica limit and its free generic resources.
+    fn has_room(&self, service: &Service, node: &Node) -> bool {
+        let replicas = self
+            .tasks_on(node.id)
+            .filter(|task| task.service == service.id && runs(task))
+            .count();
+        if replicas >= capacity(service, 1) {
+            return false;
+        }
+        service.spec.task.resources.generic.iter().all(|(kind, needed)| {
+            let holders = self.tasks_on(node.id).filter(|task| !task.status.state.is_terminal());
+            let held: u64 = holders.map(|task| amount_of(&task.generic, kind)).sum();
+            held + needed <= amount_of(&node.description.generic, kind)
+        })
     }
 
     /// Returns whether the task legitimately keeps running on a drained node: its replacement cannot be scheduled, has
@@ -333,19 +362,22 @@ impl Swarm<'_> {
         let drained = self
             .node_of(task)
             .is_some_and(|node| node.spec.availability == Availability::Drain);
-        let waits = |other: &Task| is_live(other) && other.status.state < TaskState::Assigned;
-        let failed = |other: &Task| other.spec.restart.max_attempts > 0 && exited_on_its_own(other);
-        let follows = |other: &&Task| other.slot == task.slot && other.meta.created_at > task.meta.created_at;
-        let mut later = self.tasks_of(task.service).filter(follows);
+        if !drained || task.slot == 0 || !runs(task) {
+            return false;
+        }
+        let mut replacements = self
+            .tasks_of(task.service)
+            .filter(|other| other.slot == task.slot && other.meta.created_at > task.meta.created_at);
+        if replacements.any(|other| awaits_assignment(other) || exited_with_limited_restarts(other)) {
+            return true;
+        }
         let parallelism = self
             .committed()
             .services
             .get(&task.service)
             .map_or(0, |service| service.spec.update.parallelism);
-        let is_queued = || {
-            parallelism > 0 && self.tasks_of(task.service).filter(|other| waits(other)).count() as u64 >= parallelism
-        };
-        drained && task.slot > 0 && runs(task) && (later.any(|other| waits(other) || failed(other)) || is_queued())
+        let pending = self.tasks_of(task.service).filter(|other| awaits_assignment(other));
+        parallelism > 0 && pending.count() as u64 >= parallelism
     }
 
     /// Describes a task that is live where it must not be, or that should have been stopped or deleted.
@@ -357,7 +389,8 @@ impl Swarm<'_> {
         if is_live(task) && service.is_none() {
             return text("is live but has no service");
         }
-        if is_live(task) && !self.is_stranded(task) && (drained || (task.node.is_some() && node.is_none())) {
+        let is_node_removed = task.node.is_some() && node.is_none();
+        if is_live(task) && !self.is_stranded(task) && (drained || is_node_removed) {
             return text("is live on a node that is drained or removed");
         }
         let is_eligible = node.is_some_and(|node| {
@@ -365,7 +398,7 @@ impl Swarm<'_> {
             node.spec.availability == Availability::Active && satisfies_all(constraints, node)
         });
         let is_global = task.slot == 0 && task.job_iteration.is_none();
-        if is_global && is_live(task) && task.status.state < TaskState::Assigned && !is_eligible {
+        if is_global && awaits_assignment(task) && !is_eligible {
             return text("is pending on a node where it may not run");
         }
         if runs(task) && exits_soon(task) {
@@ -387,6 +420,24 @@ fn runs(task: &Task) -> bool {
     task.desired == TaskState::Running && task.status.state == TaskState::Running
 }
 
+fn awaits_assignment(task: &Task) -> bool {
+    is_live(task) && task.status.state < TaskState::Assigned
+}
+
+fn exited_with_limited_restarts(task: &Task) -> bool {
+    task.spec.restart.max_attempts > 0 && exited_on_its_own(task)
+}
+
+fn holds_port(task: &Task, port: &PortConfig) -> bool {
+    task.host_ports
+        .iter()
+        .any(|held| held.published_port == port.published_port && held.protocol == port.protocol)
+}
+
+fn amount_of(resources: &GenericResources, kind: &str) -> u64 {
+    resources.get(kind).map_or(0, GenericAmount::count)
+}
+
 /// Returns whether an update is paused, in which case slots may be half updated.
 fn is_paused(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
@@ -401,12 +452,14 @@ fn capacity(service: &Service, nodes: usize) -> usize {
         .ports
         .iter()
         .any(|port| port.mode == PublishMode::Host);
-    let bound = usize::try_from(service.spec.task.placement.max_replicas).unwrap_or(usize::MAX);
-    match (host_port, bound) {
-        (true, _) => nodes,
-        (false, 0) if nodes == 0 => 0,
-        (false, 0) => usize::MAX,
-        (false, bound) => nodes.saturating_mul(bound),
+    let per_node = match service.spec.task.placement.max_replicas {
+        0 => usize::MAX,
+        limit => usize::try_from(limit).unwrap_or(usize::MAX),
+    };
+    if host_port {
+        nodes
+    } else {
+        nodes.saturating_mul(per_node)
     }
 }
 

@@ -35,6 +35,7 @@ pub(crate) struct History {
 #[derive(Debug, Default)]
 struct Replica {
     index: u64,
+    /// The wrapping sum of the objects' digests.
     digest: u64,
     objects: BTreeMap<ObjectKey, u64>,
 }
@@ -91,13 +92,16 @@ impl History {
         for change in &set.changes {
             replica.put(change.key(), self.digest_of(change));
         }
-        let outcome = if set.index < before || (set.index == before && !set.resynced) {
+        let is_repeated = set.index < before || (set.index == before && !set.resynced);
+        // A snapshot never extends the history, except for the bootstrap.
+        let is_in_history = (set.resynced && newest > 0) || set.index <= newest;
+        let outcome = if is_repeated {
             let found = format!("{host:?} applied entry {} after {before}", set.index);
             Err(Violation {
                 invariant: "entries are applied once, in order",
                 found,
             })
-        } else if (set.resynced && newest > 0) || set.index <= newest {
+        } else if is_in_history {
             self.compare(host, &mut replica)
         } else if before != newest {
             let found = format!("{host:?} applied entry {} after {before}, and not {newest}", set.index);
@@ -106,6 +110,7 @@ impl History {
                 found,
             })
         } else {
+            // This manager is the first to apply the entry.
             self.digests.insert(set.index, replica.digest);
             set.changes
                 .iter()
@@ -152,14 +157,16 @@ impl History {
         digest
     }
 
-    /// Checks that a manager's store equals the others' at the same index.
+    /// Checks that a manager's store equals the others' at the same index. Also moves the replica's index back to the
+    /// last entry that changed something.
     fn compare(&self, host: HostId, replica: &mut Replica) -> Result<(), Violation> {
         let (index, digest) = self
             .digests
             .range(..=replica.index)
             .next_back()
             .map_or((0, 0), |(at, value)| (*at, *value));
-        let at = std::mem::replace(&mut replica.index, index);
+        let at = replica.index;
+        replica.index = index;
         if replica.digest == digest {
             return Ok(());
         }

@@ -60,6 +60,7 @@ impl OpHistory {
     ) -> Result<(), Violation> {
         let operations = self.objects.entry(object).or_default();
         let (OpResult::Done(operation) | OpResult::Rejected(operation)) = &result;
+        // Remove the unfinished write that `on_start` recorded.
         operations.retain(|other| other.ended.is_some() || other.op != operation.op);
         if let OpResult::Done(operation) = result {
             operations.push(operation);
@@ -89,6 +90,7 @@ fn check(object: SharedObject, operations: &[Operation], newest: &CommittedState
 /// Checks that a linearization of the operations exists. `last` is the object's final tag.
 fn check_object(operations: &[Operation], last: &str) -> Result<(), String> {
     let chain = chain(operations, last)?;
+    // Position 0 is the object before any write, and position N is the object after the chain's Nth write.
     let positions: BTreeMap<&str, usize> = (1..).zip(&chain).map(|(position, (tag, _))| (*tag, position)).collect();
     let mut reads: BTreeMap<usize, Vec<(&Operation, Version)>> = BTreeMap::new();
     for operation in operations {
@@ -112,16 +114,20 @@ fn check_object(operations: &[Operation], last: &str) -> Result<(), String> {
     let mut point = Timestamp::default();
     let mut newest = Version::default();
     for position in 0..=chain.len() {
-        if let Some(write) = position.checked_sub(1).map(|write| chain[write].1) {
+        if position > 0 {
+            let (_, write) = chain[position - 1];
             point = fit(write, point)?;
         }
-        let after = point;
-        let before = newest;
+        let written_at = point;
+        let newest_before_write = newest;
         for (read, version) in reads.remove(&position).unwrap_or_default() {
-            point = point.max(fit(read, after)?);
+            point = point.max(fit(read, written_at)?);
             newest = newest.max(version);
-            if version <= before && position > 0 {
-                return Err(format!("{read:?} has a stale version, not above {}", before.0));
+            if version <= newest_before_write && position > 0 {
+                return Err(format!(
+                    "{read:?} has a stale version, not above {}",
+                    newest_before_write.0
+                ));
             }
         }
     }

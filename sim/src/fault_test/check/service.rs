@@ -30,23 +30,22 @@ type Fault = Option<(&'static str, String)>;
 
 /// Checks that a service's virtual IP on a network does not change while it is attached.
 fn check_stable_addresses(before: &Service, after: &Service) -> Fault {
-    let changed = before.endpoint.virtual_ips.iter().find_map(|held| {
-        let now = after
-            .endpoint
-            .virtual_ips
-            .iter()
-            .find(|now| now.network == held.network);
-        now.filter(|now| now.address != held.address).map(|now| (held, now))
-    });
-    changed.map(|(was, is)| ("a service keeps its address", format!("{was:?} became {is:?}")))
+    for old in &before.endpoint.virtual_ips {
+        if let Some(new) = after.endpoint.virtual_ips.iter().find(|new| new.network == old.network)
+            && new.address != old.address
+        {
+            return Some(("a service keeps its address", format!("{old:?} became {new:?}")));
+        }
+    }
+    None
 }
 
 /// Checks that an update completes only after the monitor period, and with no more failures than its ratio allows.
 fn check_update_completion(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
-    let status = after
-        .update_status
-        .as_ref()
-        .filter(|status| before.update_status.as_ref() != Some(status))?;
+    let status = after.update_status.as_ref()?;
+    if before.update_status.as_ref() == Some(status) {
+        return None;
+    }
     let config = match status.state {
         UpdateState::Completed => &after.spec.update,
         UpdateState::RollbackCompleted => &after.spec.rollback,
@@ -66,22 +65,19 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
     let created = committed.tasks.values().filter(is_from_update).filter(is_filled);
     let end = status.completed_at?;
     // Only the first task in each slot counts. Later ones are restarts.
-    let mut firsts: BTreeMap<Slot, Timestamp> = BTreeMap::new();
-    for (slot, at) in created
-        .clone()
-        .filter_map(|task| Some((Slot::of(task), first_ran_at(task)?)))
-    {
-        firsts
-            .entry(slot)
-            .and_modify(|first| *first = at.min(*first))
-            .or_insert(at);
+    let mut first_starts: BTreeMap<Slot, Timestamp> = BTreeMap::new();
+    for task in created.clone() {
+        if let Some(ran_at) = first_ran_at(task) {
+            let earliest = first_starts.entry(Slot::of(task)).or_insert(ran_at);
+            *earliest = ran_at.min(*earliest);
+        }
     }
     // The real first task may have been deleted after the decision.
-    firsts.retain(|slot, _| !committed.task_invariants.trimmed.contains(&(after.id, *slot)));
-    if let Some(last) = firsts.into_values().max()
-        && end < last + config.monitor
+    first_starts.retain(|slot, _| !committed.task_invariants.trimmed.contains(&(after.id, *slot)));
+    if let Some(latest_start) = first_starts.into_values().max()
+        && end < latest_start + config.monitor
     {
-        let found = format!("{:?} of {:?}", end.since(last), config.monitor);
+        let found = format!("{:?} of {:?}", end.since(latest_start), config.monitor);
         return Some(("an update completes only after its monitor period", found));
     }
     let is_failure = |task: &&Arc<Task>| {
@@ -94,6 +90,9 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
     let may_fail = config.failure_action == FailureAction::Continue
         // There is no spec to roll back to.
         || (config.failure_action == FailureAction::Rollback && after.previous_spec.is_none());
+    if may_fail {
+        return None;
+    }
     let slots: BTreeSet<Slot> = committed
         .tasks
         .values()
@@ -101,12 +100,8 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
         .map(|task| Slot::of(task))
         .collect();
     let tolerated = (f64::from(config.max_failure_ratio) * slots.len() as f64) as usize;
-    let failed: BTreeMap<_, _> = created
-        .filter(|_| !may_fail)
-        .filter(is_failure)
-        .map(|task| (Slot::of(task), task))
-        .collect();
-    let failed = failed.into_values().nth(tolerated)?;
+    let failed_by_slot: BTreeMap<_, _> = created.filter(is_failure).map(|task| (Slot::of(task), task)).collect();
+    let failed = failed_by_slot.into_values().nth(tolerated)?;
     Some((
         "an update with too many failures does not complete",
         format!("task {} is {:?}", failed.id, failed.status.state),
@@ -115,16 +110,16 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
 
 /// Checks that a completed run has all its completions, and that runs overlap only if the service allows it.
 fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
-    let was = before.cron_state.as_ref()?;
-    let is = after.cron_state.as_ref()?;
-    let is_over = |run: &&JobRun| run.end.is_some_and(|end| end.outcome == RunOutcome::Complete);
+    let old_runs = &before.cron_state.as_ref()?.runs;
+    let new_runs = &after.cron_state.as_ref()?.runs;
+    let is_complete = |run: &&JobRun| run.end.is_some_and(|end| end.outcome == RunOutcome::Complete);
     let just_ended = |run: &&JobRun| {
-        was.runs
+        old_runs
             .iter()
             .any(|known| known.iteration == run.iteration && known.end.is_none())
     };
     if let ServiceMode::ReplicatedJob { total_completions, .. } = after.spec.mode {
-        for run in is.runs.iter().filter(is_over).filter(just_ended) {
+        for run in new_runs.iter().filter(is_complete).filter(just_ended) {
             let is_done = |task: &&Arc<Task>| {
                 task.service == after.id
                     && task.job_iteration == Some(run.iteration)
@@ -139,11 +134,11 @@ fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> 
             }
         }
     }
-    let allows = after
+    let allows_overlap = after
         .spec
         .labels
         .get(SCHEDULE_CONCURRENCY)
         .is_some_and(|value| value == "allow");
-    let running = is.runs.iter().filter(|run| run.end.is_none()).count();
-    (running > 1 && !allows).then(|| ("runs do not overlap", format!("{running} are running")))
+    let running = new_runs.iter().filter(|run| run.end.is_none()).count();
+    (running > 1 && !allows_overlap).then(|| ("runs do not overlap", format!("{running} are running")))
 }

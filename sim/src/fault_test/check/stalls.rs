@@ -1,5 +1,5 @@
-//! Detects work that could be done but is not. The full resync recovers from a missed wake-up half a minute later, so
-//! nothing else would notice one.
+//! Detects tasks on which the leader could act but does not, which means that a reconciler has missed a wake-up. No
+//! other check would notice that, because the leader's periodic full resync does the work half a minute later.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,31 +62,36 @@ fn node_fits(committed: &CommittedState, node: &Node, task: &Task) -> bool {
     {
         return false;
     }
-    let on_it = || {
-        committed
-            .tasks
-            .values()
-            .filter(|other| other.node == Some(node.id) && occupies(other))
-    };
-    let has_port = |other: &Task| {
-        let mut held = other.host_ports.iter().map(|port| (port.protocol, port.published_port));
-        held.any(|held| {
-            task.host_ports
-                .iter()
-                .any(|port| held == (port.protocol, port.published_port))
-        })
-    };
-    let own = on_it()
+    let occupants: Vec<&Task> = committed
+        .tasks
+        .values()
+        .map(AsRef::as_ref)
+        .filter(|other: &&Task| other.node == Some(node.id) && occupies(other))
+        .collect();
+    let replicas = occupants
+        .iter()
         .filter(|other| other.service == task.service && is_active(other))
         .count() as u64;
-    let count = |resources: &GenericResources, kind: &str| resources.get(kind).map_or(0, GenericAmount::count);
-    let has_generic = |(kind, needed): (&String, &u64)| {
-        on_it().map(|other| count(&other.generic, kind)).sum::<u64>() + needed <= count(&node.description.generic, kind)
-    };
     let max_replicas = task.spec.placement.max_replicas;
-    (max_replicas == 0 || own < max_replicas)
-        && !on_it().any(|other| has_port(other))
-        && task.spec.resources.generic.iter().all(has_generic)
+    let is_at_replica_limit = max_replicas > 0 && replicas >= max_replicas;
+    if is_at_replica_limit || occupants.iter().any(|other| share_host_port(task, other)) {
+        return false;
+    }
+    task.spec.resources.generic.iter().all(|(kind, needed)| {
+        let held: u64 = occupants.iter().map(|other| amount_of(&other.generic, kind)).sum();
+        held + needed <= amount_of(&node.description.generic, kind)
+    })
+}
+
+fn share_host_port(task: &Task, other: &Task) -> bool {
+    task.host_ports.iter().any(|port| {
+        let mut held_ports = other.host_ports.iter();
+        held_ports.any(|held| held.protocol == port.protocol && held.published_port == port.published_port)
+    })
+}
+
+fn amount_of(resources: &GenericResources, kind: &str) -> u64 {
+    resources.get(kind).map_or(0, GenericAmount::count)
 }
 
 /// Longer than an election, and shorter than the full resync period.

@@ -25,7 +25,7 @@ use crate::limits::RECENTLY_UNREACHABLE;
 pub(super) struct TaskInvariants {
     /// Oldest first.
     slots: BTreeMap<SlotKey, BTreeSet<(Timestamp, TaskId)>>,
-    steps: Vec<(TaskId, Transition)>,
+    transitions: Vec<(TaskId, Transition)>,
     /// The nodes that the entry changed.
     nodes: BTreeSet<NodeId>,
     /// The slots from which the entry deletes a task. That task may have exited just before.
@@ -45,14 +45,17 @@ enum Transition {
     Starts,
     /// Its desired state changed from running to shutdown.
     Stops,
+    /// It was assigned to a node.
     Placed,
 }
 
 impl TaskInvariants {
+    /// Records that the current entry changed a node.
     pub(super) fn node(&mut self, id: Option<NodeId>) {
         self.nodes.extend(id);
     }
 
+    /// Records that the current entry created, changed or deleted a task.
     pub(super) fn task(&mut self, difference: &Difference<Task>) {
         let before = difference.before.as_deref();
         let after = difference.after.as_deref();
@@ -64,26 +67,25 @@ impl TaskInvariants {
             slot.remove(&(task.meta.created_at, task.id));
             self.trimmed.insert((task.service, Slot::of(task)));
         }
-        self.were_unschedulable
-            .extend(before.filter(|task| is_unschedulable(task)).map(|task| task.id));
+        if before.is_some_and(is_unschedulable) {
+            self.were_unschedulable.insert(task.id);
+        }
         let Some(after) = after else { return };
         let is_started = |task: &Task| (TaskState::Running..=TaskState::Complete).contains(&task.desired);
-        let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;
-        let steps = [
-            (before.is_none(), Transition::Created),
-            (is_started(after) && !before.is_some_and(is_started), Transition::Starts),
-            (
-                after.desired == TaskState::Shutdown && before.is_some_and(is_started),
-                Transition::Stops,
-            ),
-            (occupies(after) && !before.is_some_and(is_placed), Transition::Placed),
-        ];
-        self.steps.extend(
-            steps
-                .into_iter()
-                .filter(|(applies, _)| *applies)
-                .map(|(_, step)| (after.id, step)),
-        );
+        let was_started = before.is_some_and(is_started);
+        let was_placed = before.is_some_and(|task| task.status.state >= TaskState::Assigned);
+        if before.is_none() {
+            self.transitions.push((after.id, Transition::Created));
+        }
+        if is_started(after) && !was_started {
+            self.transitions.push((after.id, Transition::Starts));
+        }
+        if after.desired == TaskState::Shutdown && was_started {
+            self.transitions.push((after.id, Transition::Stops));
+        }
+        if occupies(after) && !was_placed {
+            self.transitions.push((after.id, Transition::Placed));
+        }
         if matches!(after.status.state, TaskState::Failed | TaskState::Rejected) {
             self.failed.extend(after.node.map(|node| (after.service, node)));
         }
@@ -91,34 +93,39 @@ impl TaskInvariants {
 
     /// Checks the entry once all of its changes have been applied.
     pub(super) fn finish_entry(&mut self, committed: &CommittedState) -> Result<(), Violation> {
-        let steps = std::mem::take(&mut self.steps);
-        let outcome = steps.iter().try_for_each(|(id, step)| {
+        let outcome = self.check_transitions(committed);
+        self.transitions.clear();
+        self.nodes.clear();
+        self.trimmed.clear();
+        self.were_unschedulable.clear();
+        outcome
+    }
+
+    fn check_transitions(&self, committed: &CommittedState) -> Result<(), Violation> {
+        for (id, transition) in &self.transitions {
             let (Some(task), Some(service)) = (committed.tasks.get(id), committed.service_of(*id)) else {
-                return Ok(());
+                continue;
             };
             let view = TransitionCheck {
                 invariants: self,
                 committed,
                 service,
                 task,
-                steps: &steps,
             };
-            let found = match step {
+            let fault = match transition {
                 Transition::Created => view.check_creation(),
                 Transition::Starts => view.check_start(),
                 Transition::Stops => view.check_stop(),
                 Transition::Placed => view.check_placement(),
             };
-            let Some((invariant, found)) = found else { return Ok(()) };
-            Err(Violation {
-                invariant,
-                found: format!("task {id} of {}: {found}", task.service_name),
-            })
-        });
-        self.nodes.clear();
-        self.trimmed.clear();
-        self.were_unschedulable.clear();
-        outcome
+            if let Some((invariant, found)) = fault {
+                return Err(Violation {
+                    invariant,
+                    found: format!("task {id} of {}: {found}", task.service_name),
+                });
+            }
+        }
+        Ok(())
     }
 }
 
@@ -128,7 +135,6 @@ struct TransitionCheck<'a> {
     committed: &'a CommittedState,
     service: &'a Service,
     task: &'a Arc<Task>,
-    steps: &'a [(TaskId, Transition)],
 }
 
 /// A violated invariant and what was found instead, if any.
@@ -175,8 +181,8 @@ impl<'a> TransitionCheck<'a> {
         self.invariants.trimmed.contains(&(task.service, Slot::of(task)))
     }
 
-    fn has_transition(&self, task: &Task, step: Transition) -> bool {
-        self.steps.contains(&(task.id, step))
+    fn has_transition(&self, task: &Task, transition: Transition) -> bool {
+        self.invariants.transitions.contains(&(task.id, transition))
     }
 
     /// Returns whether the task was neither lost nor on a drained node throughout the entry.
@@ -329,26 +335,28 @@ impl<'a> TransitionCheck<'a> {
         })
     }
 
+    /// Returns whether a slot's tasks show a migration to another node: several are live with the same spec, none is
+    /// lost, and the newest does not run yet.
+    fn is_migrating(&self, tasks: &[&Arc<Task>]) -> bool {
+        let is_live = |task: &Task| task.desired <= TaskState::Complete && !task.status.state.is_terminal();
+        let live: Vec<_> = tasks.iter().filter(|task| is_live(task)).collect();
+        let have_same_spec = live.iter().all(|task| task.spec == self.task.spec);
+        let any_is_lost = live.iter().any(|task| self.committed.is_lost(task));
+        let newest_is_starting = live
+            .last()
+            .is_some_and(|newest| newest.status.state < TaskState::Running);
+        live.len() > 1 && have_same_spec && !any_is_lost && newest_is_starting
+    }
+
+    /// Checks that neither migrations nor an update work on more slots at once than the update parallelism allows.
     fn check_parallelism(&self) -> Fault {
         let spec = &self.service.spec;
-        let is_live = |task: &Task| task.desired <= TaskState::Complete && !task.status.state.is_terminal();
-        let is_migrating = |tasks: &Vec<&Arc<Task>>| {
-            let live: Vec<_> = tasks.iter().filter(|task| is_live(task)).collect();
-            let same = live.iter().all(|task| task.spec == self.task.spec);
-            let is_lost = live.iter().any(|task| self.committed.is_lost(task));
-            live.len() > 1
-                && same
-                && !is_lost
-                && live
-                    .last()
-                    .is_some_and(|newest| newest.status.state < TaskState::Running)
-        };
-        let own = self.slot(Slot::of(self.task)).collect();
-        // An update of ports or networks leaves the task spec unchanged.
-        if update_of(self.service).is_none() && spec.update.parallelism > 0 && is_migrating(&own) {
-            let moves = self.slots().filter(is_migrating).count() as u64;
-            let found = format!("{moves} of {}", spec.update.parallelism);
-            return (moves > spec.update.parallelism)
+        let slot_tasks: Vec<_> = self.slot(Slot::of(self.task)).collect();
+        // An update of ports or networks leaves the task spec unchanged, so it would look like a migration.
+        if update_of(self.service).is_none() && spec.update.parallelism > 0 && self.is_migrating(&slot_tasks) {
+            let migrations = self.slots().filter(|tasks| self.is_migrating(tasks)).count() as u64;
+            let found = format!("{migrations} of {}", spec.update.parallelism);
+            return (migrations > spec.update.parallelism)
                 .then_some(("migrations stay within the update parallelism", found));
         }
         let (config, started) = update_of(self.service)?;
@@ -368,22 +376,18 @@ impl<'a> TransitionCheck<'a> {
         let in_progress: Vec<_> = self
             .slots()
             .filter(|tasks| self.is_in_progress(tasks, started, config.delay))
-            .flatten()
-            .map(describe)
             .collect();
-        let slots = self
-            .slots()
-            .filter(|tasks| self.is_in_progress(tasks, started, config.delay))
-            .count() as u64;
-        let found = || {
-            format!(
-                "{slots} of {} since {started:?}: {}",
-                config.parallelism,
-                in_progress.join(", ")
-            )
-        };
-        let allowed = config.parallelism + self.surplus(config, started);
-        (slots > allowed).then(|| ("an update stays within its parallelism", found()))
+        let slots = in_progress.len() as u64;
+        if slots <= config.parallelism + self.surplus(config, started) {
+            return None;
+        }
+        let tasks: Vec<_> = in_progress.into_iter().flatten().map(describe).collect();
+        let found = format!(
+            "{slots} of {} since {started:?}: {}",
+            config.parallelism,
+            tasks.join(", ")
+        );
+        Some(("an update stays within its parallelism", found))
     }
 
     /// How many slots an update may work on beyond its parallelism: one for each slot whose new task is unschedulable, up
@@ -418,10 +422,9 @@ impl<'a> TransitionCheck<'a> {
                     .rfind(|task| !is_new(task))
                     .is_some_and(|task| task.node.is_none())
         };
-        self.slots()
-            .filter(is_blocked)
-            .count()
-            .min(self.slots().filter(had_no_node).count()) as u64
+        let blocked_slots = self.slots().filter(is_blocked).count();
+        let slots_without_node = self.slots().filter(had_no_node).count();
+        blocked_slots.min(slots_without_node) as u64
     }
 
     /// Returns whether an update replaced the task. Replacing one that exited, was evicted or lost its node is a
@@ -432,6 +435,8 @@ impl<'a> TransitionCheck<'a> {
         ran && task.spec != next.spec && is_taken && self.has_stable_node(task)
     }
 
+    /// Returns whether the update that began at `started` is still working on the slot with these tasks. It does so
+    /// until `delay` after the slot's first new task has run.
     fn is_in_progress(&self, tasks: &[&Arc<Task>], started: Timestamp, delay: std::time::Duration) -> bool {
         let created = tasks.iter().filter(|candidate| {
             candidate.meta.created_at >= started && candidate.spec_version == self.service.spec_version
@@ -508,6 +513,7 @@ impl<'a> TransitionCheck<'a> {
         }
         let spec = &self.service.spec;
         let has_host_ports = !self.task.host_ports.is_empty();
+        // The spread is checked only if no limit, scarce resource, node change or failure can have overridden it.
         let is_plain = matches!(spec.mode, ServiceMode::Replicated { .. })
             && !has_host_ports
             && spec.task.resources.generic.is_empty()

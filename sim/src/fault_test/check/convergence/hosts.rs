@@ -36,64 +36,27 @@ impl Swarm<'_> {
                 tasks.entry(node).or_default().insert(task.id);
             }
         }
-        self.hosts.iter().find_map(|host| {
-            let kernel = &host.kernel;
-            let running: BTreeSet<TaskId> = kernel.running().collect();
-            let wanted = tasks.remove(&host.node).unwrap_or_default();
-            if running != wanted {
-                return Some(format!("{:?} runs {running:?}, expected {wanted:?}", host.id));
-            }
-            if let Some(stray) = kernel
-                .containers
-                .keys()
-                .find(|task| !self.committed().tasks.contains_key(task))
+        for host in self.hosts {
+            let expected_tasks = tasks.remove(&host.node).unwrap_or_default();
+            if let Some(problem) = self
+                .check_containers(host, &expected_tasks)
+                .or_else(|| self.check_attachments(host))
             {
-                return Some(format!("{:?} has a container of deleted task {stray}", host.id));
-            }
-            if let Some(problem) = self.check_secrets(host) {
                 return Some(problem);
             }
-            if let Some(stray) = kernel.endpoints.keys().find(|task| !running.contains(task)) {
-                return Some(format!(
-                    "{:?} has an endpoint of task {stray}, which does not run",
-                    host.id
-                ));
-            }
-            let attachments = self
-                .committed()
-                .nodes
-                .get(&host.node)
-                .map(|node| node.attachments.clone())
-                .unwrap_or_default();
-            let known: BTreeMap<_, _> = attachments
+            let networks = self.expected_networks(host, &expected_tasks);
+            let discovery = names
                 .iter()
-                .map(|(id, attachment)| (*id, attachment.spec.clone()))
+                .filter(|((network, _), _)| networks.contains(network))
+                .map(|(key, service)| (*key, Arc::clone(service)))
                 .collect();
-            if known != kernel.attachments
-                || attachments
-                    .values()
-                    .any(|attachment| attachment.allocation == AttachmentAllocation::Pending)
-            {
-                return Some(format!(
-                    "{:?} has attachments {:?}, but the store has {attachments:?}",
-                    host.id, kernel.attachments
-                ));
-            }
-            let mut networks = self.networks_of(&running);
-            networks.extend(
-                attachments
-                    .values()
-                    .filter(|attachment| attachment.address().is_some())
-                    .map(|attachment| attachment.spec.network),
-            );
-            let names = names.iter().filter(|((network, _), _)| networks.contains(network));
-            let names = names.map(|(key, service)| (*key, Arc::clone(service))).collect();
-            let attachments = self.expected_attachments(&networks);
+            let kernel = &host.kernel;
             let services = ServiceSet {
+                // `check_routes` checks these.
                 routes: kernel.services.as_ref().and_then(|set| set.routes.clone()),
                 published: published.clone(),
-                discovery: names,
-                standalone_names: attachments,
+                discovery,
+                standalone_names: self.expected_attachments(&networks),
             };
             if kernel.services.as_deref() != Some(&services) {
                 return Some(format!(
@@ -101,9 +64,69 @@ impl Swarm<'_> {
                     host.id, kernel.services
                 ));
             }
-            self.check_routes(host)
+            if let Some(problem) = self
+                .check_routes(host)
                 .or_else(|| self.check_networks(host, &peers, &networks))
-        })
+            {
+                return Some(problem);
+            }
+        }
+        None
+    }
+
+    /// Checks that a host runs exactly the expected tasks, and has no leftover container, secret or endpoint.
+    fn check_containers(&self, host: &SimHost, expected: &BTreeSet<TaskId>) -> Option<String> {
+        let kernel = &host.kernel;
+        let running: BTreeSet<TaskId> = kernel.running().collect();
+        if running != *expected {
+            return Some(format!("{:?} runs {running:?}, expected {expected:?}", host.id));
+        }
+        let stored_tasks = &self.committed().tasks;
+        if let Some(stray) = kernel.containers.keys().find(|task| !stored_tasks.contains_key(task)) {
+            return Some(format!("{:?} has a container of deleted task {stray}", host.id));
+        }
+        if let Some(problem) = self.check_secrets(host) {
+            return Some(problem);
+        }
+        let stray = kernel.endpoints.keys().find(|task| !running.contains(task))?;
+        Some(format!(
+            "{:?} has an endpoint of task {stray}, which does not run",
+            host.id
+        ))
+    }
+
+    /// Checks that the store has exactly the network attachments that a host's standalone containers request, and that
+    /// none of them is pending.
+    fn check_attachments(&self, host: &SimHost) -> Option<String> {
+        let node = self.committed().nodes.get(&host.node);
+        let stored = node.map(|node| node.attachments.clone()).unwrap_or_default();
+        let stored_specs: BTreeMap<_, _> = stored
+            .iter()
+            .map(|(id, attachment)| (*id, attachment.spec.clone()))
+            .collect();
+        let has_pending = stored
+            .values()
+            .any(|attachment| attachment.allocation == AttachmentAllocation::Pending);
+        if stored_specs == host.kernel.attachments && !has_pending {
+            return None;
+        }
+        Some(format!(
+            "{:?} has attachments {:?}, but the store has {stored:?}",
+            host.id, host.kernel.attachments
+        ))
+    }
+
+    /// Returns the networks that a host needs for these tasks and for its standalone containers.
+    fn expected_networks(&self, host: &SimHost, tasks: &BTreeSet<TaskId>) -> BTreeSet<NetworkId> {
+        let mut networks = self.networks_of(tasks);
+        if let Some(node) = self.committed().nodes.get(&host.node) {
+            let allocated = node
+                .attachments
+                .values()
+                .filter(|attachment| attachment.address().is_some());
+            networks.extend(allocated.map(|attachment| attachment.spec.network));
+        }
+        networks
     }
 
     /// Checks that a host's proxy has exactly the running tasks of the routed services, each on the route's own port.
@@ -189,81 +212,68 @@ impl Swarm<'_> {
                 host.id
             ));
         }
-        host.kernel.networks.iter().find_map(|(id, existing)| {
-            let others = || {
+        for (id, network) in &host.kernel.networks {
+            let other_nodes = || {
                 peers
                     .on_network(*id)
                     .into_iter()
                     .flat_map(|on_network| on_network.iter())
                     .filter(|(node, _)| **node != host.node)
             };
-            let wrong = !others().eq(existing.peers.iter());
-            let wanted = || others().collect::<BTreeMap<_, _>>();
-            wrong.then(|| {
-                format!(
-                    "{:?} has peers {:?} on {id}, expected {:?}",
-                    host.id,
-                    existing.peers,
-                    wanted()
-                )
-            })
-        })
+            if !other_nodes().eq(network.peers.iter()) {
+                let expected: BTreeMap<_, _> = other_nodes().collect();
+                return Some(format!(
+                    "{:?} has peers {:?} on {id}, expected {expected:?}",
+                    host.id, network.peers
+                ));
+            }
+        }
+        None
     }
 
     /// Returns the expected service discovery records for each network.
     fn expected_names(&self) -> BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>> {
-        let on = |service: &Service, network: NetworkId| {
-            let stored = self.committed().networks.get(&network)?;
-            let is_it = |target: &str| target == network.to_string() || target == stored.spec.name;
-            let attachment = service
-                .spec
-                .task
-                .networks
-                .iter()
-                .find(|attachment| is_it(&attachment.target))?;
-            let task = |task: &Task| {
-                let held = task.attachments.iter().find(|held| held.network == network)?;
-                Some((
-                    task.id,
-                    NetworkTask {
-                        name: task.name(),
-                        hostname: task.compose_hostname(),
-                        compose_name: task.compose_name(),
-                        address: held.address.address,
-                        node: task.node?,
-                        listening: task.status.ports.listening,
-                    },
-                ))
-            };
-            let is_starting = |task: &Task| {
-                task.desired == TaskState::Running && task.status.effective_state() == TaskState::Starting
-            };
-            let vip = service.endpoint.virtual_ips.iter().find(|held| held.network == network);
-            Some(Arc::new(NetworkService {
-                name: service.spec.name.clone(),
-                aliases: attachment.aliases.clone(),
-                vip: vip.map(|held| held.address.address),
-                tasks: self
-                    .tasks_of(service.id)
-                    .filter(|task| runs(task))
-                    .filter_map(task)
-                    .collect(),
-                starting: self
-                    .tasks_of(service.id)
-                    .filter(|task| is_starting(task))
-                    .filter_map(task)
-                    .collect(),
-                resolves_to_tasks: service.spec.compose_container().is_some(),
-            }))
-        };
-        let services = self.committed().services.values();
-        let networks = &self.committed().networks;
-        let pairs = services.flat_map(|service| networks.keys().map(move |network| (service, *network)));
-        pairs
-            .filter_map(|(service, network)| Some(((network, service.id), on(service, network)?)))
-            .collect()
+        let mut records = BTreeMap::new();
+        for service in self.committed().services.values() {
+            for &network in self.committed().networks.keys() {
+                if let Some(record) = self.expected_record(service, network) {
+                    records.insert((network, service.id), Arc::new(record));
+                }
+            }
+        }
+        records
     }
 
+    /// Returns a service's expected discovery record on a network, or `None` if it is not attached to that network.
+    fn expected_record(&self, service: &Service, network: NetworkId) -> Option<NetworkService> {
+        let stored = self.committed().networks.get(&network)?;
+        let names_network = |target: &str| target == network.to_string() || target == stored.spec.name;
+        let attachments = &service.spec.task.networks;
+        let attachment = attachments
+            .iter()
+            .find(|attachment| names_network(&attachment.target))?;
+        let is_starting =
+            |task: &Task| task.desired == TaskState::Running && task.status.effective_state() == TaskState::Starting;
+        let vip = service.endpoint.virtual_ips.iter().find(|held| held.network == network);
+        Some(NetworkService {
+            name: service.spec.name.clone(),
+            aliases: attachment.aliases.clone(),
+            vip: vip.map(|held| held.address.address),
+            tasks: self
+                .tasks_of(service.id)
+                .filter(|task| runs(task))
+                .filter_map(|task| discovery_entry(task, network))
+                .collect(),
+            starting: self
+                .tasks_of(service.id)
+                .filter(|task| is_starting(task))
+                .filter_map(|task| discovery_entry(task, network))
+                .collect(),
+            resolves_to_tasks: service.spec.compose_container().is_some(),
+        })
+    }
+
+    /// Returns the expected DNS names of one node's standalone containers on a network.
     fn expected_attachments_of(&self, node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
         let on_it = node
             .attachments
@@ -292,85 +302,71 @@ impl Swarm<'_> {
             .collect()
     }
 
+    fn ingress_network(&self) -> Option<NetworkId> {
+        let mut networks = self.committed().networks.values();
+        networks.find(|network| network.spec.ingress).map(|network| network.id)
+    }
+
+    /// Returns the ports and backends of the services that publish a port on the routing mesh.
     fn expected_services(&self) -> BTreeMap<ServiceId, Arc<ServiceEndpoints>> {
-        let ingress = self
-            .committed()
-            .networks
-            .values()
-            .find(|network| network.spec.ingress)
-            .map(|network| network.id);
-        let published = |service: &Service| {
-            let ports = service
+        let ingress = self.ingress_network();
+        let mut published = BTreeMap::new();
+        for service in self.committed().services.values() {
+            let ports: Vec<_> = service
                 .endpoint
                 .ports
                 .iter()
-                .filter(|port| port.mode == PublishMode::Ingress);
-            let ports: Vec<_> = ports.filter(|port| port.published_port != 0).cloned().collect();
-            (!ports.is_empty()).then(|| {
-                let backend = |task: &Task| {
-                    let held = task.attachments.iter().find(|held| Some(held.network) == ingress)?;
-                    Some((
-                        task.id,
-                        ServiceBackend {
-                            address: held.address.address,
-                            node: task.node?,
-                            listening: task.status.ports.listening,
-                        },
-                    ))
-                };
-                let backends = self
-                    .tasks_of(service.id)
-                    .filter(|task| runs(task))
-                    .filter_map(backend)
-                    .collect();
-                (
-                    service.id,
-                    Arc::new(ServiceEndpoints {
-                        name: service.spec.name.clone(),
-                        ports,
-                        backends,
-                    }),
-                )
-            })
-        };
-        self.committed()
-            .services
-            .values()
-            .filter_map(|service| published(service))
-            .collect()
+                .filter(|port| port.mode == PublishMode::Ingress && port.published_port != 0)
+                .cloned()
+                .collect();
+            if ports.is_empty() {
+                continue;
+            }
+            let backends = self
+                .tasks_of(service.id)
+                .filter(|task| runs(task))
+                .filter_map(|task| backend_entry(task, ingress?))
+                .collect();
+            let endpoints = ServiceEndpoints {
+                name: service.spec.name.clone(),
+                ports,
+                backends,
+            };
+            published.insert(service.id, Arc::new(endpoints));
+        }
+        published
     }
 
+    /// Returns the addresses that each node should have on each network.
     fn expected_peers(&self) -> PeerTable {
         let is_encrypted = |network: &Network| network.spec.driver_options.contains_key("encrypted");
         let mut peers: BTreeMap<(NetworkId, NodeId), PeerEndpoints> = BTreeMap::new();
-        let ingress = self
-            .committed()
-            .networks
-            .values()
-            .find(|network| network.spec.ingress)
-            .map(|network| network.id);
+        let ingress = self.ingress_network();
         for host in self.hosts {
             let Some(node) = self.committed().nodes.get(&host.node) else {
                 continue;
             };
-            let own = ingress.zip(node.ingress_address.map(|address| address.address));
-            let tasks = self
-                .committed()
-                .tasks
-                .values()
-                .filter(|task| task.node == Some(host.node) && runs(task));
-            let held = tasks
+            let ingress_address = ingress.zip(node.ingress_address.map(|address| address.address));
+            let task_addresses = self
+                .tasks_on(host.node)
+                .filter(|task| runs(task))
                 .flat_map(|task| &task.attachments)
                 .map(|held| (held.network, held.address.address));
-            let attachments = node
+            let standalone_addresses = node
                 .attachment_addresses()
                 .map(|(network, held)| (network, held.address));
-            for (network, address) in own.into_iter().chain(held).chain(attachments) {
-                let own = own.filter(|(of, _)| *of == network).map(|(_, address)| address);
+            for (network, address) in ingress_address
+                .into_iter()
+                .chain(task_addresses)
+                .chain(standalone_addresses)
+            {
+                let node_address = ingress_address
+                    .filter(|(ingress, _)| *ingress == network)
+                    .map(|(_, address)| address);
                 let empty = || PeerEndpoints {
                     host: host.ip(),
                     addresses: Vec::new(),
-                    node_address: own,
+                    node_address,
                     tunnel_keys: Vec::new(),
                     keeps_tunnel: self
                         .committed()
@@ -395,4 +391,29 @@ impl Swarm<'_> {
             .collect::<BTreeMap<_, _>>()
             .into()
     }
+}
+
+/// Returns a task's entry in its service's discovery record, if it has a node and an address on the network.
+fn discovery_entry(task: &Task, network: NetworkId) -> Option<(TaskId, NetworkTask)> {
+    let attachment = task.attachments.iter().find(|held| held.network == network)?;
+    let entry = NetworkTask {
+        name: task.name(),
+        hostname: task.compose_hostname(),
+        compose_name: task.compose_name(),
+        address: attachment.address.address,
+        node: task.node?,
+        listening: task.status.ports.listening,
+    };
+    Some((task.id, entry))
+}
+
+/// Returns a task's entry in its service's backends, if it has a node and an address on the ingress network.
+fn backend_entry(task: &Task, ingress: NetworkId) -> Option<(TaskId, ServiceBackend)> {
+    let attachment = task.attachments.iter().find(|held| held.network == ingress)?;
+    let backend = ServiceBackend {
+        address: attachment.address.address,
+        node: task.node?,
+        listening: task.status.ports.listening,
+    };
+    Some((task.id, backend))
 }
