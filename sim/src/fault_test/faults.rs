@@ -74,7 +74,6 @@ pub(super) struct Faults {
 
 impl Faults {
     pub(super) fn new(rng: &mut SimRng, theme: Theme) -> Self {
-        let mut kinds = FAULTS.to_vec();
         if theme.leased {
             // Use few other faults, so that leases expire under a live leader or under the next one.
             let kinds = vec![
@@ -87,6 +86,7 @@ impl Faults {
                 pause_millis: FAULT_MILLIS.start * 3..FAULT_MILLIS.end * 3,
             };
         }
+        let mut kinds = FAULTS.to_vec();
         let uses_subset = rng.chance(500);
         if uses_subset {
             let always = kinds[rng.index(kinds.len())];
@@ -104,17 +104,17 @@ impl Faults {
         }
     }
 
+    /// Picks a random fault, with a probability that is proportional to its weight.
     fn next(&self, rng: &mut SimRng) -> Fault {
-        let mut left = rng.number(0..self.kinds.iter().map(|(_, weight)| weight).sum());
-        let is_it = |(_, weight): &&(Fault, u64)| {
-            let found = left < *weight;
-            left = left.saturating_sub(*weight);
-            found
-        };
-        self.kinds
-            .iter()
-            .find(is_it)
-            .map_or(Fault::HostCrashes, |(fault, _)| *fault)
+        let total_weight: u64 = self.kinds.iter().map(|(_, weight)| weight).sum();
+        let mut roll = rng.number(0..total_weight);
+        for &(fault, weight) in &self.kinds {
+            if roll < weight {
+                return fault;
+            }
+            roll -= weight;
+        }
+        Fault::HostCrashes
     }
 }
 
@@ -210,7 +210,10 @@ impl World<FaultTest> {
             fault @ (Fault::DaemonAway | Fault::AnnouncedRestart | Fault::HostShutdown) => {
                 let host = if self.rng.chance(250) { leader } else { any_host };
                 match fault {
-                    Fault::DaemonAway => self.stay_away(host, false),
+                    Fault::DaemonAway => {
+                        let loses_power = false;
+                        self.stay_away(host, loses_power);
+                    }
                     Fault::AnnouncedRestart => self.announce_restart(host),
                     _ => self.shut_down(host),
                 }
@@ -225,9 +228,12 @@ impl World<FaultTest> {
         target.address_changes = target.address_changes.wrapping_add(1);
         self.trace
             .record(self.queue.now(), "readdress", host.0 as u64, || format!("{host:?}"));
-        self.break_streams(host, true, true);
+        let agents_too = true;
+        let silently = true;
+        self.break_streams(host, agents_too, silently);
         if self.hosts[host.0].manager.is_some() {
-            self.kill_daemon(host, false);
+            let loses_power = false;
+            self.kill_daemon(host, loses_power);
             self.queue.schedule(Duration::from_millis(200), Event::Boot { host });
         }
     }
@@ -252,7 +258,8 @@ impl World<FaultTest> {
             self.feed_manager(host, Input::TransferLeadership);
             return self.queue.schedule(Duration::from_millis(200), Event::Restart { host });
         }
-        self.kill_daemon(host, false);
+        let loses_power = false;
+        self.kill_daemon(host, loses_power);
         let downtime = self.rng.millis(20..500);
         self.queue.schedule(downtime, Event::Boot { host });
     }
@@ -289,11 +296,14 @@ impl World<FaultTest> {
         let alone = HostSet::default().with(host);
         let others = HostSet::first(self.hosts.len()).without(alone);
         let duration = self.rng.millis(8_000..20_000);
-        for (from, to) in [(alone, others), (others, alone)] {
-            self.fault_rates.stats.partitions += 1;
-            let cut = self.network.cut(Cut { from, to });
-            self.queue.schedule(duration, Event::Heal { cut });
-        }
+        self.cut_one_way(alone, others, duration);
+        self.cut_one_way(others, alone, duration);
+    }
+
+    fn cut_one_way(&mut self, from: HostSet, to: HostSet, duration: Duration) {
+        self.fault_rates.stats.partitions += 1;
+        let cut = self.network.cut(Cut { from, to });
+        self.queue.schedule(duration, Event::Heal { cut });
     }
 
     /// Creates a temporary partition of a random shape.
@@ -330,12 +340,13 @@ impl World<FaultTest> {
         } else {
             self.rng.millis(3_000..9_000)
         };
-        for (from, to, passes) in [(one, other, 70..85), (other, one, 85..100)] {
-            if !passes.contains(&directions) {
-                self.fault_rates.stats.partitions += 1;
-                let cut = self.network.cut(Cut { from, to });
-                self.queue.schedule(duration, Event::Heal { cut });
+        match directions {
+            0..70 => {
+                self.cut_one_way(one, other, duration);
+                self.cut_one_way(other, one, duration);
             }
+            70..85 => self.cut_one_way(other, one, duration),
+            _ => self.cut_one_way(one, other, duration),
         }
     }
 
@@ -373,7 +384,8 @@ impl World<FaultTest> {
                 .as_ref()
                 .is_some_and(|agent| agent.is_shutting_down)
             {
-                self.kill_daemon(HostId(host), true);
+                let loses_power = true;
+                self.kill_daemon(HostId(host), loses_power);
             }
             self.boot(HostId(host));
         }

@@ -20,6 +20,7 @@ pub(super) enum Phase {
     /// The swarm has converged, and must stay that way.
     Steady {
         since: Timestamp,
+        /// The index of the last log entry that had changed something at `since`.
         index: u64,
         by: Timestamp,
     },
@@ -61,26 +62,28 @@ impl World<FaultTest> {
                     self.trace.record(now, "unsteady", 0, || problem);
                     self.scenario.phase = Phase::Settling { by };
                 } else if now >= since + STEADY {
-                    let last = self.scenario.checks.history.index();
-                    let grown = last - index;
-                    if grown > STEADY_ENTRIES && now <= by {
-                        // A rebalancing move may start late, once its destination has been ready long enough. Moves do
-                        // not continue forever.
-                        self.scenario.phase = Phase::Steady {
-                            since: now,
-                            index: last,
-                            by,
-                        };
-                        return;
-                    }
-                    self.scenario.phase = Phase::Settled;
-                    self.scenario.checks.finish();
-                    if grown > STEADY_ENTRIES {
-                        let found = format!("{grown} entries were written in the steady state");
-                        self.scenario.checks.violate("a steady swarm writes nothing", found);
-                    }
+                    self.end_steady_period(index, by);
                 }
             }
+        }
+    }
+
+    /// Ends the run, unless the log has grown too much since `start_index` and the deadline allows another period.
+    fn end_steady_period(&mut self, start_index: u64, by: Timestamp) {
+        let now = self.queue.now();
+        let index = self.scenario.checks.history.index();
+        let written = index - start_index;
+        if written > STEADY_ENTRIES && now <= by {
+            // A rebalancing move may start late, once its destination has been ready long enough. Moves do not continue
+            // forever.
+            self.scenario.phase = Phase::Steady { since: now, index, by };
+            return;
+        }
+        self.scenario.phase = Phase::Settled;
+        self.scenario.checks.finish();
+        if written > STEADY_ENTRIES {
+            let found = format!("{written} entries were written in the steady state");
+            self.scenario.checks.violate("a steady swarm writes nothing", found);
         }
     }
 

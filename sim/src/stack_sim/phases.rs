@@ -46,12 +46,10 @@ impl Runner {
     }
 
     fn label_nodes(&mut self, config: &StackSimConfig) -> Result<(), StackSimError> {
-        for (number, node) in config
-            .nodes
-            .iter()
-            .enumerate()
-            .filter(|(_, node)| !node.labels.is_empty())
-        {
+        for (number, node) in config.nodes.iter().enumerate() {
+            if node.labels.is_empty() {
+                continue;
+            }
             let id = self.world.hosts[number].node;
             self.send_request(&format!("node {}", node.description.hostname), |tables| {
                 let stored = tables.node(id)?;
@@ -123,10 +121,12 @@ impl Runner {
     }
 
     fn choose_random_hosts(&mut self, count: usize) -> Vec<HostId> {
-        let mut left: Vec<HostId> = self.world.hosts.iter().map(|host| host.id).collect();
-        let mut chosen: Vec<HostId> = (0..count.min(left.len()))
-            .map(|_| left.remove(self.rng.index(left.len())))
-            .collect();
+        let mut candidates: Vec<HostId> = self.world.hosts.iter().map(|host| host.id).collect();
+        let mut chosen = Vec::new();
+        while chosen.len() < count && !candidates.is_empty() {
+            let index = self.rng.index(candidates.len());
+            chosen.push(candidates.remove(index));
+        }
         chosen.sort();
         chosen
     }

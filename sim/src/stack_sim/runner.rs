@@ -94,12 +94,9 @@ impl Scenario for Observer {
 impl TaskCounts {
     fn record(&mut self, count: u64, at: Timestamp) {
         if count != self.now {
-            *self = Self {
-                now: count,
-                since: at,
-                fewest: self.fewest.min(count),
-                ..*self
-            };
+            self.now = count;
+            self.since = at;
+            self.fewest = self.fewest.min(count);
         }
     }
 }
@@ -176,7 +173,8 @@ impl Runner {
             return Err(StackSimError::InvariantViolated { invariant, found });
         }
         let containers_changed = std::mem::take(&mut observer.containers_changed);
-        if std::mem::take(&mut observer.tables_changed) || containers_changed {
+        let tables_changed = std::mem::take(&mut observer.tables_changed);
+        if tables_changed || containers_changed {
             self.last_change = self.world.now();
         }
         if containers_changed {
@@ -246,7 +244,6 @@ impl Runner {
     /// detected here; the longer settle time covers it.
     fn has_nothing_to_do(&self) -> bool {
         let tables = self.tables();
-        let is_lost = |node: Option<NodeId>| node.is_some_and(|node| self.lost.contains(&node));
         let is_down = |node: &NodeId| {
             tables
                 .node(*node)
@@ -256,16 +253,22 @@ impl Runner {
             let state = service.update_status.as_ref().map(|status| status.state);
             !matches!(state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
         };
-        let is_settled = |task: &Task| match task.status.state {
-            state if state.is_terminal() || is_lost(task.node) => true,
-            TaskState::Running => task.desired == TaskState::Running,
-            // A task that has no node, and an error that says why, cannot get any further.
-            state => state < TaskState::Assigned && !task.status.error.is_empty(),
-        };
         self.world.leader().is_some()
             && self.lost.iter().all(is_down)
             && tables.services().all(|service| is_updated(service))
-            && tables.tasks().all(|task| is_settled(task))
+            && tables.tasks().all(|task| self.is_settled(task))
+    }
+
+    fn is_settled(&self, task: &Task) -> bool {
+        let is_on_lost_node = task.node.is_some_and(|node| self.lost.contains(&node));
+        if task.status.state.is_terminal() || is_on_lost_node {
+            return true;
+        }
+        match task.status.state {
+            TaskState::Running => task.desired == TaskState::Running,
+            // A task that has no node, and an error that says why, cannot get any further.
+            state => state < TaskState::Assigned && !task.status.error.is_empty(),
+        }
     }
 
     /// Returns the time from the start of the phase to the last change.

@@ -1,4 +1,7 @@
-//! The proxies' split and the leader's judge, from the first request to the verdict.
+//! Statistical tests of canary releases, from the first request to the verdict.
+//!
+//! Each proxy splits its requests between two sides, the stable version and the canary, and reports the outcomes. The
+//! leader's [`Judge`] then decides whether to promote the canary or to roll it back.
 
 use std::time::Duration;
 
@@ -10,107 +13,162 @@ use crate::rng::SimRng;
 const RUNS: u64 = 1000;
 const REPORT_PERIOD: Duration = Duration::from_millis(250);
 
-/// Pairs are by [`Side`].
+/// One value for each version.
+#[derive(Debug, Clone, Copy)]
+struct BySide {
+    stable: u64,
+    canary: u64,
+}
+
+impl BySide {
+    fn of(self, side: Side) -> u64 {
+        match side {
+            Side::Stable => self.stable,
+            Side::Canary => self.canary,
+        }
+    }
+}
+
+const fn stable_vs_canary(stable: u64, canary: u64) -> BySide {
+    BySide { stable, canary }
+}
+
+const fn both_sides(value: u64) -> BySide {
+    stable_vs_canary(value, value)
+}
+
+/// The load on a service, and how its two versions behave under it.
 #[derive(Debug, Clone, Copy)]
 struct Traffic {
-    percent: u32,
-    per_second: u32,
+    canary_percent: u32,
+    requests_per_second: u32,
     proxies: usize,
-    /// Bursts per million requests.
-    bursts: [u64; 2],
+    /// How many of a million requests begin a burst of failures.
+    bursts_per_million: BySide,
+    /// The number of consecutive requests that a burst fails.
     burst_length: u32,
-    /// A request that stalls never ends.
+    /// How the requests of a burst fail.
     fault: RequestFault,
     /// A burst fails the next requests of both versions, as an outage of their database does.
     is_shared: bool,
-    millis: [u64; 2],
+    latency_millis: BySide,
 }
 
+/// Both versions behave alike, and fail one request in a thousand.
 const EQUAL: Traffic = Traffic {
-    percent: 10,
-    per_second: 200,
+    canary_percent: 10,
+    requests_per_second: 200,
     proxies: 1,
-    bursts: [1000; 2],
+    bursts_per_million: both_sides(1000),
     burst_length: 1,
     fault: RequestFault::Error,
     is_shared: false,
-    millis: [20; 2],
+    latency_millis: both_sides(20),
 };
 
-/// The requests and errors are the canary's.
+/// The verdict on one canary, and how many requests it had received and failed by then.
 struct Run {
     verdict: Verdict,
     requests: u64,
     errors: u64,
 }
 
+struct Proxy {
+    split: TrafficSplit,
+    next_report_at: Duration,
+}
+
 impl Traffic {
+    /// Returns this traffic, and variants with a larger canary share, more proxies and more load.
     fn setups(self) -> [Self; 4] {
         [
             self,
-            Self { percent: 20, ..self },
+            Self {
+                canary_percent: 20,
+                ..self
+            },
             Self { proxies: 3, ..self },
             Self {
-                per_second: 2000,
+                requests_per_second: 2000,
                 proxies: 3,
                 ..self
             },
         ]
     }
 
+    /// Sends requests until the judge has decided, for at most a simulated hour.
     fn run(self, seed: u64) -> Run {
         let mut rng = SimRng::new(seed);
-        let share = Share(self.percent * 100);
+        let basis_points = self.canary_percent * 100;
+        let share = Share(basis_points);
         let mut judge = Judge::new(share);
         let mut proxies: Vec<_> = (0..self.proxies)
-            .map(|_| (TrafficSplit::default(), rng.millis(0..250)))
+            .map(|_| Proxy {
+                split: TrafficSplit::default(),
+                next_report_at: rng.millis(0..250),
+            })
             .collect();
         let mut run = Run {
             verdict: Verdict::Wait,
             requests: 0,
             errors: 0,
         };
-        let mut errors_left = [0_u32; 2];
+        // The requests that each side's current burst has yet to fail. Shared bursts use only the stable side's count.
+        let mut stable_errors_left = 0_u32;
+        let mut canary_errors_left = 0_u32;
         let mut now = Duration::ZERO;
         while matches!(run.verdict, Verdict::Wait | Verdict::TooLittleTraffic) && now.as_secs() < 3600 {
-            now += Duration::from_secs(1) / self.per_second;
-            let (split, report_at) = &mut proxies[rng.index(self.proxies)];
-            let chosen = split.choose(share, rng.bits(), now);
+            now += Duration::from_secs(1) / self.requests_per_second;
+            let proxy = &mut proxies[rng.index(self.proxies)];
+            let chosen = proxy.split.choose(share, rng.bits(), now);
             let side = chosen.unwrap_or(Side::Stable);
-            let left = &mut errors_left[if self.is_shared { 0 } else { side as usize }];
-            if rng.bits() % 1_000_000 < self.bursts[side as usize] {
-                *left = self.burst_length;
-            }
-            // One request in 50 is 30 times as slow.
-            let millis = self.millis[side as usize] * if rng.bits().is_multiple_of(50) { 30 } else { 1 };
-            let outcome = if *left > 0 {
-                RequestOutcome::Failure(self.fault)
+            let errors_left = if self.is_shared || side == Side::Stable {
+                &mut stable_errors_left
             } else {
-                RequestOutcome::Success(Duration::from_millis(millis))
+                &mut canary_errors_left
             };
-            *left = left.saturating_sub(1);
+            let outcome = self.serve(side, errors_left, &mut rng);
             if side == Side::Canary {
                 run.requests += 1;
                 run.errors += u64::from(outcome == RequestOutcome::Failure(self.fault));
             }
-            if (chosen.is_some() && split.record(side, outcome, now)) || now >= *report_at {
-                *report_at = now + REPORT_PERIOD;
-                judge.add(&split.take_counts(), now);
+            // A request for which the split chose no side is not counted.
+            let must_report_now = match chosen {
+                Some(side) => proxy.split.record(side, outcome, now),
+                None => false,
+            };
+            if must_report_now || now >= proxy.next_report_at {
+                proxy.next_report_at = now + REPORT_PERIOD;
+                judge.add(&proxy.split.take_counts(), now);
                 run.verdict = judge.verdict(now);
             }
         }
         run
     }
+
+    /// Simulates one request to a side. `errors_left` counts the requests that the current burst has yet to fail.
+    fn serve(self, side: Side, errors_left: &mut u32, rng: &mut SimRng) -> RequestOutcome {
+        let begins_burst = rng.bits() % 1_000_000 < self.bursts_per_million.of(side);
+        let is_slow = rng.bits().is_multiple_of(50);
+        if begins_burst {
+            *errors_left = self.burst_length;
+        }
+        if *errors_left > 0 {
+            *errors_left -= 1;
+            return RequestOutcome::Failure(self.fault);
+        }
+        let slowdown = if is_slow { 30 } else { 1 };
+        RequestOutcome::Success(Duration::from_millis(self.latency_millis.of(side) * slowdown))
+    }
 }
 
 #[test]
 fn one_percent_more_errors_is_found_within_1500_requests() {
-    for traffic in (Traffic {
-        bursts: [1000, 11_000],
+    let base = Traffic {
+        bursts_per_million: stable_vs_canary(1000, 11_000),
         ..EQUAL
-    })
-    .setups()
-    {
+    };
+    for traffic in base.setups() {
         let needed = |run: Run| {
             if run.verdict == Verdict::RollBack("had more errors") {
                 run.requests
@@ -121,11 +179,10 @@ fn one_percent_more_errors_is_found_within_1500_requests() {
         let mut requests: Vec<u64> = (0..RUNS).map(|seed| needed(traffic.run(seed))).collect();
         requests.sort();
         let missed = requests.iter().filter(|count| **count == u64::MAX).count();
-        println!(
-            "{traffic:?}: median {}, 95% {}, missed {missed}",
-            requests[500], requests[950]
-        );
-        assert!(requests[950] <= 1500);
+        let median = requests[requests.len() / 2];
+        let percentile_95 = requests[requests.len() * 95 / 100];
+        println!("{traffic:?}: median {median}, 95% {percentile_95}, missed {missed}");
+        assert!(percentile_95 <= 1500);
     }
 }
 
@@ -138,7 +195,7 @@ fn equal_versions_are_promoted_even_with_errors_in_bursts() {
     let outages = Traffic {
         is_shared: true,
         burst_length: 100,
-        bursts: [300; 2],
+        bursts_per_million: both_sides(300),
         ..EQUAL
     };
     for traffic in [EQUAL, in_bursts, outages].into_iter().flat_map(Traffic::setups) {
@@ -154,7 +211,7 @@ fn equal_versions_are_promoted_even_with_errors_in_bursts() {
 #[test]
 fn equal_versions_are_promoted_under_heavy_load() {
     let traffic = Traffic {
-        per_second: 20_000,
+        requests_per_second: 20_000,
         ..EQUAL
     };
     let alarms = (0..100)
@@ -166,15 +223,16 @@ fn equal_versions_are_promoted_under_heavy_load() {
 #[test]
 fn a_version_that_always_fails_gets_at_most_20_requests() {
     let broken = Traffic {
-        bursts: [1000, 1_000_000],
+        bursts_per_million: stable_vs_canary(1000, 1_000_000),
         ..EQUAL
     };
-    for traffic in broken.setups().into_iter().chain([Traffic {
-        percent: 50,
+    let under_heavy_load = Traffic {
+        canary_percent: 50,
         proxies: 20,
-        per_second: 50_000,
+        requests_per_second: 50_000,
         ..broken
-    }]) {
+    };
+    for traffic in broken.setups().into_iter().chain([under_heavy_load]) {
         for run in (0..100).map(|seed| traffic.run(seed)) {
             assert!(
                 matches!(run.verdict, Verdict::RollBack(_)) && run.errors <= 20,
@@ -187,12 +245,11 @@ fn a_version_that_always_fails_gets_at_most_20_requests() {
 
 #[test]
 fn a_version_that_mostly_fails_is_not_taken_for_one_burst() {
-    for traffic in (Traffic {
-        bursts: [1000, 700_000],
+    let base = Traffic {
+        bursts_per_million: stable_vs_canary(1000, 700_000),
         ..EQUAL
-    })
-    .setups()
-    {
+    };
+    for traffic in base.setups() {
         for run in (0..100).map(|seed| traffic.run(seed)) {
             assert!(
                 matches!(run.verdict, Verdict::RollBack(_)) && run.requests <= 500,
@@ -205,29 +262,58 @@ fn a_version_that_mostly_fails_is_not_taken_for_one_burst() {
 
 #[test]
 fn a_version_with_more_4xx_responses_or_hung_requests_is_rolled_back() {
-    for (fault, bursts, reason) in [
-        (RequestFault::ClientError, [10_000, 1_000_000], "refused every request"),
-        (RequestFault::ClientError, [10_000, 200_000], "had more 4xx responses"),
-        (RequestFault::ClientError, [100_000, 600_000], "had more 4xx responses"),
-        (RequestFault::Stall, [1000, 1_000_000], "left every request hanging"),
-        (RequestFault::Stall, [1000, 300_000], "left more requests hanging"),
-    ] {
-        for traffic in (Traffic { fault, bursts, ..EQUAL }).setups() {
-            (0..20).for_each(|seed| assert_eq!(traffic.run(seed).verdict, Verdict::RollBack(reason), "{traffic:?}"));
+    let cases = [
+        (
+            RequestFault::ClientError,
+            stable_vs_canary(10_000, 1_000_000),
+            "refused every request",
+        ),
+        (
+            RequestFault::ClientError,
+            stable_vs_canary(10_000, 200_000),
+            "had more 4xx responses",
+        ),
+        (
+            RequestFault::ClientError,
+            stable_vs_canary(100_000, 600_000),
+            "had more 4xx responses",
+        ),
+        (
+            RequestFault::Stall,
+            stable_vs_canary(1000, 1_000_000),
+            "left every request hanging",
+        ),
+        (
+            RequestFault::Stall,
+            stable_vs_canary(1000, 300_000),
+            "left more requests hanging",
+        ),
+    ];
+    for (fault, bursts_per_million, reason) in cases {
+        let base = Traffic {
+            fault,
+            bursts_per_million,
+            ..EQUAL
+        };
+        for traffic in base.setups() {
+            for seed in 0..20 {
+                assert_eq!(traffic.run(seed).verdict, Verdict::RollBack(reason), "{traffic:?}");
+            }
         }
     }
 }
 
 #[test]
 fn crawlers_long_polls_and_a_few_stale_pages_do_not_fail_a_version() {
-    for (fault, bursts) in [
-        (RequestFault::ClientError, [200_000; 2]),
-        (RequestFault::ClientError, [0, 5000]),
-        (RequestFault::Stall, [50_000; 2]),
-    ] {
+    let cases = [
+        (RequestFault::ClientError, both_sides(200_000)),
+        (RequestFault::ClientError, stable_vs_canary(0, 5000)),
+        (RequestFault::Stall, both_sides(50_000)),
+    ];
+    for (fault, bursts_per_million) in cases {
         let traffic = Traffic {
             fault,
-            bursts,
+            bursts_per_million,
             proxies: 3,
             ..EQUAL
         };
@@ -240,36 +326,36 @@ fn crawlers_long_polls_and_a_few_stale_pages_do_not_fail_a_version() {
 
 #[test]
 fn only_a_difference_in_latency_that_matters_is_rolled_back() {
-    for (millis, expected) in [
-        ([20, 80], Verdict::RollBack("was slower")),
-        ([20, 22], Verdict::Promote),
-        ([1, 2], Verdict::Promote),
-    ] {
-        for traffic in (Traffic {
-            millis,
-            bursts: [0; 2],
+    let cases = [
+        (stable_vs_canary(20, 80), Verdict::RollBack("was slower")),
+        (stable_vs_canary(20, 22), Verdict::Promote),
+        (stable_vs_canary(1, 2), Verdict::Promote),
+    ];
+    for (latency_millis, expected) in cases {
+        let base = Traffic {
+            latency_millis,
+            bursts_per_million: both_sides(0),
             ..EQUAL
-        })
-        .setups()
-        {
-            (0..20).for_each(|seed| assert_eq!(traffic.run(seed).verdict, expected, "{traffic:?}"));
+        };
+        for traffic in base.setups() {
+            for seed in 0..20 {
+                assert_eq!(traffic.run(seed).verdict, expected, "{traffic:?}");
+            }
         }
     }
 }
 
 #[test]
 fn there_is_no_verdict_without_enough_successes() {
-    assert_eq!(
-        Traffic { per_second: 1, ..EQUAL }.run(1).verdict,
-        Verdict::TooLittleTraffic
-    );
-    assert_eq!(
-        Traffic {
-            bursts: [1_000_000; 2],
-            ..EQUAL
-        }
-        .run(1)
-        .verdict,
-        Verdict::TooLittleTraffic
-    );
+    let seed = 1;
+    let sparse = Traffic {
+        requests_per_second: 1,
+        ..EQUAL
+    };
+    assert_eq!(sparse.run(seed).verdict, Verdict::TooLittleTraffic);
+    let both_broken = Traffic {
+        bursts_per_million: both_sides(1_000_000),
+        ..EQUAL
+    };
+    assert_eq!(both_broken.run(seed).verdict, Verdict::TooLittleTraffic);
 }

@@ -86,7 +86,8 @@ impl<S: Scenario> World<S> {
         true
     }
 
-    /// Handles the exit of a container's process.
+    /// Handles the exit of a container's process. `start` identifies the start that created the process, so that a late
+    /// event cannot end a newer one.
     pub(crate) fn on_container_exit(&mut self, host: HostId, task: TaskId, start: u64, code: i32) {
         let host_state = &mut self.hosts[host.0];
         let now = host_state.clock(self.queue.now());
@@ -185,11 +186,11 @@ impl<S: Scenario> World<S> {
 
     /// Schedules the exit of a job's container, usually with success.
     fn schedule_job_exit(&mut self, host: HostId, task: TaskId) {
-        let container = self.hosts[host.0].kernel.containers.get(&task);
-        if let Some(start) = container
-            .filter(|container| container.is_job && container.is_running())
-            .map(|container| container.start)
+        if let Some(container) = self.hosts[host.0].kernel.containers.get(&task)
+            && container.is_job
+            && container.is_running()
         {
+            let start = container.start;
             let after = self.rng.millis(self.latencies.job_millis.clone());
             let code = i32::from(self.rng.chance(self.latencies.job_failures));
             self.queue.schedule(

@@ -130,10 +130,10 @@ impl<S: Scenario> World<S> {
         let mut inputs = std::mem::take(&mut process.inbox);
         let count = inputs.len() as u64;
         if self.trace.prints() {
-            for input in inputs
-                .iter()
-                .filter(|input| !matches!(input, Input::Tick | Input::WallClock { .. } | Input::RaftMessage { .. }))
-            {
+            for input in &inputs {
+                if matches!(input, Input::Tick | Input::WallClock { .. } | Input::RaftMessage { .. }) {
+                    continue;
+                }
                 self.trace.record(self.queue.now(), "input", count, || {
                     format!("{host:?} {}", crate::text::input(input))
                 });
@@ -216,7 +216,8 @@ impl<S: Scenario> World<S> {
         if process.was_member && !process.is_manager() {
             return self.on_demoted(host);
         }
-        if std::mem::take(&mut process.swarm_info_changed) {
+        if process.swarm_info_changed {
+            process.swarm_info_changed = false;
             self.send_swarm_info(host);
         }
         self.schedule_wake(host);
@@ -336,12 +337,8 @@ impl<S: Scenario> World<S> {
     /// Returns the host that a manager reaches at its known address for a member. A member whose address has changed is
     /// found eventually, which simulates LAN discovery.
     fn dial(&mut self, host: HostId, raft_id: u64) -> Option<HostId> {
-        let member = *self.hosts[host.0]
-            .manager
-            .as_ref()?
-            .address_book
-            .others()
-            .get(&raft_id)?;
+        let process = self.hosts[host.0].manager.as_ref()?;
+        let member = *process.address_book.others().get(&raft_id)?;
         let to = host_at(&member.address)?;
         if self.hosts[to.0].address_changes == 0 || self.hosts[to.0].address() == member.address {
             return Some(to);

@@ -86,13 +86,19 @@ impl<S: Scenario> World<S> {
 
     /// Returns the source's end of a target's transfer, if the two are connected.
     fn source_end(&self, target: HostId, id: MoveId) -> Option<&Transfer> {
-        let source = self.hosts[target.0].agent.as_ref()?.transfers.get(&id)?.source?;
+        let target_end = self.transfer_on(target, id)?;
+        let source = target_end.source?;
         if !self.network.connects(target, source) {
             return None;
         }
-        self.hosts[source.0].agent.as_ref()?.transfers.get(&id)
+        self.transfer_on(source, id)
     }
 
+    fn transfer_on(&self, host: HostId, id: MoveId) -> Option<&Transfer> {
+        self.hosts[host.0].agent.as_ref()?.transfers.get(&id)
+    }
+
+    /// Opens a host's end of a transfer. `source` is the host that a target reads from, and `None` on the source.
     fn open_transfer(&mut self, host: HostId, assignment: &MoveAssignment, source: Option<HostId>) {
         if let Some(agent) = &mut self.hosts[host.0].agent {
             let transfer = Transfer {

@@ -24,7 +24,7 @@ pub(crate) use workload::{exits_soon, is_driver_backed, listen_delay};
 /// The label that records which operation last wrote an object.
 pub(crate) const OPERATION: &str = "operation";
 
-/// The first client also modifies nodes.
+/// The number of the operator, the only client that also modifies nodes.
 const OPERATOR: usize = 0;
 
 #[derive(Debug)]
@@ -40,7 +40,9 @@ pub(crate) struct Client {
     services: Vec<String>,
     /// The secrets and configs that it knows to exist.
     secrets: Vec<SecretOrConfigRef>,
+    /// Counts the service creations that it has begun, to number their names.
     names: u64,
+    /// The number of its latest operation.
     operations: u64,
     nodes: Nodes,
     theme: Theme,
@@ -195,47 +197,7 @@ impl Client {
         if self.work.is_none() && !self.stopped {
             self.operations += 1;
             let intent = self.random_intent();
-            let step = match &intent {
-                Intent::Create { spec, .. } => {
-                    let mut spec = spec.clone();
-                    spec.labels.insert(OPERATION.to_owned(), self.operations.to_string());
-                    Step::Write(Box::new(ControlRequest::CreateService { spec }))
-                }
-                Intent::Remove { name } => Step::Write(Box::new(ControlRequest::RemoveService {
-                    reference: name.clone(),
-                })),
-                Intent::Network { name, remove: true } => Step::Write(Box::new(ControlRequest::RemoveNetwork {
-                    reference: name.clone(),
-                })),
-                Intent::Network { name, remove: false } => {
-                    let mut spec = NetworkSpec {
-                        name: name.clone(),
-                        attachable: true,
-                        ..NetworkSpec::default()
-                    };
-                    if self.operations.is_multiple_of(2) {
-                        spec.driver_options.insert("encrypted".to_owned(), String::new());
-                    }
-                    Step::Write(Box::new(ControlRequest::CreateNetwork { spec: Box::new(spec) }))
-                }
-                Intent::SecretOrConfig {
-                    kind,
-                    name,
-                    remove: true,
-                } => Step::Write(Box::new(ControlRequest::RemoveSecretOrConfig {
-                    kind: *kind,
-                    reference: name.clone(),
-                })),
-                Intent::SecretOrConfig {
-                    kind,
-                    name,
-                    remove: false,
-                } => {
-                    let spec = Box::new(workload::secret_or_config_spec(*kind, name.clone()));
-                    Step::Write(Box::new(ControlRequest::CreateSecretOrConfig { kind: *kind, spec }))
-                }
-                Intent::Change { .. } | Intent::Node { .. } => Step::Read,
-            };
+            let step = intent.first_step(self.operations);
             let first_attempt = self.attempt + 1;
             self.work = Some(Work {
                 operation: self.operations,
@@ -321,9 +283,9 @@ impl Client {
         match reply {
             ControlReply::Service(view) => {
                 let service = view.service;
-                self.read(service.id, service.meta.version, service.spec)
+                self.on_service_read(service.id, service.meta.version, service.spec)
             }
-            ControlReply::Node(view) => self.read_node(view.node.id, view.node.meta.version, view.node.spec),
+            ControlReply::Node(view) => self.on_node_read(view.node.id, view.node.meta.version, view.node.spec),
             ControlReply::SecretOrConfigCreated { id } => {
                 self.record_secret_or_config(id);
                 self.finish()
@@ -369,7 +331,7 @@ impl Client {
     }
 
     /// Prepares the write that follows from reading a service.
-    fn read(&mut self, service: ServiceId, version: Version, mut spec: ServiceSpec) -> Next {
+    fn on_service_read(&mut self, service: ServiceId, version: Version, mut spec: ServiceSpec) -> Next {
         let Some(work) = &mut self.work else {
             return Next::Finished;
         };
@@ -382,6 +344,7 @@ impl Client {
         } else {
             Rollback::No
         };
+        // A rollback leaves no label that shows whether it took effect, so a doubtful one is not repeated.
         if done || (work.doubtful && rollback == Rollback::Previous) {
             return self.finish();
         }
@@ -398,7 +361,8 @@ impl Client {
         Next::Now
     }
 
-    fn read_node(&mut self, node: NodeId, version: Version, mut spec: NodeSpec) -> Next {
+    /// Prepares the write that follows from reading a node.
+    fn on_node_read(&mut self, node: NodeId, version: Version, mut spec: NodeSpec) -> Next {
         let Some(work) = &mut self.work else {
             return Next::Finished;
         };
@@ -460,7 +424,9 @@ impl Client {
         if self.number == OPERATOR && !self.nodes.all.is_empty() && self.rng.chance(400) {
             return self.random_node_change();
         }
-        if self.rng.chance(if self.operations < 3 { 700 } else { 60 }) {
+        // The first operations mostly create networks, so that services can attach to them.
+        let network_per_mille = if self.operations < 3 { 700 } else { 60 };
+        if self.rng.chance(network_per_mille) {
             let remove = self.operations > 3 && self.rng.chance(400);
             return Intent::Network {
                 name: workload::network(&mut self.rng),
@@ -475,40 +441,23 @@ impl Client {
                 remove: self.rng.chance(300),
             };
         }
-        let held = self.rng.one_of(&self.services).cloned();
-        match (held, self.rng.number(0..100)) {
-            (None, _) => self.random_creation(),
-            (Some(_), 0..25) if has_room => self.random_creation(),
-            (Some(name), 25..33) => Intent::Remove { name },
-            (Some(name), 33..38) => Intent::Change {
-                name,
-                change: Change::Rollback,
-            },
-            (Some(name), 38..62) => Intent::Change {
-                name,
-                change: Change::Scale(workload::replicas(&mut self.rng)),
-            },
-            (Some(name), 62..65) => Intent::Change {
-                name,
-                change: Change::Force,
-            },
-            (Some(name), 65..69) => Intent::Change {
-                name,
-                change: Change::Ports,
-            },
-            (Some(name), 69..76) => {
-                let network = self.rng.chance(700).then(|| workload::network(&mut self.rng));
-                Intent::Change {
-                    name,
-                    change: Change::Network(network),
-                }
-            }
-            (Some(name), 76..84) if !self.secrets.is_empty() => self.random_reference_change(name),
-            (Some(name), _) => Intent::Change {
-                name,
-                change: Change::Image(self.rng.number(0..8)),
-            },
-        }
+        let service = self.rng.one_of(&self.services).cloned();
+        let roll = self.rng.number(0..100);
+        let Some(name) = service else {
+            return self.random_creation();
+        };
+        let change = match roll {
+            0..25 if has_room => return self.random_creation(),
+            25..33 => return Intent::Remove { name },
+            33..38 => Change::Rollback,
+            38..62 => Change::Scale(workload::replicas(&mut self.rng)),
+            62..65 => Change::Force,
+            65..69 => Change::Ports,
+            69..76 => Change::Network(self.rng.chance(700).then(|| workload::network(&mut self.rng))),
+            76..84 if !self.secrets.is_empty() => return self.random_reference_change(name),
+            _ => Change::Image(self.rng.number(0..8)),
+        };
+        Intent::Change { name, change }
     }
 
     fn random_creation(&mut self) -> Intent {
@@ -553,15 +502,12 @@ impl Client {
         let (node, change) = match (any, unavailable, self.rng.number(0..100)) {
             (_, Some(node), 0..35) => (node, NodeChange::Availability(Availability::Active)),
             (Some(node), _, 0..60) if may_take_out => {
-                let pause = self.rng.chance(200);
-                (
-                    node,
-                    NodeChange::Availability(if pause {
-                        Availability::Pause
-                    } else {
-                        Availability::Drain
-                    }),
-                )
+                let availability = if self.rng.chance(200) {
+                    Availability::Pause
+                } else {
+                    Availability::Drain
+                };
+                (node, NodeChange::Availability(availability))
             }
             (Some(node), _, 60..80) if self.nodes.changes_roles => {
                 let role = if self.rng.chance(400) {
@@ -580,6 +526,54 @@ impl Client {
             (None, _, _) => return self.random_creation(),
         };
         Intent::Node { node, change }
+    }
+}
+
+impl Intent {
+    /// Returns the first step of the operation with this number. Only a change has to read the object first.
+    fn first_step(&self, operation: u64) -> Step {
+        let request = match self {
+            Self::Create { spec, .. } => {
+                let mut spec = spec.clone();
+                spec.labels.insert(OPERATION.to_owned(), operation.to_string());
+                ControlRequest::CreateService { spec }
+            }
+            Self::Remove { name } => ControlRequest::RemoveService {
+                reference: name.clone(),
+            },
+            Self::Network { name, remove: true } => ControlRequest::RemoveNetwork {
+                reference: name.clone(),
+            },
+            Self::Network { name, remove: false } => {
+                let mut spec = NetworkSpec {
+                    name: name.clone(),
+                    attachable: true,
+                    ..NetworkSpec::default()
+                };
+                if operation.is_multiple_of(2) {
+                    spec.driver_options.insert("encrypted".to_owned(), String::new());
+                }
+                ControlRequest::CreateNetwork { spec: Box::new(spec) }
+            }
+            Self::SecretOrConfig {
+                kind,
+                name,
+                remove: true,
+            } => ControlRequest::RemoveSecretOrConfig {
+                kind: *kind,
+                reference: name.clone(),
+            },
+            Self::SecretOrConfig {
+                kind,
+                name,
+                remove: false,
+            } => {
+                let spec = Box::new(workload::secret_or_config_spec(*kind, name.clone()));
+                ControlRequest::CreateSecretOrConfig { kind: *kind, spec }
+            }
+            Self::Change { .. } | Self::Node { .. } => return Step::Read,
+        };
+        Step::Write(Box::new(request))
     }
 }
 

@@ -32,20 +32,22 @@ pub(super) fn set_image(task: &mut TaskSpec, version: u64) {
         format!("@sha256:{version:064x}")
     };
     task.container.image = format!("{name}:{version}{pin}");
-    let check = || HealthCheck {
-        test: vec!["CMD".to_owned(), "/healthy".to_owned()],
-        ..HealthCheck::default()
-    };
-    task.container.health_check = version.is_multiple_of(3).then(check);
-    if version % 3 == 2 {
-        task.container.health_check = Some(HealthCheck {
+    task.container.health_check = match version % 3 {
+        0 => Some(HealthCheck {
+            test: vec!["CMD".to_owned(), "/healthy".to_owned()],
+            ..HealthCheck::default()
+        }),
+        // A start period without a command: see `listen_delay`.
+        2 => Some(HealthCheck {
             start_period: SLOW_START / 2,
             ..HealthCheck::default()
-        });
-    }
+        }),
+        _ => None,
+    };
 }
 
-/// One routed task in four is too slow for an update, in the versions that have a start period.
+/// Returns how long after its start a task listens on its route's port. In the image versions that have a start period,
+/// one routed task in four takes longer than that period, which is too slow for an update.
 pub(crate) fn listen_delay(task: &Task) -> Duration {
     let has_period = task
         .spec
@@ -135,23 +137,31 @@ pub(super) fn reference(kind: SecretOrConfigKind, id: SecretOrConfigId, name: St
     }
 }
 
-/// Returns a random service spec for a client.
-pub(super) fn service(rng: &mut SimRng, name: String, client: usize, theme: Theme) -> ServiceSpec {
-    let mode = match rng.number(0..100) {
-        _ if theme.leased && rng.chance(500) => ServiceMode::Replicated { replicas: 1 },
+fn service_mode(rng: &mut SimRng, theme: Theme) -> ServiceMode {
+    let roll = rng.number(0..100);
+    // `service` makes every service with one replica an at-most-one service, which needs a lease.
+    if theme.leased && rng.chance(500) {
+        return ServiceMode::Replicated { replicas: 1 };
+    }
+    match roll {
         0..16 => job(rng),
         16..30 => ServiceMode::Global,
         30..42 => ServiceMode::Replicated { replicas: 1 },
         _ => ServiceMode::Replicated {
             replicas: replicas(rng),
         },
-    };
+    }
+}
+
+/// Returns a random service spec for a client.
+pub(super) fn service(rng: &mut SimRng, name: String, client: usize, theme: Theme) -> ServiceSpec {
+    let mode = service_mode(rng, theme);
     let is_at_most_one = mode == ServiceMode::Replicated { replicas: 1 };
     // In crowded runs, scarce resources are requested more often.
     let scarce_per_mille = if theme.crowded { 250 } else { 100 };
-    let kind = rng.number(0..100);
-    let on_host_network = kind < 8;
-    let ports = match kind {
+    let networking_roll = rng.number(0..100);
+    let on_host_network = networking_roll < 8;
+    let ports = match networking_roll {
         8..40 => vec![port(rng, PublishMode::Ingress, client)],
         40..52 => vec![port(rng, PublishMode::Host, client)],
         _ => Vec::new(),
@@ -208,10 +218,12 @@ pub(super) fn service(rng: &mut SimRng, name: String, client: usize, theme: Them
     if is_flaky {
         task.container.image = FLAKY.to_owned();
     }
-    let mut labels = match (mode.is_job(), is_at_most_one) {
-        (true, _) => schedule(rng),
-        (_, true) => [(AT_MOST_ONE.to_owned(), "true".to_owned())].into(),
-        _ => labels(rng, &mode),
+    let mut labels = if mode.is_job() {
+        schedule(rng)
+    } else if is_at_most_one {
+        [(AT_MOST_ONE.to_owned(), "true".to_owned())].into()
+    } else {
+        labels(rng, &mode)
     };
     if !mode.is_job() && !on_host_network && rng.chance(200) {
         labels.insert(ROUTE.to_owned(), format!("http://{name}:80"));
@@ -233,7 +245,8 @@ pub(super) fn service(rng: &mut SimRng, name: String, client: usize, theme: Them
 
 /// Publishes a dynamic port if there is none, and otherwise removes all ports.
 pub(super) fn toggle_ports(ports: &mut Vec<PortConfig>) {
-    if !std::mem::take(ports).is_empty() {
+    if !ports.is_empty() {
+        ports.clear();
         return;
     }
     let protocol = PortProtocol::Tcp;
@@ -350,6 +363,7 @@ fn constraints(rng: &mut SimRng, in_rack: bool) -> Vec<String> {
     vec![constraint.to_owned()]
 }
 
+/// Returns a random update configuration. If capacity is `tight`, its order is always stop-first.
 fn update(rng: &mut SimRng, tight: bool) -> UpdateConfig {
     let failure_action = match rng.number(0..10) {
         0..5 => FailureAction::Pause,
