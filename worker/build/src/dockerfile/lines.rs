@@ -52,11 +52,13 @@ impl Heredoc {
 
 /// Appends here-documents to an instruction or a command as they were written.
 pub(crate) fn with_heredocs(text: &str, heredocs: &[Heredoc]) -> String {
-    heredocs
-        .iter()
-        .fold(text.to_owned(), |text, Heredoc { body, name, .. }| {
-            format!("{text}\n{body}{name}")
-        })
+    let mut text = text.to_owned();
+    for heredoc in heredocs {
+        text.push('\n');
+        text.push_str(&heredoc.body);
+        text.push_str(&heredoc.name);
+    }
+    text
 }
 
 pub(super) fn split(text: &str, escape: char) -> Result<Vec<LogicalLine>, BuildError> {
@@ -102,10 +104,8 @@ fn strip_continuation(line: &str, escape: char) -> Option<&str> {
 fn find_heredocs(text: &str) -> Vec<Heredoc> {
     let words = word_ranges(text, '\\');
     let mut keywords = words.iter().map(|word| text[word.clone()].to_ascii_uppercase());
-    if !matches!(
-        keywords.find(|word| word != "ONBUILD").as_deref(),
-        Some("RUN" | "COPY" | "ADD")
-    ) {
+    let keyword = keywords.find(|word| word != "ONBUILD");
+    if !matches!(keyword.as_deref(), Some("RUN" | "COPY" | "ADD")) {
         return Vec::new();
     }
     (0..words.len())

@@ -3,7 +3,7 @@
 //!
 //! This module splits the instructions and reads their flags. "The parser" is the crate `parse-dockerfile`, which
 //! parses the remaining arguments. It accepts only whole Dockerfiles, so each piece is passed to it with a `FROM
-//! scratch` line.
+//! scratch` line. A here-document's marker, such as `<<EOF`, is hidden from it behind a placeholder, called a mask.
 
 mod lines;
 #[cfg(test)]
@@ -192,6 +192,7 @@ impl Dockerfile {
         Ok(())
     }
 
+    /// Validates a stage's name, and returns it in lower case.
     fn check_stage_name(name: &str) -> Result<String, BuildError> {
         let is_valid = name.starts_with(|char: char| char.is_ascii_alphabetic())
             && name
@@ -239,7 +240,8 @@ fn parse_directives(text: &str) -> Result<char, BuildError> {
         let is_standard = |name: String| matches!(name.as_str(), "docker/dockerfile" | "docker/dockerfile-upstream");
         if !Reference::parse(frontend).is_ok_and(|reference| is_standard(reference.familiar_name())) {
             let message = format!("unsupported frontend {frontend:?}: Shoal builds only docker/dockerfile syntax");
-            return Err(BuildError::unsupported(message).at(source[..directive.span().start].lines().count()));
+            let line = source[..directive.span().start].lines().count();
+            return Err(BuildError::unsupported(message).at(line));
         }
     }
     Ok(parsed
@@ -257,19 +259,14 @@ fn parse_line(line: &LogicalLine, escape: char) -> Result<Instruction, BuildErro
     let (keyword, arguments) = split_keyword(&line.text);
     let keyword = keyword.to_ascii_uppercase();
     let text = format!("{keyword} {arguments}");
-    let (kind, flags) = match keyword.as_str() {
-        "ONBUILD" => (
-            parse_trigger(&with_heredocs(arguments, &line.heredocs), escape)?,
-            Vec::new(),
-        ),
-        _ => {
-            let mut masked = line.text.clone();
-            for (index, heredoc) in line.heredocs.iter().enumerate().rev() {
-                masked.replace_range(heredoc.marker.clone(), &mask(index));
-            }
-            let (flags, rest) = split_flags(&keyword, split_keyword(&masked).1, escape)?;
-            (parse_arguments(split_keyword(&masked).0, rest, line, escape)?, flags)
-        }
+    let (kind, flags) = if keyword == "ONBUILD" {
+        let trigger = with_heredocs(arguments, &line.heredocs);
+        (parse_trigger(&trigger, escape)?, Flags::new())
+    } else {
+        let masked = mask_heredocs(line);
+        let (written_keyword, masked_arguments) = split_keyword(&masked);
+        let (flags, rest) = split_flags(&keyword, masked_arguments, escape)?;
+        (parse_arguments(written_keyword, rest, line, escape)?, flags)
     };
     Ok(Instruction {
         line: line.number,
@@ -446,12 +443,23 @@ fn mask(index: usize) -> String {
     format!("{MASK}{index}{MASK}")
 }
 
+/// Returns the line's text with a mask in place of each here-document's marker.
+fn mask_heredocs(line: &LogicalLine) -> String {
+    let mut masked = line.text.clone();
+    // Replacing the last marker first keeps the positions of the earlier ones valid.
+    for (index, heredoc) in line.heredocs.iter().enumerate().rev() {
+        masked.replace_range(heredoc.marker.clone(), &mask(index));
+    }
+    masked
+}
+
 /// Puts the markers of the line's here-documents back in place of their masks.
 fn unmask(text: &str, line: &LogicalLine) -> String {
-    let markers = line.heredocs.iter().enumerate();
-    markers.fold(text.to_owned(), |text, (index, heredoc)| {
-        text.replace(&mask(index), &line.text[heredoc.marker.clone()])
-    })
+    let mut text = text.to_owned();
+    for (index, heredoc) in line.heredocs.iter().enumerate() {
+        text = text.replace(&mask(index), &line.text[heredoc.marker.clone()]);
+    }
+    text
 }
 
 fn syntax_error(error: &syntax::Error) -> BuildError {

@@ -94,7 +94,9 @@ struct Expander<'a> {
     scope: &'a Scope,
     chars: Chars<'a>,
     escape: char,
+    /// Whether quotes have their shell meaning. In a here-document they do not.
     has_quotes: bool,
+    /// The number of `${...}` that enclose the current position.
     depth: usize,
 }
 
@@ -167,11 +169,11 @@ impl Expander<'_> {
             self.depth -= 1;
         } else {
             let name = self.name();
-            output.push_str(if name.is_empty() {
-                "$"
-            } else {
-                self.scope.variables.get(&name).map_or("", String::as_str)
-            });
+            if name.is_empty() {
+                output.push('$');
+            } else if let Some(value) = self.scope.variables.get(&name) {
+                output.push_str(value);
+            }
         }
         check_length(output)
     }
@@ -183,14 +185,7 @@ impl Expander<'_> {
             return Err("syntax error: bad substitution".to_owned());
         }
         let value = self.scope.variables.get(&name).cloned();
-        // The first match is consumed, so each operator comes before any that is a prefix of it.
-        let operators = ["}", ":-", ":+", ":?", "-", "+", "?", "##", "#", "%%", "%", "//", "/"];
-        let Some(operator) = operators.into_iter().find(|operator| self.eat(operator)) else {
-            return Err(match self.chars.next() {
-                Some(char) => format!("unsupported modifier ({char}) in substitution"),
-                None => "syntax error: missing '}'".to_owned(),
-            });
-        };
+        let operator = self.operator()?;
         if operator == "}" {
             return Ok(value.unwrap_or_default());
         }
@@ -216,6 +211,20 @@ impl Expander<'_> {
             // What remains is `${name?word}` without a value, which fails with `word` as its message.
             _ if word.is_empty() => Err(format!("{name}: is not allowed to be {state}")),
             _ => Err(format!("{name}: {word}")),
+        }
+    }
+
+    /// Reads the operator that follows the name in `${...}`, or the closing brace if there is none.
+    fn operator(&mut self) -> Result<&'static str, String> {
+        // The first match is consumed, so each operator comes before any that is a prefix of it.
+        for operator in ["}", ":-", ":+", ":?", "-", "+", "?", "##", "#", "%%", "%", "//", "/"] {
+            if self.eat(operator) {
+                return Ok(operator);
+            }
+        }
+        match self.chars.next() {
+            Some(char) => Err(format!("unsupported modifier ({char}) in substitution")),
+            None => Err("syntax error: missing '}'".to_owned()),
         }
     }
 
@@ -254,14 +263,23 @@ impl Expander<'_> {
 
 /// Removes the shortest (`#`) or longest (`##`) matching prefix, or suffix (`%`, `%%`).
 fn trim<'a>(value: &'a str, pattern: &Pattern, operator: &str) -> &'a str {
+    if operator.starts_with('#') {
+        let lengths = pattern.prefix_lengths(value);
+        let length = if operator == "#" {
+            lengths.first()
+        } else {
+            lengths.last()
+        };
+        return length.map_or(value, |&length| &value[length..]);
+    }
     let mut suffix_starts =
         (0..=value.len()).filter(|start| value.get(*start..).is_some_and(|rest| pattern.matches(rest)));
-    match operator {
-        "#" => &value[pattern.prefix_lengths(value).first().copied().unwrap_or(0)..],
-        "##" => &value[pattern.prefix_lengths(value).pop().unwrap_or(0)..],
-        "%" => &value[..suffix_starts.next_back().unwrap_or(value.len())],
-        _ => &value[..suffix_starts.next().unwrap_or(value.len())],
-    }
+    let start = if operator == "%" {
+        suffix_starts.next_back()
+    } else {
+        suffix_starts.next()
+    };
+    start.map_or(value, |start| &value[..start])
 }
 
 /// Replaces the first or every longest match.

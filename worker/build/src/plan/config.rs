@@ -58,7 +58,9 @@ impl Editor {
             Setting::Cmd(command) => {
                 self.has_cmd = true;
                 let words = command_line(config, command);
-                format!("CMD {:?}", config.cmd.insert(words))
+                let history = format!("CMD {words:?}");
+                config.cmd = Some(words);
+                history
             }
             Setting::Entrypoint(command) => {
                 // The base image's command was meant for its own entrypoint, so it is dropped unless this stage has set
@@ -67,7 +69,9 @@ impl Editor {
                     config.cmd = None;
                 }
                 let words = command_line(config, command);
-                format!("ENTRYPOINT {:?}", config.entrypoint.insert(words))
+                let history = format!("ENTRYPOINT {words:?}");
+                config.entrypoint = Some(words);
+                history
             }
             Setting::Env(text) => assign("ENV", text, scope, |name, value| {
                 self.assigned.push(name.to_owned());
@@ -102,7 +106,10 @@ impl Editor {
                 config.on_build.get_or_insert_default().push(trigger.clone());
                 format!("ONBUILD {trigger}")
             }
-            Setting::Shell(words) => format!("SHELL {:?}", config.shell.insert(words.clone())),
+            Setting::Shell(words) => {
+                config.shell = Some(words.clone());
+                format!("SHELL {words:?}")
+            }
             Setting::StopSignal(word) => {
                 config.stop_signal = signal(scope.expand(word)?)?;
                 format!("STOPSIGNAL {}", config.stop_signal)
@@ -128,12 +135,12 @@ pub(super) fn command_line(config: &ContainerConfig, command: &Command) -> Vec<S
     match command {
         Command::Exec(words) => words.clone(),
         Command::Shell(text) => {
-            let shell = config.shell.clone().filter(|shell| !shell.is_empty());
-            [
-                shell.unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]),
-                vec![text.clone()],
-            ]
-            .concat()
+            let mut words = match &config.shell {
+                Some(shell) if !shell.is_empty() => shell.clone(),
+                Some(_) | None => vec!["/bin/sh".to_owned(), "-c".to_owned()],
+            };
+            words.push(text.clone());
+            words
         }
     }
 }
@@ -141,21 +148,8 @@ pub(super) fn command_line(config: &ContainerConfig, command: &Command) -> Vec<S
 /// Expands `name=value ...` or `name value`, calls `set` for each pair, and returns the text for the image's history.
 /// All values are expanded in the same scope, so in `ENV a=1 b=$a`, `b` gets the earlier value of `a`.
 fn assign(keyword: &str, text: &str, scope: &Scope, mut set: impl FnMut(&str, &str)) -> Result<String, BuildError> {
-    let words: Vec<&str> = scope.split(text).collect();
-    let pairs = if words.first().is_some_and(|first| first.contains('=')) {
-        let malformed = |word| format!("Syntax error - can't find = in {word:?}. Must be of the form: name=value");
-        words
-            .iter()
-            .map(|word| word.split_once('=').ok_or_else(|| malformed(word)))
-            .collect()
-    } else {
-        let pair = text
-            .split_once(char::is_whitespace)
-            .map(|(name, value)| vec![(name, value.trim_start())]);
-        pair.ok_or_else(|| format!("{keyword} must have two arguments"))
-    };
     let mut history = keyword.to_owned();
-    for (name, value) in pairs.map_err(BuildError::invalid)? {
+    for (name, value) in split_pairs(keyword, text, scope)? {
         let name = scope.expand(name)?;
         let value = scope.expand(value)?;
         if name.is_empty() {
@@ -165,6 +159,27 @@ fn assign(keyword: &str, text: &str, scope: &Scope, mut set: impl FnMut(&str, &s
         history.extend([" ", &name, "=", &value]);
     }
     Ok(history)
+}
+
+/// Splits `name=value ...` or `name value` into names and values, without expanding them.
+fn split_pairs<'a>(keyword: &str, text: &'a str, scope: &Scope) -> Result<Vec<(&'a str, &'a str)>, BuildError> {
+    let words: Vec<&str> = scope.split(text).collect();
+    let uses_equals_signs = words.first().is_some_and(|first| first.contains('='));
+    if !uses_equals_signs {
+        let Some((name, value)) = text.split_once(char::is_whitespace) else {
+            return Err(BuildError::invalid(format!("{keyword} must have two arguments")));
+        };
+        return Ok(vec![(name, value.trim_start())]);
+    }
+    let mut pairs = Vec::new();
+    for word in words {
+        let Some(pair) = word.split_once('=') else {
+            let message = format!("Syntax error - can't find = in {word:?}. Must be of the form: name=value");
+            return Err(BuildError::invalid(message));
+        };
+        pairs.push(pair);
+    }
+    Ok(pairs)
 }
 
 fn set_variable(env: &mut Vec<String>, name: &str, value: &str) {

@@ -123,12 +123,12 @@ pub(super) fn plan_copy(
     // As with Docker's classic image store, `--link` writes into the stage. A layer made without the stage's files
     // would replace symlinks such as `/bin`, and reset the modes of directories such as `/tmp`.
     let is_linked = boolean_flag("link")?.unwrap_or(false);
-    scope
-        .budget
-        .charge(options.excludes.iter().map(String::len).sum::<usize>() * PATTERN_BYTES_PER_BYTE)?;
+    let pattern_bytes: usize = options.excludes.iter().map(String::len).sum();
+    scope.budget.charge(pattern_bytes * PATTERN_BYTES_PER_BYTE)?;
     // The patterns are compiled here only to report a malformed one before the build starts.
     Matcher::new(&options.excludes)?;
-    let mut history = vec![if is_add { "ADD" } else { "COPY" }.to_owned()];
+    let keyword = if is_add { "ADD" } else { "COPY" };
+    let mut history = vec![keyword.to_owned()];
     for name in ["from", "chown", "chmod"] {
         if let Some(value) = text_flag(name)? {
             history.push(format!("--{name}={value}"));
@@ -162,16 +162,16 @@ pub(super) fn plan_copy(
     }
     if destination.starts_with("<<") {
         return Err(BuildError::invalid(format!(
-            "{} cannot accept a heredoc as a destination",
-            history[0]
+            "{keyword} cannot accept a heredoc as a destination"
         )));
     }
     let destination = scope.expand(destination)?;
     if let Some(from) = instruction.flag("from") {
         check_literal_source(from)?;
     }
+    let from = text_flag("from")?;
     let copy = CopyFiles {
-        from: stage.source(text_flag("from")?.as_deref())?,
+        from: stage.source(from.as_deref())?,
         sources: planned,
         destination: absolute(&stage.config().config.working_dir, &destination),
         into_directory: matches!(destination.rsplit('/').next(), Some("" | "." | "..")),

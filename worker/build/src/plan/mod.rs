@@ -129,6 +129,7 @@ pub(crate) fn plan(
         target,
         budget,
     };
+    // A draft is a planned stage that may still hold an error, or use an image that is missing.
     let mut drafts = Vec::new();
     for _ in 0..=target {
         let draft = Draft::plan(&inputs, &drafts)?;
@@ -230,24 +231,15 @@ fn global_args(
     }
     let host = Platform::host();
     let mut globals = BTreeMap::new();
-    for (prefix, platform) in [("BUILD", &host), ("TARGET", request.platform.as_ref().unwrap_or(&host))] {
-        let Platform {
-            os,
-            architecture,
-            variant,
-        } = platform;
-        let values = [
-            ("PLATFORM", &platform.to_string()),
-            ("OS", os),
-            ("ARCH", architecture),
-            ("VARIANT", variant),
-        ];
-        globals.extend(values.map(|(name, value)| (format!("{prefix}{name}"), value.clone())));
+    let target_platform = request.platform.as_ref().unwrap_or(&host);
+    for (prefix, platform) in [("BUILD", &host), ("TARGET", target_platform)] {
+        globals.insert(format!("{prefix}PLATFORM"), platform.to_string());
+        globals.insert(format!("{prefix}OS"), platform.os.clone());
+        globals.insert(format!("{prefix}ARCH"), platform.architecture.clone());
+        globals.insert(format!("{prefix}VARIANT"), platform.variant.clone());
     }
-    globals.insert(
-        "TARGETSTAGE".to_owned(),
-        file.stages[target].name.clone().unwrap_or_else(|| "default".to_owned()),
-    );
+    let target_stage = file.stages[target].name.as_deref().unwrap_or("default");
+    globals.insert("TARGETSTAGE".to_owned(), target_stage.to_owned());
     // The request may override a predefined argument.
     for (name, value) in &mut globals {
         if let Some(given) = request.args.get(name) {

@@ -189,7 +189,7 @@ pub(super) fn plan_run(
         text.split(',')
             .filter_map(|field| field.strip_prefix("from="))
             .try_for_each(check_literal_source)?;
-        // A relative target is joined to the working directory.
+        // A relative target gets a copy of the working directory, which counts against the memory budget.
         scope.budget.charge(run.working_dir.len())?;
         add_mount(stage, &mut run, &scope.expand(text)?)?;
     }
@@ -246,9 +246,9 @@ fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> 
         .take("type")
         .map_or_else(|| "bind".to_owned(), |kind| kind.to_ascii_lowercase());
     let target = fields.take("target").map(|target| absolute(&run.working_dir, &target));
-    let writable = fields
-        .boolean("readwrite")?
-        .or(fields.boolean("readonly")?.map(|read_only| !read_only));
+    let read_write = fields.boolean("readwrite")?;
+    let read_only = fields.boolean("readonly")?;
+    let writable = read_write.or(read_only.map(|read_only| !read_only));
     let directory = target.clone().unwrap_or_else(|| run.working_dir.clone());
     let has_default_target = matches!(kind.as_str(), "secret" | "ssh");
     let is_mounted_at_directory = target.is_some() || !has_default_target;
@@ -318,11 +318,8 @@ fn cache(stage: &mut StagePlanner<'_>, fields: &mut Fields, target: &str) -> Res
             )));
         }
     };
-    let is_exclusive = match fields
-        .take("sharing")
-        .map(|value| value.to_ascii_lowercase())
-        .as_deref()
-    {
+    let sharing = fields.take("sharing").map(|value| value.to_ascii_lowercase());
+    let is_exclusive = match sharing.as_deref() {
         None | Some("shared") => false,
         Some("locked" | "private") => true,
         Some(other) => {
@@ -365,8 +362,10 @@ fn secret(fields: &mut Fields, target: Option<String>) -> Result<Secret, BuildEr
 }
 
 impl Fields {
+    /// Parses `KEY=VALUE,...`, and replaces each alias of a key with its main name.
     fn parse(text: &str) -> Result<Self, BuildError> {
-        let field = |field: &str| {
+        let mut fields = BTreeMap::new();
+        for field in text.split(',') {
             let (key, value) = match field.split_once('=') {
                 Some((key, value)) => (key, Some(value)),
                 None => (field, None),
@@ -380,15 +379,14 @@ impl Fields {
                 key => key,
             };
             let is_boolean = matches!(key, "readonly" | "readwrite" | "required");
-            match value {
-                Some(value) => Ok((key.to_owned(), value.to_owned())),
-                None if is_boolean => Ok((key.to_owned(), "true".to_owned())),
-                None => Err(BuildError::invalid(format!(
+            if value.is_none() && !is_boolean {
+                return Err(BuildError::invalid(format!(
                     "invalid field '{field}' must be a key=value pair"
-                ))),
+                )));
             }
-        };
-        text.split(',').map(field).collect::<Result<_, _>>().map(Self)
+            fields.insert(key.to_owned(), value.unwrap_or("true").to_owned());
+        }
+        Ok(Self(fields))
     }
 
     /// An empty value counts as none.
@@ -401,14 +399,14 @@ impl Fields {
     }
 
     fn number(&mut self, key: &str, radix: u32) -> Result<Option<u32>, BuildError> {
-        let parse = |value: String| {
+        let Some(value) = self.take(key) else { return Ok(None) };
+        match u32::from_str_radix(&value, radix) {
             // The largest value is refused, because chown(2) reads that ID as "unchanged".
-            let number = u32::from_str_radix(&value, radix)
-                .ok()
-                .filter(|number| *number < u32::MAX);
-            number.ok_or_else(|| BuildError::invalid(format!("invalid value {value} for {key}: use a number")))
-        };
-        self.take(key).map(parse).transpose()
+            Ok(u32::MAX) | Err(_) => Err(BuildError::invalid(format!(
+                "invalid value {value} for {key}: use a number"
+            ))),
+            Ok(number) => Ok(Some(number)),
+        }
     }
 
     fn owner(&mut self) -> Result<(u32, u32), BuildError> {

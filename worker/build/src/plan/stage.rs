@@ -1,4 +1,7 @@
 //! Plans one stage: its base, its `ONBUILD` triggers, its instructions and the scope of its arguments.
+//!
+//! The result is a [`Draft`], which keeps its error for later, because the target may not need the stage. Whatever the
+//! plan stores is charged to a memory budget, since variables can expand a small Dockerfile without bound.
 
 use std::collections::BTreeMap;
 
@@ -116,9 +119,8 @@ impl StagePlanner<'_> {
         let labels = &inputs.request.labels;
         if self.earlier.len() == inputs.target && !labels.is_empty() {
             self.draft.stage.config.config.labels.extend(labels.clone());
-            let text = labels.iter().fold("LABEL".to_owned(), |text, (name, value)| {
-                format!("{text} {name}={value}")
-            });
+            let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            let text = format!("LABEL {}", pairs.join(" "));
             // Line 0 marks a step that is not in the Dockerfile.
             self.line = 0;
             self.push(&text, text.clone(), Action::None)?;
@@ -233,13 +235,8 @@ impl StagePlanner<'_> {
     /// Applies `ARG`, and returns the history's text.
     fn declare(&mut self, text: &str, scope: &mut Scope) -> Result<String, BuildError> {
         let request = self.inputs.request;
-        let inherited = self
-            .draft
-            .args
-            .clone()
-            .into_iter()
-            .chain(self.inputs.globals.clone())
-            .collect();
+        let mut inherited = self.draft.args.clone();
+        inherited.extend(self.inputs.globals.clone());
         let mut created_by = "ARG".to_owned();
         for (name, value) in arguments(text, scope, &request.args, &inherited)? {
             created_by.extend([" ", &name]);
@@ -264,6 +261,7 @@ impl StagePlanner<'_> {
         })
     }
 
+    /// Adds a step. The progress shows `text`, and the image's history shows `created_by`.
     fn push(&mut self, text: &str, created_by: String, action: Action) -> Result<(), BuildError> {
         let step = Step {
             text: printable(text),
