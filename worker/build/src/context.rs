@@ -100,12 +100,7 @@ impl Context {
     /// Clients send the Dockerfile and `.dockerignore` even if the patterns in `.dockerignore` exclude them. In that
     /// case they are removed from the context here.
     pub fn take_dockerfile(&mut self, name: &str) -> Result<String, BuildError> {
-        let name = match name {
-            _ if self.is_dockerfile => "Dockerfile".to_owned(),
-            "" | "Dockerfile" if self.has("dockerfile") && !self.has("Dockerfile") => "dockerfile".to_owned(),
-            "" => "Dockerfile".to_owned(),
-            name => relative(name),
-        };
+        let name = self.dockerfile_path(name);
         let missing = || {
             BuildError::new(
                 ErrorKind::NotFound,
@@ -123,6 +118,18 @@ impl Context {
             self.nodes.remove(path.as_bytes());
         }
         Ok(decode_lossy(&text))
+    }
+
+    /// Returns the Dockerfile's path in the context. The default name may also be in lower case.
+    fn dockerfile_path(&self, requested: &str) -> String {
+        if self.is_dockerfile {
+            return "Dockerfile".to_owned();
+        }
+        match requested {
+            "" | "Dockerfile" if self.has("dockerfile") && !self.has("Dockerfile") => "dockerfile".to_owned(),
+            "" => "Dockerfile".to_owned(),
+            name => relative(name),
+        }
     }
 
     /// Restores the user's `.dockerignore` after `shoal build` has appended one that lists the Dockerfile.

@@ -36,7 +36,8 @@ fn is_scp_style(source: &str) -> bool {
 /// Returns an HTTP URL without its `USER[:PASSWORD]@`, and that part.
 pub(crate) fn split_user_info(url: &str) -> Option<(String, &str)> {
     let (scheme, rest) = url.split_once("://")?;
-    let (user_info, _) = rest.split('/').next()?.rsplit_once('@')?;
+    let authority = rest.split('/').next()?;
+    let (user_info, _) = authority.rsplit_once('@')?;
     // Only the end of the scheme is compared, because `redact` passes words in which a quote or other text precedes the
     // URL.
     let is_http = scheme.ends_with("http") || scheme.ends_with("https");

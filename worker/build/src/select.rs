@@ -25,7 +25,7 @@ pub(crate) trait Tree: Send + Sync {
     fn open(&self, path: &[u8]) -> io::Result<Box<dyn Read + Send + '_>>;
     /// Returns the SHA-256 of a regular file.
     fn digest(&self, path: &[u8]) -> io::Result<[u8; 32]>;
-    /// Identifies a regular file that has several hard links.
+    /// Returns the device and inode numbers of a regular file, if it has several hard links.
     fn inode(&self, path: &[u8]) -> io::Result<Option<(u64, u64)>>;
 }
 
@@ -106,39 +106,39 @@ impl Query {
 /// Hashes everything about the selected entries except their modification times.
 pub(crate) fn digest(tree: &dyn Tree, selections: &[Selection]) -> Result<[u8; 32], BuildError> {
     let mut hasher = Sha256::new();
-    // Each field is preceded by its length, so that different lists of fields never give the same bytes.
-    let mut field = |bytes: &[u8]| {
-        hasher.update((bytes.len() as u64).to_le_bytes());
-        hasher.update(bytes);
-    };
     for Selection { name, top, contents } in selections {
-        field(&contents.len().to_le_bytes());
-        let inside = contents
-            .iter()
-            .map(|entry| (&entry.path, join(&top.path, &entry.path), entry));
-        for (name, path, entry) in [(name, top.path.clone(), top)].into_iter().chain(inside) {
-            field(name);
-            field(&entry.link);
-            let numbers = [
-                entry.kind as u32,
-                entry.mode,
-                entry.uid,
-                entry.gid,
-                entry.device.0,
-                entry.device.1,
-            ];
-            field(numbers.map(u32::to_le_bytes).as_flattened());
-            field(&entry.xattrs.len().to_le_bytes());
-            for (name, value) in &entry.xattrs {
-                field(name);
-                field(value);
-            }
-            if entry.kind == EntryKind::File {
-                field(&tree.digest(&path).map_err(unreadable(&path))?);
-            }
+        hash_field(&mut hasher, &contents.len().to_le_bytes());
+        hash_field(&mut hasher, name);
+        hash_entry(&mut hasher, tree, top, &top.path)?;
+        for entry in contents {
+            hash_field(&mut hasher, &entry.path);
+            hash_entry(&mut hasher, tree, entry, &join(&top.path, &entry.path))?;
         }
     }
     Ok(hasher.finalize().into())
+}
+
+/// Hashes the metadata and the content of the entry that is at `path` in the tree.
+fn hash_entry(hasher: &mut Sha256, tree: &dyn Tree, entry: &Entry, path: &[u8]) -> Result<(), BuildError> {
+    hash_field(hasher, &entry.link);
+    let (major, minor) = entry.device;
+    let numbers = [entry.kind as u32, entry.mode, entry.uid, entry.gid, major, minor];
+    hash_field(hasher, numbers.map(u32::to_le_bytes).as_flattened());
+    hash_field(hasher, &entry.xattrs.len().to_le_bytes());
+    for (name, value) in &entry.xattrs {
+        hash_field(hasher, name);
+        hash_field(hasher, value);
+    }
+    if entry.kind == EntryKind::File {
+        hash_field(hasher, &tree.digest(path).map_err(unreadable(path))?);
+    }
+    Ok(())
+}
+
+/// Hashes a field's length before the field, so that different lists of fields never give the same bytes.
+fn hash_field(hasher: &mut Sha256, bytes: &[u8]) {
+    hasher.update((bytes.len() as u64).to_le_bytes());
+    hasher.update(bytes);
 }
 
 /// Follows the symlinks in a path as if the tree were the root directory. The entry has the resolved path.
@@ -214,15 +214,13 @@ fn expand_wildcards(tree: &dyn Tree, path: &str) -> Result<Vec<Vec<u8>>, BuildEr
     let mut matches = vec![start];
     for component in pattern.split('/') {
         let pattern = Pattern::for_paths(component)?;
-        for parent in std::mem::take(&mut matches)
-            .into_iter()
-            .filter(|entry| entry.kind == EntryKind::Directory)
-        {
+        let parents = std::mem::take(&mut matches);
+        for parent in parents.iter().filter(|entry| entry.kind == EntryKind::Directory) {
             let names = tree.names(&parent.path).map_err(unreadable(&parent.path))?;
-            for name in names
-                .iter()
-                .filter(|name| pattern.matches(&String::from_utf8_lossy(name)))
-            {
+            for name in &names {
+                if !pattern.matches(&String::from_utf8_lossy(name)) {
+                    continue;
+                }
                 let path = join(&parent.path, name);
                 if let Some(entry) = lookup(tree, &path)? {
                     matches.push(Entry { path, ..entry });

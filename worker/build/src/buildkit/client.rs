@@ -98,10 +98,8 @@ impl Client {
         Sent: Message + 'static,
         Received: Message + Default + 'static,
     {
-        let response = match self
-            .call(path, MetadataMap::new(), stream::iter([request]).boxed())
-            .await
-        {
+        let requests = stream::iter([request]).boxed();
+        let response = match self.call(path, MetadataMap::new(), requests).await {
             Ok(mut responses) => responses.message().await,
             Err(status) => Err(status),
         };
@@ -156,10 +154,8 @@ impl ClientServices for Client {
     }
 
     async fn has_ssh_agent(&self, id: &str) -> Result<bool, BuildError> {
-        match self
-            .look_up::<String, ()>("/moby.sshforward.v1.SSH/CheckAgent", id.to_owned())
-            .await
-        {
+        let path = "/moby.sshforward.v1.SSH/CheckAgent";
+        match self.look_up::<String, ()>(path, id.to_owned()).await {
             Ok(found) => Ok(found.is_some()),
             // buildx reports an unknown agent ID with no specific status code, so only its message identifies that
             // case.

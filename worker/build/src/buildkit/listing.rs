@@ -24,7 +24,7 @@ const TYPE_MASK: u32 = 1 << 31 | 1 << 27 | 1 << 26 | 1 << 25 | 1 << 24 | 1 << 21
 const SPECIAL_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// An entry of a client's directory, and where its content is in the pack file.
+/// An entry of a client's directory, and its offset in the pack file, which holds all transferred content.
 #[derive(Debug)]
 pub(super) struct Listed {
     pub(super) entry: Entry,

@@ -167,8 +167,14 @@ impl Vertex {
     async fn report_pull(&self, progress: shoal_image::Progress) -> bool {
         let layer = format!("layer {}", progress.id.unwrap_or_default());
         match progress.status {
-            PullStatus::Downloading(bytes) => self.report(&layer, bytes.current, bytes.total, false).await,
-            PullStatus::PullComplete | PullStatus::AlreadyExists => self.report(&layer, 0, 0, true).await,
+            PullStatus::Downloading(bytes) => {
+                let is_done = false;
+                self.report(&layer, bytes.current, bytes.total, is_done).await;
+            }
+            PullStatus::PullComplete | PullStatus::AlreadyExists => {
+                let is_done = true;
+                self.report(&layer, 0, 0, is_done).await;
+            }
             PullStatus::Downloaded(_) | PullStatus::UpToDate(_) => {
                 self.end(Ending::Done).await;
                 return false;

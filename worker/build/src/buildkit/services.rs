@@ -54,7 +54,7 @@ struct PendingBuild {
     followers: mpsc::Sender<mpsc::Sender<StatusResponse>>,
     session_id: String,
     has_outputs: bool,
-    /// The remote context whose files the client reads, and its URL.
+    /// The URL of the remote context whose files the client reads, and that context.
     remote: Arc<OnceCell<(String, Arc<Context>)>>,
 }
 
@@ -132,7 +132,12 @@ impl Services {
         }
         let opened = build.remote.get_or_try_init(|| async {
             let client = self.state.session(&build.session_id).await?;
-            let context = self.state.builder.fetch_context(&url, false, Arc::new(client)).await?;
+            let keep_git_dir = false;
+            let context = self
+                .state
+                .builder
+                .fetch_context(&url, keep_git_dir, Arc::new(client))
+                .await?;
             Ok((url.clone(), Arc::new(context)))
         });
 
@@ -148,7 +153,8 @@ impl Services {
     /// Returns the context that `open_remote` has fetched for the request's build. Reading part of a file is not
     /// supported.
     async fn remote(&self, request: &Request<FileRequest>) -> Result<Arc<Context>, Status> {
-        let build = self.builds.find(&metadata(request, BUILD_ID)?).await?;
+        let build_id = metadata(request, BUILD_ID)?;
+        let build = self.builds.find(&build_id).await?;
         match build.remote.get() {
             Some((_, context)) if request.get_ref().range.is_none() => Ok(Arc::clone(context)),
             _ => Err(plain_status(llb::unsupported())),
@@ -295,15 +301,14 @@ impl LlbBridge for Services {
     }
 
     async fn stat_file(&self, request: Request<FileRequest>) -> Reply<FileResponse> {
-        let entry = resolve(&*self.remote(&request).await?, request.get_ref().path.as_bytes()).map_err(plain_status)?;
+        let context = self.remote(&request).await?;
+        let entry = resolve(&*context, request.get_ref().path.as_bytes()).map_err(plain_status)?;
         file_response(&request, entry.map(|entry| to_stat(entry).encode_to_vec()))
     }
 
     async fn read_file(&self, request: Request<FileRequest>) -> Reply<FileResponse> {
-        let content = self
-            .remote(&request)
-            .await?
-            .read(&request.get_ref().path, DOCKERFILE_BYTES_MAX);
+        let context = self.remote(&request).await?;
+        let content = context.read(&request.get_ref().path, DOCKERFILE_BYTES_MAX);
         file_response(&request, content.map_err(plain_status)?)
     }
 

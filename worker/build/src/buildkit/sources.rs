@@ -1,4 +1,8 @@
 //! Supplies a build with its Dockerfile, contexts, secrets and credentials from the client's sessions.
+//!
+//! A session is the connection over which the daemon calls back into a BuildKit client. A mirror is the daemon's copy
+//! of a client's directory, which lets the next build transfer only the changed files. A pack is one file that holds
+//! the contents of all transferred files.
 
 use std::sync::Arc;
 
@@ -85,8 +89,8 @@ impl Sources {
 
     async fn fetch_url(&self, url: &str, keep_git_dir: bool) -> Result<Arc<Context>, BuildError> {
         let repository = GitSource::of_context(url)?;
-        self.check_policy(repository.as_ref().map_or(Source::Url(url), GitSource::for_policy))
-            .await?;
+        let source = repository.as_ref().map_or(Source::Url(url), GitSource::for_policy);
+        self.check_policy(source).await?;
         let vertex = self
             .progress
             .start("[internal] load remote build context".to_owned())
@@ -177,12 +181,11 @@ impl Sources {
         excludes: &[String],
         listed: &[Listed],
     ) -> Result<Vec<Listed>, BuildError> {
-        let is_directory = |listed: &Listed| listed.entry.kind == EntryKind::Directory;
         let is_listed = |path: &str| {
             path.is_empty()
                 || listed
                     .iter()
-                    .any(|listed| is_directory(listed) && listed.entry.path == path.as_bytes())
+                    .any(|item| is_directory(item) && item.entry.path == path.as_bytes())
         };
         let parents = paths
             .iter()
@@ -192,13 +195,8 @@ impl Sources {
         if missing.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(self
-            .list(directory, &missing, excludes)
-            .await?
-            .entries
-            .into_iter()
-            .filter(is_directory)
-            .collect())
+        let transfer = self.list(directory, &missing, excludes).await?;
+        Ok(transfer.entries.into_iter().filter(is_directory).collect())
     }
 
     /// Fetches `paths` of a context, transferring only the files that its mirror lacks.
@@ -250,6 +248,10 @@ impl Sources {
     }
 }
 
+fn is_directory(item: &Listed) -> bool {
+    item.entry.kind == EntryKind::Directory
+}
+
 /// Returns the patterns of a `.dockerignore` file, or `None` if it does not exist.
 fn read_patterns(directory: &Context, name: &str) -> Result<Option<Vec<String>>, BuildError> {
     let text = directory.read(name, DOCKERIGNORE_BYTES_MAX)?;
@@ -260,7 +262,10 @@ fn read_patterns(directory: &Context, name: &str) -> Result<Option<Vec<String>>,
 impl Session for Sources {
     async fn context(&self, name: Option<&str>, paths: &[String]) -> Result<Arc<Context>, BuildError> {
         let title = match (name, &self.options.archive) {
-            (Some(url), _) if is_url(url) => return self.fetch_url(url, false).await,
+            (Some(url), _) if is_url(url) => {
+                let keep_git_dir = false;
+                return self.fetch_url(url, keep_git_dir).await;
+            }
             (None, Some(archive)) => return Ok(Arc::clone(archive)),
             (None, None) => "[internal] load build context".to_owned(),
             (Some(name), _) => format!("[context {name}] load from client"),

@@ -47,19 +47,7 @@ struct OpenedSource {
 pub(super) async fn inputs(job: &Job, copy: &CopyFiles) -> Result<Vec<Input>, BuildError> {
     let mut inputs = Vec::new();
     for source in &copy.sources {
-        match source {
-            CopySource::Url { url, .. } => {
-                job.client
-                    .unless_cancelled(job.client.session.check_policy(Source::Url(url)))
-                    .await?
-            }
-            CopySource::Git { source, .. } => {
-                job.client
-                    .unless_cancelled(job.client.session.check_policy(source.for_policy()))
-                    .await?
-            }
-            CopySource::Files { .. } | CopySource::Heredoc { .. } => {}
-        }
+        check_policy(job, source).await?;
         inputs.push(match source {
             CopySource::Files { query, .. } => files_input(job, &copy.from, query).await?,
             // The cache key already covers the text or the checksum through the step's action, so a constant digest is
@@ -74,6 +62,17 @@ pub(super) async fn inputs(job: &Job, copy: &CopyFiles) -> Result<Vec<Input>, Bu
     Ok(inputs)
 }
 
+/// Asks the client's build policy whether a remote source may be fetched.
+async fn check_policy(job: &Job, source: &CopySource) -> Result<(), BuildError> {
+    let remote = match source {
+        CopySource::Url { url, .. } => Source::Url(url),
+        CopySource::Git { source, .. } => source.for_policy(),
+        CopySource::Files { .. } | CopySource::Heredoc { .. } => return Ok(()),
+    };
+    let client = &job.client;
+    client.unless_cancelled(client.session.check_policy(remote)).await
+}
+
 /// Returns the input for files of a context, stage or image. Hashing the files of a stage takes as long as copying
 /// them, so the digest is remembered for its layers.
 pub(super) async fn files_input(job: &Job, from: &Origin, query: &Query) -> Result<Input, BuildError> {
@@ -81,18 +80,18 @@ pub(super) async fn files_input(job: &Job, from: &Origin, query: &Query) -> Resu
         return hash(open_files(job, from, query).await?).await;
     }
     let key = cache::key(&(job.snapshot(from).await?.chain.id(), query))?;
-    let digests = || {
+    let lock_digests = || {
         job.resources
             .source_digests
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     };
-    let known = digests().get(&key).copied();
+    let known = lock_digests().get(&key).copied();
     if let Some(digest) = known {
         return Ok(Input { digest, files: None });
     }
     let input = hash(open_files(job, from, query).await?).await?;
-    let mut digests = digests();
+    let mut digests = lock_digests();
     if digests.len() >= SOURCE_DIGESTS_MAX {
         digests.clear();
     }
@@ -177,10 +176,8 @@ pub(super) async fn create_directory(
 /// Fails if a path of `VOLUME` is a file, because no container could mount a volume there.
 pub(super) async fn check_volumes(chain: &LayerChain, volumes: &[String]) -> Result<(), BuildError> {
     for path in volumes {
-        if stat(chain, path)
-            .await?
-            .is_some_and(|entry| entry.kind != EntryKind::Directory)
-        {
+        let existing = stat(chain, path).await?;
+        if existing.is_some_and(|entry| entry.kind != EntryKind::Directory) {
             return Err(BuildError::invalid(format!(
                 "cannot mount volume over existing file, file exists {path}: name a directory"
             )));
@@ -312,7 +309,7 @@ fn not_found(prefix: &'static str) -> impl FnOnce(BuildError) -> BuildError {
     }
 }
 
-/// Returns a context with the one file.
+/// Downloads a URL, verifies its checksum if there is one, and returns a context that holds only that file.
 async fn download(job: &Job, url: &str, checksum: Option<&Digest>) -> Result<Context, BuildError> {
     let (file, downloaded) = job.client.unless_cancelled(job.resources.download(url)).await?;
     if let Some(expected) = checksum.filter(|expected| **expected != downloaded.digest) {

@@ -161,11 +161,10 @@ async fn run_stage(job: &Job, stage: &Stage) -> Result<Snapshot, BuildError> {
     job.client.send(Event::Finished { step, cached: false }).await;
     for planned in &stage.steps {
         // A step is not reported as started while it waits for another stage.
-        for origin in origins(&planned.action)
-            .into_iter()
-            .filter(|origin| matches!(origin, Origin::Stage(_)))
-        {
-            job.snapshot(origin).await?;
+        for origin in origins(&planned.action) {
+            if matches!(origin, Origin::Stage(_)) {
+                job.snapshot(origin).await?;
+            }
         }
         job.client.check_cancelled()?;
         let step = Arc::new(planned.step.clone());

@@ -29,10 +29,14 @@ pub(super) async fn inputs(job: &Job, run: &RunCommand) -> Result<Vec<Input>, Bu
     for (from, source) in run.sources() {
         inputs.push(match from {
             Origin::Context(_) => files_input(job, from, &Query::literal(source)).await?,
-            Origin::Scratch | Origin::Image(_) | Origin::Stage(_) => Input {
-                digest: digest_bytes(&cache::key(&job.snapshot(from).await?.chain.id())?),
-                files: None,
-            },
+            Origin::Scratch | Origin::Image(_) | Origin::Stage(_) => {
+                let snapshot = job.snapshot(from).await?;
+                let layers_key = cache::key(&snapshot.chain.id())?;
+                Input {
+                    digest: digest_bytes(&layers_key),
+                    files: None,
+                }
+            }
         });
     }
     Ok(inputs)
@@ -66,7 +70,7 @@ pub(super) async fn execute(
     }
     let prepared = std::mem::take(&mut mounts.prepared);
     let mut targets = std::mem::take(&mut mounts.targets);
-    // Secrets and scripts need a file as their mount point, and volumes need a directory.
+    // A target's flag says whether its mount point is a directory, as for a volume, or a file, as for a secret.
     targets.extend(spec.files.iter().map(|file| (file.path.clone(), false)));
     targets.extend(run.volumes.iter().map(|path| (path.clone(), true)));
     let shared_workspace = Arc::clone(&workspace);
@@ -137,7 +141,8 @@ async fn run_container(
     exit?.ok_or_else(BuildError::cancelled)
 }
 
-/// Fetches the secrets, which exist only in the returned spec and in the container's memory.
+/// Builds the spec of the step's container. This fetches the secrets, which exist only in that spec and in the
+/// container's memory.
 async fn container_spec(job: &Job, run: &RunCommand) -> Result<ContainerSpec, BuildError> {
     let mut spec = ContainerSpec {
         cmd: run.args.clone(),

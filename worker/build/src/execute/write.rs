@@ -19,12 +19,21 @@ use crate::select::{Selection, Tree, unreadable};
 
 pub(super) struct Writer<'a> {
     pub(super) root: &'a Root,
-    /// Replaces the owner of every entry, and owns the directories that are created for them.
+    /// The user and group ID that every entry gets, as do the directories that are created for them.
     pub(super) owner: Option<(u32, u32)>,
     pub(super) chmod: Option<&'a Chmod>,
     /// Lets a copied file replace a directory, and the reverse.
     pub(super) replaces: bool,
     pub(super) cancel: &'a CancellationToken,
+}
+
+/// The state of one call of [`Writer::copy`].
+struct CopyState<'a> {
+    tree: &'a dyn Tree,
+    extractor: Extractor<'a>,
+    /// For each source inode with several hard links, the first path that was written. The other names become links to
+    /// it.
+    first_paths: HashMap<(u64, u64), Vec<u8>>,
 }
 
 impl<'a> Writer<'a> {
@@ -53,42 +62,16 @@ impl<'a> Writer<'a> {
             no_overwrite_dir_non_dir: !self.replaces,
             ..self.options()
         };
-        let mut extractor = Extractor::new(self.root, Path::new("/"), options);
-        // For each source inode with several hard links, the first path that was written. The other names become links
-        // to it.
-        let mut links = HashMap::new();
-        // Writes the entry that is at `source` in the tree to `path` in the root.
-        let mut write_entry = |entry: &Entry, source: &[u8], path: Vec<u8>| {
-            self.check_cancelled()?;
-            let mut entry = Entry { path, ..entry.clone() };
-            if let Some(chmod) = self.chmod
-                && entry.kind != EntryKind::Symlink
-            {
-                entry.mode = chmod.apply(entry.mode, entry.kind == EntryKind::Directory);
-            }
-            if entry.kind != EntryKind::File {
-                return Ok(extractor.add(&entry, io::empty())?);
-            }
-            let inode = tree.inode(source).map_err(unreadable(source))?;
-            if let Some(first) = inode.and_then(|inode| links.get(&inode)).cloned() {
-                let link = Entry {
-                    kind: EntryKind::HardLink,
-                    link: first,
-                    size: 0,
-                    ..entry
-                };
-                return Ok(extractor.add(&link, io::empty())?);
-            }
-            if let Some(inode) = inode {
-                links.insert(inode, entry.path.clone());
-            }
-            Ok::<_, BuildError>(extractor.add(&entry, tree.open(source).map_err(unreadable(source))?)?)
+        let mut state = CopyState {
+            tree,
+            extractor: Extractor::new(self.root, Path::new("/"), options),
+            first_paths: HashMap::new(),
         };
         if top.kind != EntryKind::Directory {
             if into_directory || self.is_directory(&target) {
                 target = join(&target, name);
             }
-            write_entry(top, &top.path, target)?;
+            self.write_entry(&mut state, top, &top.path, target)?;
         } else {
             // Only the contents are copied: the destination never gets the source's owner or mode.
             match self.root.stat(&rooted(&target)) {
@@ -100,18 +83,53 @@ impl<'a> Writer<'a> {
                 }
                 // The destination is missing. An octal `--chmod` applies to it too, so it is written as an entry.
                 Err(_) if matches!(self.chmod, Some(Chmod::Octal(_))) => {
-                    write_entry(&new_entry(EntryKind::Directory, ""), &top.path, target.clone())?
+                    let directory = new_entry(EntryKind::Directory, "");
+                    self.write_entry(&mut state, &directory, &top.path, target.clone())?;
                 }
                 Err(_) => self.create_directories(destination)?,
             }
             for entry in contents {
                 let path = join(&target, &entry.path);
                 if !self.is_link_to_directory(entry, &path) {
-                    write_entry(entry, &join(&top.path, &entry.path), path)?;
+                    self.write_entry(&mut state, entry, &join(&top.path, &entry.path), path)?;
                 }
             }
         }
-        Ok(extractor.finish()?)
+        Ok(state.extractor.finish()?)
+    }
+
+    /// Writes the entry that is at `source` in the tree to `path` in the root.
+    fn write_entry(
+        &self,
+        state: &mut CopyState<'_>,
+        entry: &Entry,
+        source: &[u8],
+        path: Vec<u8>,
+    ) -> Result<(), BuildError> {
+        self.check_cancelled()?;
+        let mut entry = Entry { path, ..entry.clone() };
+        if let Some(chmod) = self.chmod
+            && entry.kind != EntryKind::Symlink
+        {
+            entry.mode = chmod.apply(entry.mode, entry.kind == EntryKind::Directory);
+        }
+        if entry.kind != EntryKind::File {
+            return Ok(state.extractor.add(&entry, io::empty())?);
+        }
+        if let Some(inode) = state.tree.inode(source).map_err(unreadable(source))? {
+            if let Some(first_path) = state.first_paths.get(&inode) {
+                let link = Entry {
+                    kind: EntryKind::HardLink,
+                    link: first_path.clone(),
+                    size: 0,
+                    ..entry
+                };
+                return Ok(state.extractor.add(&link, io::empty())?);
+            }
+            state.first_paths.insert(inode, entry.path.clone());
+        }
+        let content = state.tree.open(source).map_err(unreadable(source))?;
+        Ok(state.extractor.add(&entry, content)?)
     }
 
     /// Extracts the selection into `destination` if it is a tar archive, which may be compressed. Returns whether it is.

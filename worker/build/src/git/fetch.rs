@@ -29,7 +29,7 @@ use crate::select::{Query, Tree, select, unreadable};
 use crate::spool::Spool;
 use crate::ssh_agent::AgentSocket;
 
-/// Dropping the future kills `git`.
+/// Checks the source out and returns its files as a context. Dropping the future kills `git`.
 pub(crate) async fn fetch(
     resources: &BuildResources,
     source: &GitSource,
@@ -151,28 +151,27 @@ impl Git {
 
     /// Fetches the ref, without its history if possible. Returns the name by which later commands can refer to it.
     async fn fetch_revision<'a>(&self, reference: &'a str) -> Result<&'a str, BuildError> {
-        let refspec = format!("{}:{FETCHED}", if reference.is_empty() { "HEAD" } else { reference });
-        match self
-            .run(&["fetch", "--quiet", "--depth=1", "--", "origin", &refspec])
-            .await
-        {
-            Ok(_) => Ok(FETCHED),
-            // An abbreviated commit can be found only in the whole history.
-            Err(_) if is_hexadecimal(reference) => self
-                .run(&["fetch", "--quiet", "--tags", "origin"])
-                .await
-                .map(|_| reference),
-            // A server of static files does not support shallow fetches, so the ref is fetched with its history.
-            Err(error) if error.message.contains("shallow") => self
-                .run(&["fetch", "--quiet", "--", "origin", &refspec])
-                .await
-                .map(|_| FETCHED),
-            Err(error) => Err(error),
+        let remote_ref = if reference.is_empty() { "HEAD" } else { reference };
+        let refspec = format!("{remote_ref}:{FETCHED}");
+        let shallow_fetch = ["fetch", "--quiet", "--depth=1", "--", "origin", refspec.as_str()];
+        let Err(error) = self.run(&shallow_fetch).await else {
+            return Ok(FETCHED);
+        };
+        // An abbreviated commit can be found only in the whole history.
+        if is_hexadecimal(reference) {
+            self.run(&["fetch", "--quiet", "--tags", "origin"]).await?;
+            return Ok(reference);
         }
+        // A server of static files does not support shallow fetches, so the ref is fetched with its history.
+        if error.message.contains("shallow") {
+            self.run(&["fetch", "--quiet", "--", "origin", &refspec]).await?;
+            return Ok(FETCHED);
+        }
+        Err(error)
     }
 
-    /// Runs `git` with these arguments, and returns its standard output. A failure quotes its standard error.
-    async fn run(&self, arguments: &[&str]) -> Result<String, BuildError> {
+    /// Builds a `git` command that has its own process group, and gets the settings through its environment.
+    fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("git");
         command.args(arguments).current_dir(&self.directory).process_group(0);
         command
@@ -188,10 +187,16 @@ impl Git {
                 .env(format!("GIT_CONFIG_KEY_{index}"), key)
                 .env(format!("GIT_CONFIG_VALUE_{index}"), value);
         }
-        let mut group = ProcessGroup(command.spawn().map_err(|error| match error.kind() {
+        command
+    }
+
+    /// Runs `git` with these arguments, and returns its standard output. A failure quotes its standard error.
+    async fn run(&self, arguments: &[&str]) -> Result<String, BuildError> {
+        let child = self.command(arguments).spawn().map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => BuildError::unsupported("the daemon's host has no git: install it"),
             _ => BuildError::io("run git")(error),
-        })?);
+        })?;
+        let mut group = ProcessGroup(child);
         let finished = async {
             let texts = tokio::try_join!(read_start(group.0.stdout.take()), read_start(group.0.stderr.take()))?;
             Ok((group.0.wait().await?, texts))
@@ -262,10 +267,13 @@ fn read_checkout(directory: &Path, source: &GitSource, file: File) -> Result<Con
         let path = join(&selection.top.path, &entry.path);
         // Git records only whether a file is executable. The rest of its mode comes from the daemon's umask, so it is
         // replaced with a fixed one.
-        let mode = match entry.kind {
-            EntryKind::Symlink => 0o777,
-            _ if entry.mode & 0o100 != 0 => 0o755,
-            _ => 0o644,
+        let is_executable = entry.mode & 0o100 != 0;
+        let mode = if entry.kind == EntryKind::Symlink {
+            0o777
+        } else if is_executable {
+            0o755
+        } else {
+            0o644
         };
         let entry = Entry {
             mode,

@@ -56,10 +56,9 @@ impl GitSource {
             source.remote = remote;
             source.login = Some(format!("{}:{}", decode(user), decode(password)));
         }
-        query
-            .split('&')
-            .filter(|option| !option.is_empty())
-            .try_for_each(|option| source.set_option(option))?;
+        for option in query.split('&').filter(|option| !option.is_empty()) {
+            source.set_option(option)?;
+        }
 
         // The user and the host must not begin like an option. A bracket begins an IPv6 address.
         let is_name = |name: &str| name.starts_with(|char: char| char.is_alphanumeric() || "_[".contains(char));
@@ -76,6 +75,7 @@ impl GitSource {
         Ok(source)
     }
 
+    /// Applies one `KEY=VALUE` of the URL's query. Only a Boolean option may omit its value, which then is true.
     fn set_option(&mut self, option: &str) -> Result<(), String> {
         let (key, value) = option.split_once('=').unwrap_or((option, ""));
         let value = decode(value);
