@@ -261,23 +261,7 @@ impl fmt::Display for Action {
                     .values()
                     .try_for_each(|peer| write!(out, " {}{:?}", peer.host, peer.addresses))
             }
-            Self::SetServices(services) => {
-                write!(out, "set services:")?;
-                services.published.values().try_for_each(|service| {
-                    write!(out, " {}", service.name)?;
-                    let backends = service.backends.values().map(|backend| backend.address);
-                    out.debug_list().entries(backends).finish()
-                })?;
-                services.discovery.values().try_for_each(|service| {
-                    write!(out, " {}@", service.name)?;
-                    if let Some(vip) = service.vip {
-                        write!(out, "{vip}")?;
-                    }
-                    out.debug_list()
-                        .entries(service.tasks.values().map(|task| task.address))
-                        .finish()
-                })
-            }
+            Self::SetServices(services) => write_services(out, services),
             Self::Report { sequence, reports } => {
                 write!(out, "report {sequence}:")?;
                 reports
@@ -307,6 +291,44 @@ impl fmt::Display for Action {
             _ => self.fmt_task(out),
         }
     }
+}
+
+fn write_services(out: &mut fmt::Formatter<'_>, services: &ServiceSet) -> fmt::Result {
+    write!(out, "set services:")?;
+    for service in services.published.values() {
+        write!(out, " {}", service.name)?;
+        let addresses = service.backends.values().map(|backend| backend.address);
+        out.debug_list().entries(addresses).finish()?;
+    }
+    for service in services.discovery.values() {
+        write!(out, " {}@", service.name)?;
+        if let Some(vip) = service.vip {
+            write!(out, "{vip}")?;
+        }
+        let addresses = service.tasks.values().map(|task| task.address);
+        out.debug_list().entries(addresses).finish()?;
+    }
+    Ok(())
+}
+
+fn write_endpoint(out: &mut fmt::Formatter<'_>, plan: &EndpointPlan) -> fmt::Result {
+    write!(out, "create endpoint of {}:", plan.task)?;
+    for attachment in &plan.attachments {
+        write!(out, " {}", attachment.address)?;
+    }
+    for local in &plan.per_host {
+        write!(out, " {} {}", local.config.driver.name(), local.name)?;
+    }
+    for (key, value) in plan.options.values().flatten() {
+        write!(out, " {key}={value}")?;
+    }
+    if plan.bridge {
+        write!(out, " bridge")?;
+    }
+    for port in &plan.host_ports {
+        write!(out, " {}->{}", port.published_port, port.target_port)?;
+    }
+    Ok(())
 }
 
 fn write_ended(out: &mut fmt::Formatter<'_>, ended: &BTreeMap<TaskId, TaskStatus>) -> fmt::Result {
@@ -340,8 +362,11 @@ fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Resul
         ("encrypted-unreachable", tunnel_unreachable),
         ("fallback-port", on_fallback_port),
     ];
-    let mut others = others.iter().filter(|(_, hosts)| !hosts.is_empty());
-    others.try_for_each(|(fault, hosts)| write!(out, " {fault} {}", Hosts(hosts.iter())))?;
+    for (fault, hosts) in others {
+        if !hosts.is_empty() {
+            write!(out, " {fault} {}", Hosts(hosts.iter()))?;
+        }
+    }
     if *tunnel_filtered {
         write!(out, " filtered")?;
     }
@@ -379,25 +404,7 @@ impl Action {
     /// Formats the actions on tasks, moves and data jobs, for `Display`. Writes nothing for any other.
     fn fmt_task(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::CreateEndpoint(plan) => {
-                write!(out, "create endpoint of {}:", plan.task)?;
-                plan.attachments
-                    .iter()
-                    .try_for_each(|attachment| write!(out, " {}", attachment.address))?;
-                plan.per_host
-                    .iter()
-                    .try_for_each(|local| write!(out, " {} {}", local.config.driver.name(), local.name))?;
-                plan.options
-                    .values()
-                    .flatten()
-                    .try_for_each(|(key, value)| write!(out, " {key}={value}"))?;
-                if plan.bridge {
-                    write!(out, " bridge")?;
-                }
-                plan.host_ports
-                    .iter()
-                    .try_for_each(|port| write!(out, " {}->{}", port.published_port, port.target_port))
-            }
+            Self::CreateEndpoint(plan) => write_endpoint(out, plan),
             Self::CreateContainer {
                 task,
                 image,

@@ -271,7 +271,8 @@ impl WorkerCore {
         self.attachments.reset_session();
         self.verifier.reset_session();
         self.floating.reset_session();
-        if self.leader_version.take().is_some() {
+        if self.leader_version.is_some() {
+            self.leader_version = None;
             self.images.reset_session(out);
         }
     }

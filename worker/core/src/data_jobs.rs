@@ -1,10 +1,9 @@
 //! This node's data jobs: when each begins, is cancelled or is retried, and what the leader is told.
 //!
+//! The leader assigns a data job for work on volumes, such as a backup, a restore or the update of a standby copy.
+//!
 //! A job begins only once a quorum has confirmed the session's leader, because a deposed one may assign work that is
 //! obsolete. It continues without a session, so a change of leader does not interrupt a backup.
-//!
-//! A data job is work on the data of volumes that the leader assigns, such as a backup, a restore or the update of a
-//! standby copy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -135,11 +135,10 @@ impl DataPath {
     /// Returns the next actions. `in_use` reports whether a network has endpoints attached.
     pub(crate) fn step(&mut self, now: Timestamp, in_use: impl Fn(NetworkId) -> bool) -> Vec<Action> {
         self.networks.retain(|_, machine| !machine.is_gone());
-        let mut actions: Vec<Action> = self
-            .networks
-            .iter_mut()
-            .filter_map(|(id, machine)| machine.step(*id, now, &in_use))
-            .collect();
+        let mut actions = Vec::new();
+        for (id, machine) in &mut self.networks {
+            actions.extend(machine.step(*id, now, &in_use));
+        }
         actions.extend(self.services.step(now));
         actions
     }
@@ -181,8 +180,9 @@ impl DataPath {
     /// Records that the step in progress on a network has failed.
     pub(crate) fn failed(&mut self, network: NetworkId, now: Timestamp, limits: &CoreLimits) {
         if let Some(machine) = self.networks.get_mut(&network)
-            && machine.in_progress.take().is_some()
+            && machine.in_progress.is_some()
         {
+            machine.in_progress = None;
             machine.retry.failed(now, limits);
         }
     }
@@ -197,7 +197,8 @@ impl DataPath {
 
     /// Records that the service update has failed and the previous services are still in effect.
     pub(crate) fn services_failed(&mut self, now: Timestamp, limits: &CoreLimits) {
-        if self.services.in_progress.take().is_some() {
+        if self.services.in_progress.is_some() {
+            self.services.in_progress = None;
             self.services.retry.failed(now, limits);
         }
     }

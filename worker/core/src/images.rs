@@ -242,6 +242,7 @@ impl Images {
             .pulls
             .iter_mut()
             .find(|(_, pull)| pull.search.as_ref().is_some_and(is_answered))?;
+        let search = pull.search.as_ref()?;
         let (action, status) = match &answer.source {
             ImageSource::Peer(peer) => {
                 let action = Action::FetchImage {
@@ -259,18 +260,15 @@ impl Images {
                     skips_registry: true,
                     ..Default::default()
                 };
-                pull.search = Some(Search::new(
-                    pull.search.as_ref()?.digest,
-                    request,
-                    out.now + limits.retry_max,
-                ));
+                pull.search = Some(Search::new(search.digest, request, out.now + limits.retry_max));
                 return None;
             }
             ImageSource::Registry => {
-                let is_wait_shown = pull.search.as_ref()?.is_wait_shown;
-                (pull.action(id), is_wait_shown.then(|| "pulling the image".to_owned()))
+                // The status needs replacing only if it says that the tasks are waiting.
+                let status = search.is_wait_shown.then(|| "pulling the image".to_owned());
+                (pull.action(id), status)
             }
-            ImageSource::Nowhere => return Some((id, PullNews::Failed(pull.search.as_ref()?.exhausted(&pull.image)))),
+            ImageSource::Nowhere => return Some((id, PullNews::Failed(search.exhausted(&pull.image)))),
         };
         pull.search.as_mut()?.begin_download(answer.source, out.now);
         out.actions.push(action);

@@ -139,12 +139,9 @@ fn probe_targets(this_node: NodeId, peers: &Peers) -> BTreeMap<NodeId, ProbedHos
 
 /// Drops the faults of hosts that are no longer probed.
 fn retain_probed(mut faults: PathFaults, probed: &BTreeMap<NodeId, ProbedHost>) -> PathFaults {
-    faults
-        .unreachable
-        .retain(|host| probed.get(host).is_some_and(|host| host.watched));
-    faults
-        .daemon_away
-        .retain(|host| probed.get(host).is_some_and(|host| host.watched));
+    let is_watched = |host: &NodeId| probed.get(host).is_some_and(|target| target.watched);
+    faults.unreachable.retain(is_watched);
+    faults.daemon_away.retain(is_watched);
     faults.low_mtu.retain(|host| probed.contains_key(host));
     faults.on_fallback_port.retain(|host| probed.contains_key(host));
     faults.tcp_black_hole.retain(|host| probed.contains_key(host));

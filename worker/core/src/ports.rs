@@ -34,11 +34,11 @@ pub(crate) fn decide_ready(machine: &TaskMachine, context: &StepContext<'_>) -> 
         PortsCheck::Known { closed } if !closed.is_empty() && !machine.status.was_healthy => {
             describe_closed_ports(closed, context.limits.listen_max).into()
         }
-        PortsCheck::Known { .. } if machine.status.ports.listening.only_family().is_some() => {
-            let family = machine.status.ports.listening.only_family().unwrap_or_default();
-            format!("started; listening on {family} only").into()
-        }
-        PortsCheck::NotStarted | PortsCheck::Skipped | PortsCheck::Known { .. } => "started".into(),
+        PortsCheck::Known { .. } => match machine.status.ports.listening.only_family() {
+            Some(family) => format!("started; listening on {family} only").into(),
+            None => "started".into(),
+        },
+        PortsCheck::NotStarted | PortsCheck::Skipped => "started".into(),
     };
     Step::Advance(TaskState::Running, message)
 }

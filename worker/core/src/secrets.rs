@@ -182,15 +182,15 @@ impl TemplateSource<'_> {
             SecretOrConfigTarget::File(file) => reference.kind == kind && file.name == target,
             SecretOrConfigTarget::Runtime => false,
         };
-        let found = self.container.secrets_and_configs.iter().find(has_target);
-        let found = found.and_then(|reference| Some((reference, self.store.resolve(self.task, reference)?)));
-        match found {
-            Some((reference, assignment)) => text_of(assignment, reference).map(str::to_owned),
-            None => Err(TemplateError::TargetNotFound {
-                kind: kind.as_str(),
-                target: target.to_owned(),
-            }),
+        if let Some(reference) = self.container.secrets_and_configs.iter().find(has_target)
+            && let Some(assignment) = self.store.resolve(self.task, reference)
+        {
+            return text_of(assignment, reference).map(str::to_owned);
         }
+        Err(TemplateError::TargetNotFound {
+            kind: kind.as_str(),
+            target: target.to_owned(),
+        })
     }
 }
 

@@ -124,8 +124,10 @@ pub(crate) fn decide(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
 
 /// Stops a wanted task without ending it. Restart policies therefore never see a host shutdown.
 fn decide_host_shutdown(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
+    if matches!(machine.image, ImageStatus::Waiting(_)) {
+        return Step::LeaveImage;
+    }
     match &machine.container {
-        _ if matches!(machine.image, ImageStatus::Waiting(_)) => Step::LeaveImage,
         ContainerPhase::Running { .. } if !machine.interrupted => Step::Interrupt,
         ContainerPhase::Running { .. } => decide_stop(machine, context),
         ContainerPhase::Exited(exit) if !machine.interrupted => Step::End(machine.ending_by_exit(exit.as_ref())),
@@ -213,12 +215,17 @@ fn must_not_repeat(task: &Task) -> bool {
 
 fn decide_start(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let desired = machine.task().map_or(TaskState::New, |task| task.desired);
-    match machine.status.state {
-        state if state < TaskState::Ready => Step::Advance(TaskState::Ready, "prepared".into()),
-        _ if desired < TaskState::Running || !context.may_start(machine) => Step::Wait,
-        state if state < TaskState::Starting => Step::Advance(TaskState::Starting, "starting".into()),
-        _ => Step::Perform(Operation::StartContainer),
+    let state = machine.status.state;
+    if state < TaskState::Ready {
+        return Step::Advance(TaskState::Ready, "prepared".into());
     }
+    if desired < TaskState::Running || !context.may_start(machine) {
+        return Step::Wait;
+    }
+    if state < TaskState::Starting {
+        return Step::Advance(TaskState::Starting, "starting".into());
+    }
+    Step::Perform(Operation::StartContainer)
 }
 
 /// Chooses the next step of a task that is no longer wanted: stops it, ends it, and removes its resources.
@@ -239,17 +246,20 @@ fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
         return Step::Perform(Operation::RemoveEndpoint);
     }
     let blocks_successor = |task: &Task| task.has_cluster_volumes() || task.compose_container().is_some();
-    match machine.container {
-        // A container that never started is removed at once: it has no logs to keep, and it holds its cluster volumes
-        // and its slot's files.
-        ContainerPhase::Created if context.is_shutting_down || machine.task().is_some_and(blocks_successor) => {
-            Step::Perform(Operation::RemoveContainer)
-        }
-        // Keep the container for its logs until the managers delete the task.
-        _ if !machine.withdrawn => Step::Wait,
-        ContainerPhase::Absent => Step::Forget,
-        _ => Step::Perform(Operation::RemoveContainer),
+    // A container that never started has no logs to keep. It is removed at once if the host is shutting down, or if it
+    // holds cluster volumes or its slot's files, which the next task needs.
+    let never_started = machine.container == ContainerPhase::Created;
+    if never_started && (context.is_shutting_down || machine.task().is_some_and(blocks_successor)) {
+        return Step::Perform(Operation::RemoveContainer);
     }
+    // Keep the container for its logs until the managers delete the task.
+    if !machine.withdrawn {
+        return Step::Wait;
+    }
+    if machine.container == ContainerPhase::Absent {
+        return Step::Forget;
+    }
+    Step::Perform(Operation::RemoveContainer)
 }
 
 /// Drains a task before sending the stop signal: first from this host's services, then from all hosts, as confirmed by
@@ -347,7 +357,8 @@ impl TaskMachine {
         self.namespace() == NetworkNamespace::Endpoint
     }
 
-    /// Returns no namespaces if the label is malformed. The container's creation then fails.
+    /// Returns the namespaces of other tasks that the label `shoal.namespaces` asks to join. There are none if the
+    /// label is malformed. The container's creation then fails.
     pub(crate) fn namespaces(&self) -> Namespaces<'_> {
         self.task()
             .and_then(|task| Namespaces::from_labels(&task.spec.container.labels).ok())

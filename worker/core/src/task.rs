@@ -70,6 +70,7 @@ pub(crate) struct TaskMachine {
 pub(crate) enum ImageStatus {
     Unknown,
     Waiting(PullId),
+    /// The image is on this host, and has this ID.
     Ready(String),
 }
 
@@ -81,6 +82,7 @@ pub(crate) enum ContainerPhase {
     Running {
         healthy: bool,
     },
+    /// `None` if the exit status is unknown.
     Exited(Option<ContainerExit>),
     /// The container was lost in a reboot or stopped for one, or its start failed part-way.
     Unusable,
@@ -117,10 +119,12 @@ impl TaskMachine {
     pub(crate) fn assigned(assigned: &Arc<TaskAssignment>, saved: Option<TaskStatus>, now: Timestamp) -> Self {
         let task = &assigned.task;
         let interrupted = saved.as_ref().is_some_and(|status| !status.state.is_terminal());
-        let status = match saved {
-            Some(ended) if !interrupted => ended,
-            _ if task.status.state.is_terminal() => task.status.clone(),
-            _ => initial_status(now),
+        let status = if let Some(ended) = saved.filter(|status| status.state.is_terminal()) {
+            ended
+        } else if task.status.state.is_terminal() {
+            task.status.clone()
+        } else {
+            initial_status(now)
         };
         Self {
             assigned: Some(Arc::clone(assigned)),

@@ -1,8 +1,10 @@
-//! The files of the history. Each resolution has a few that rotate: `60s.0` is being written, and `60s.7` is the oldest.
+//! Stores a node's usage history in rotating files, at several resolutions. For the resolution of one minute, `60s.0`
+//! is being written, and `60s.7` is the oldest.
 //!
-//! A frame is one line, `CRC32 START SECONDS SERIES:SAMPLE...`. Nothing is synced or repaired, because a reader skips a
-//! line with a wrong checksum. Files rotate by their content and frames may be in any order, so a step of the clock
-//! deletes and hides nothing.
+//! A frame holds the samples of all series for one interval. It is stored as one line,
+//! `CRC32 START SECONDS SERIES:SAMPLE...`. Nothing is synced or repaired, because a reader skips a line with a wrong
+//! checksum. Files rotate when they are full, and frames may be in any order, so a jump of the clock neither deletes
+//! nor hides any.
 //!
 //! A level is the set of files of one resolution. The finest level stores each frame as it arrives. A coarser level
 //! adds frames up in memory, in its open frame, and writes that when its interval has ended.
@@ -20,6 +22,10 @@ use crate::limits::{FILE_BYTES_MAX, OLD_FILES, REPORT_AGE_MAX, RESOLUTIONS, Reso
 use crate::{Frame, Grid, Sample};
 
 const REPORT_FILE: &str = "health";
+/// The `since` with which [`read_lines`] reads a file of any age.
+const ANY_TIME: u64 = 0;
+/// The prefix that matches every series.
+const ALL_SERIES: &str = "";
 
 /// The frames and the latest health report of one node, in a directory.
 #[derive(Debug)]
@@ -34,6 +40,7 @@ pub struct Store {
 #[derive(Debug)]
 struct Level {
     prefix: PathBuf,
+    /// The length of a frame, in seconds.
     resolution: u64,
     frames_per_file: u64,
     /// The frames in the newest file.
@@ -52,7 +59,7 @@ impl Store {
         let newest_files = [finest.path(1), finest.path(0)];
         let mut last_start = None;
         for path in &newest_files {
-            read_lines(path, 0, &mut |line| last_start = Some(line.start));
+            read_lines(path, ANY_TIME, &mut |line| last_start = Some(line.start));
         }
         for level in coarser {
             level.rebuild_open_frame(&newest_files, last_start.unwrap_or(0));
@@ -168,7 +175,7 @@ impl Level {
             frames: 0,
             open: Frame::default(),
         };
-        read_lines(&level.path(0), 0, &mut |_| level.frames += 1);
+        read_lines(&level.path(0), ANY_TIME, &mut |_| level.frames += 1);
         level
     }
 
@@ -178,13 +185,13 @@ impl Level {
         let mut replay = |line: Line<'_>| {
             if self.start_of(line.start) == self.open.start {
                 self.open.seconds += line.seconds;
-                for (series, sample) in line.samples("") {
+                for (series, sample) in line.samples(ALL_SERIES) {
                     self.open.add(series, sample);
                 }
             }
         };
         for path in finest_files {
-            read_lines(path, 0, &mut replay);
+            read_lines(path, ANY_TIME, &mut replay);
         }
     }
 

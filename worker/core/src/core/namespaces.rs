@@ -1,5 +1,5 @@
-//! Ties the tasks that join namespaces (`shoal.namespaces`), the joiners, to the tasks on this host that own those
-//! namespaces.
+//! Coordinates tasks that share namespaces. A *joiner* is a task whose label `shoal.namespaces` puts it in the
+//! namespaces of other tasks on this host, which are its *owners*.
 //!
 //! A joiner's container is created and started only while its owners run. When an owner stops, a joiner that has
 //! started is stopped too and ends as shut down, so that the managers replace it whatever its restart policy.

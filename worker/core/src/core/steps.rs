@@ -11,12 +11,14 @@ use crate::task::{ContainerPhase, Ending, ImageStatus, PortsCheck, TaskMachine};
 use crate::{Action, Operation};
 
 impl WorkerCore {
+    /// Advances each task that an input has affected (`out.touched`) until it has to wait.
     pub(super) fn step_tasks(&mut self, out: &mut Outputs) {
         if out.touched.is_empty() {
             return;
         }
         // Also step all tasks that join namespaces, because a touched task may be the owner of those namespaces.
-        for id in std::mem::take(&mut out.touched).into_iter().chain(self.joiners.clone()) {
+        let touched = std::mem::take(&mut out.touched);
+        for id in touched.into_iter().chain(self.joiners.clone()) {
             while self.step_task(id, out) {}
         }
         // Then step the tasks that wait for an earlier task of their slot. Each adds itself again if it must still
@@ -111,9 +113,10 @@ impl WorkerCore {
                 machine.image = ImageStatus::Waiting(pull);
             }
             Step::LeaveImage => {
-                if let ImageStatus::Waiting(pull) = std::mem::replace(&mut machine.image, ImageStatus::Unknown) {
+                if let ImageStatus::Waiting(pull) = machine.image {
                     out.actions.extend(self.images.leave(id, pull));
                 }
+                machine.image = ImageStatus::Unknown;
             }
             Step::RunPostStart => out.actions.extend(machine.begin_post_start()),
             Step::AwaitPorts(ports, limit) => {
@@ -127,7 +130,8 @@ impl WorkerCore {
                 let is_backend = machine
                     .task()
                     .is_some_and(|task| self.datapath.may_serve(task.service, id));
-                if machine.begin_stop(is_backend, out.now) {
+                let must_report = machine.begin_stop(is_backend, out.now);
+                if must_report {
                     self.outbox.changed(id);
                 }
                 out.services_changed = true;
@@ -139,7 +143,8 @@ impl WorkerCore {
                 self.outbox.changed(id);
             }
             Step::Perform(operation) => {
-                if !self.begin_operation(id, operation, out) {
+                let has_changed = self.begin_operation(id, operation, out);
+                if !has_changed {
                     return false;
                 }
             }

@@ -40,7 +40,8 @@ pub(super) struct MoveMachine {
     retry_error: Option<String>,
 }
 
-/// What this node has done.
+/// What this node has done. Between `New` and `Finished`, a source goes from `Offered` to `Sent`, and a target from
+/// `Received` to `Started`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     New,
@@ -72,9 +73,11 @@ impl MoveMachine {
             MoveStage::Published => State::Published,
         };
         let failure = matches!(state, State::New | State::Fenced).then(|| RESTARTED.to_owned());
+        // A source records only its fence. All other stages are the target's.
+        let is_source = state == State::Fenced;
         Self {
             failure,
-            ..Self::with_state(record.subject.clone(), state == State::Fenced, state)
+            ..Self::with_state(record.subject.clone(), is_source, state)
         }
     }
 
@@ -214,17 +217,19 @@ impl MoveMachine {
     /// Records the result of the step in progress.
     pub(super) fn step_done(&mut self, result: Result<(), String>, now: Timestamp, limits: &CoreLimits) {
         let Some(step) = self.running.take() else { return };
-        let (state, is_retried) = match step {
-            MoveStep::Offer(_) => (State::Offered, false),
-            MoveStep::Fence => (State::Fenced, false),
-            MoveStep::SendFinal => (State::Sent, false),
-            MoveStep::Receive(_) => (State::Received, false),
-            MoveStep::ReceiveFinal => (State::Verified, false),
-            MoveStep::Publish => (State::Published, true),
-            MoveStep::Start => (State::Started, true),
-            MoveStep::Release { .. } | MoveStep::DropOld | MoveStep::Discard => (State::Finished, true),
+        let state = match step {
+            MoveStep::Offer(_) => State::Offered,
+            MoveStep::Fence => State::Fenced,
+            MoveStep::SendFinal => State::Sent,
+            MoveStep::Receive(_) => State::Received,
+            MoveStep::ReceiveFinal => State::Verified,
+            MoveStep::Publish => State::Published,
+            MoveStep::Start => State::Started,
+            MoveStep::Release { .. } | MoveStep::DropOld | MoveStep::Discard => State::Finished,
             MoveStep::Cancel => return,
         };
+        // The steps to these states follow the commit or an outcome, when the move can no longer be aborted.
+        let is_retried = matches!(state, State::Published | State::Started | State::Finished);
         match result {
             Ok(()) => {
                 self.state = state;

@@ -106,5 +106,7 @@ fn growth_per_hour(trend: &VecDeque<u64>) -> f64 {
         covariance += offset * (trend[0] as f64 - *available as f64);
         variance += offset * offset;
     }
-    covariance / variance * 3600.0 / (SAMPLE_SECONDS * SAMPLES_PER_TREND_POINT) as f64
+    let bytes_per_point = covariance / variance;
+    let seconds_per_point = (SAMPLE_SECONDS * SAMPLES_PER_TREND_POINT) as f64;
+    bytes_per_point * 3600.0 / seconds_per_point
 }
