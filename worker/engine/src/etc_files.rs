@@ -12,17 +12,17 @@ use crate::ContainerError;
 pub(crate) fn check_values(hostname: &str, extra_hosts: &[String], dns: &DnsConfig) -> Result<(), ContainerError> {
     // Tabs are legal separators in a hosts line.
     let extra_hosts: Vec<String> = extra_hosts.iter().map(|line| line.replace('\t', " ")).collect();
-    for (field, values) in [
-        ("host name", &[hostname.to_owned()][..]),
-        ("extra host", &extra_hosts),
-        ("DNS server", &dns.nameservers),
-        ("DNS search domain", &dns.search),
-        ("DNS option", &dns.options),
-    ] {
-        if let Some(value) = values.iter().find(|value| value.contains(char::is_control)) {
-            let value = value.escape_debug().to_string();
-            return Err(ContainerError::invalid(field, value, "remove the control characters"));
-        }
+    check_field("host name", &[hostname.to_owned()])?;
+    check_field("extra host", &extra_hosts)?;
+    check_field("DNS server", &dns.nameservers)?;
+    check_field("DNS search domain", &dns.search)?;
+    check_field("DNS option", &dns.options)
+}
+
+fn check_field(field: &'static str, values: &[String]) -> Result<(), ContainerError> {
+    if let Some(value) = values.iter().find(|value| value.contains(char::is_control)) {
+        let value = value.escape_debug().to_string();
+        return Err(ContainerError::invalid(field, value, "remove the control characters"));
     }
     Ok(())
 }
@@ -77,12 +77,17 @@ pub(crate) fn entries(names: &str, addresses: &[IpAddr]) -> String {
 
 /// Removes the entries for whose address and names `is_old` is true, and appends the lines in `new`.
 pub(crate) fn replace_entries(text: &str, is_old: impl Fn(&str, &str) -> bool, new: &str) -> String {
-    let kept = text.lines().filter(|line| {
-        !line
+    let mut kept = String::new();
+    for line in text.lines() {
+        let is_removed = line
             .split_once('\t')
-            .is_some_and(|(address, names)| is_old(address, names))
-    });
-    kept.flat_map(|line| [line, "\n"]).chain([new]).collect()
+            .is_some_and(|(address, names)| is_old(address, names));
+        if !is_removed {
+            kept.push_str(line);
+            kept.push('\n');
+        }
+    }
+    kept + new
 }
 
 /// `/etc/hosts` for a container on the host's network: the host's file and the extra hosts.
@@ -161,12 +166,8 @@ fn ndots(options: &[String]) -> Option<&str> {
 fn effective_dns(host: &str, own: &DnsConfig, daemon: &DnsConfig) -> DnsConfig {
     let mut dns = DnsConfig::default();
     for line in host.lines() {
-        let mut words = line
-            .split(['#', ';'])
-            .next()
-            .unwrap_or_default()
-            .split_whitespace()
-            .map(str::to_owned);
+        let without_comment = line.split(['#', ';']).next().unwrap_or_default();
+        let mut words = without_comment.split_whitespace().map(str::to_owned);
         match words.next().as_deref() {
             Some("nameserver") => dns.nameservers.extend(words.next()),
             Some("search" | "domain") => dns.search = words.collect(),

@@ -107,6 +107,7 @@ pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
     mounts
 }
 
+/// Returns the targets of `mounts` and of the spec's image mounts.
 pub(crate) fn targets<'a>(mounts: &'a [Mount], spec: &'a ContainerSpec) -> impl Iterator<Item = &'a str> {
     mounts
         .iter()
@@ -157,19 +158,20 @@ pub(crate) fn checked_mounts(spec: &ContainerSpec, declared_volumes: &[String]) 
 /// Returns the targets of an image's `VOLUME`s as absolute paths, without duplicates and without `/`. Real images
 /// declare relative paths, and several spellings of one path.
 pub(crate) fn image_volumes(declared: &[String]) -> Vec<String> {
-    let absolute = |target: &String| {
-        if target.starts_with('/') {
+    let mut seen = BTreeSet::from([PathBuf::from("/")]);
+    let mut targets = Vec::new();
+    for target in declared {
+        let absolute = if target.starts_with('/') {
             target.clone()
         } else {
             format!("/{target}")
+        };
+        let is_new = seen.insert(PathBuf::from(&absolute));
+        if is_new {
+            targets.push(absolute);
         }
-    };
-    let mut seen = BTreeSet::from([PathBuf::from("/")]);
-    declared
-        .iter()
-        .map(absolute)
-        .filter(|target| seen.insert(PathBuf::from(target)))
-        .collect()
+    }
+    targets
 }
 
 /// The name of a container's anonymous volume at `target`. It is the same for every run.
@@ -190,11 +192,12 @@ pub(crate) fn volume_name(key: ContainerKey, target: &str, source: &str) -> Stri
 pub(crate) fn check(mounts: &[Mount], spec: &ContainerSpec) -> Result<(), ContainerError> {
     let mut seen = BTreeSet::new();
     for target in targets(mounts, spec) {
+        let is_duplicate = !seen.insert(trimmed(target));
         let problem = if !target.starts_with('/') {
             format!("invalid mount path: '{target}' mount path must be absolute")
         } else if trimmed(target).is_empty() {
             "invalid specification: destination can't be '/'".to_owned()
-        } else if !seen.insert(trimmed(target)) {
+        } else if is_duplicate {
             format!("Duplicate mount point: {}", trimmed(target))
         } else {
             continue;
@@ -468,6 +471,7 @@ pub(crate) const PROPAGATIONS: [MountPropagation; 6] = [
     MountPropagation::Slave,
 ];
 
+/// Returns a propagation mode as the runtime takes it and as inspect shows it.
 pub(crate) fn propagation(requested: MountPropagation) -> (runtime::Propagation, &'static str) {
     match requested {
         MountPropagation::RPrivate => (runtime::Propagation::Rprivate, "rprivate"),

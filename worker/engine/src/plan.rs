@@ -189,18 +189,26 @@ fn confine(
     };
     container.writable_sysfs = spec.privileged;
     container.writable_cgroups = spec.writable_cgroups.unwrap_or(spec.privileged);
-    let lists = [
-        (&mut container.masked_paths, &spec.masked_paths),
-        (&mut container.readonly_paths, &spec.readonly_paths),
-    ];
-    for (paths, requested) in lists {
-        if let Some(requested) = requested {
-            *paths = requested.iter().map(PathBuf::from).collect();
-        } else if spec.privileged {
-            paths.clear();
-        }
-    }
+    override_paths(
+        &mut container.masked_paths,
+        spec.masked_paths.as_deref(),
+        spec.privileged,
+    );
+    override_paths(
+        &mut container.readonly_paths,
+        spec.readonly_paths.as_deref(),
+        spec.privileged,
+    );
     Ok(())
+}
+
+/// Replaces a default list of protected paths with the requested one. If none is requested, privileged mode clears it.
+fn override_paths(paths: &mut Vec<PathBuf>, requested: Option<&[String]>, privileged: bool) {
+    if let Some(requested) = requested {
+        *paths = requested.iter().map(PathBuf::from).collect();
+    } else if privileged {
+        paths.clear();
+    }
 }
 
 /// Adds the devices with their variables, groups, mounts and hooks. Call it after [`configure`], because a device's
@@ -332,24 +340,24 @@ fn etc_mounts(input: &PlanInput<'_>) -> Vec<runtime::Mount> {
         .chain(input.stored.spec.files.iter().map(|file| &file.path))
         .map(Path::new)
         .collect();
-    let is_mounted = |target: &str| targets.contains(&Path::new(target));
-    let directory = input
-        .host
-        .network
-        .as_ref()
-        .map_or(&input.dir.exec, |joined| &joined.etc_files);
-    let file = |name: &str| runtime::Mount {
-        target: PathBuf::from(format!("/etc/{name}")),
-        kind: runtime::MountKind::Bind(runtime::BindMount::new(
-            directory.join(name),
-            input.stored.spec.read_only,
-        )),
+    // A container that joins another's network shares that container's files.
+    let directory = match &input.host.network {
+        Some(joined) => &joined.etc_files,
+        None => &input.dir.exec,
     };
-    ETC_FILES
-        .iter()
-        .filter(|name| !is_mounted(&format!("/etc/{name}")))
-        .map(|name| file(name))
-        .collect()
+    let mut generated = Vec::new();
+    for name in ETC_FILES {
+        let target = Path::new("/etc").join(name);
+        if targets.contains(&target.as_path()) {
+            continue;
+        }
+        let bind = runtime::BindMount::new(directory.join(name), input.stored.spec.read_only);
+        generated.push(runtime::Mount {
+            target,
+            kind: runtime::MountKind::Bind(bind),
+        });
+    }
+    generated
 }
 
 fn network_settings(spec: &ContainerSpec, sandbox: Option<&Sandbox>) -> NetworkSettings {

@@ -44,6 +44,7 @@ impl Planner {
         }
     }
 
+    /// Returns the ID of the spec's image. Nothing is pulled.
     pub(crate) fn resolve_image(&self, spec: &ContainerSpec) -> Result<String, ContainerError> {
         if let Some(id) = &spec.image_id {
             return Ok(id.clone());
@@ -165,7 +166,8 @@ impl Planner {
     pub(crate) fn host_resources(&self, spec: &ContainerSpec) -> Result<HostResources, ContainerError> {
         let devices = device_edits(spec, &self.defaults)?;
         if let Some(other) = &spec.pid_container {
-            self.check_same_user_namespace("PID", spec, &self.running_join_target("PID", other)?)?;
+            let other = self.running_join_target("PID", other)?;
+            self.check_same_user_namespace("PID", spec, &other)?;
         }
         if let IpcMode::Container(other) = &spec.ipc_mode {
             let other = self.running_join_target("IPC", other)?;
@@ -178,7 +180,8 @@ impl Planner {
         // The host's root is privileged over every network namespace, so a container that is not remapped can join any.
         let is_remapped = self.defaults.user_namespace_of(spec).is_some();
         if is_remapped && let Some(other) = spec.network_container() {
-            self.check_same_user_namespace("network", spec, &self.running_join_target("network", other)?)?;
+            let other = self.running_join_target("network", other)?;
+            self.check_same_user_namespace("network", spec, &other)?;
         }
         let network = spec
             .network_container()

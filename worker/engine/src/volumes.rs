@@ -79,11 +79,11 @@ impl Mounts {
         }
         // Checking a bind source can block, so the mounts are listed on another thread.
         let stored_for_thread = stored.clone();
-        for mount in self
+        let mounts = self
             .threads
             .run(self, move |this| this.mounts_of(&stored_for_thread))
-            .await?
-        {
+            .await?;
+        for mount in mounts {
             match self.create_plugin_volume(stored, &mount).await {
                 Ok(Some(anonymous)) => created.push(anonymous),
                 Ok(None) => {}
@@ -199,29 +199,39 @@ impl Mounts {
             user: user.clone(),
         };
         let record = Arc::clone(record);
-        let requests = self.threads.run(self, move |this| {
-            let mut requests = Vec::new();
-            for name in record.mounts.iter().filter_map(MountPoint::volume) {
-                if this.has_file_system(name)? {
-                    requests.push(MountSpec {
-                        volume: name.to_owned(),
-                        container: user.clone(),
-                        ..MountSpec::default()
-                    });
-                }
-            }
-            // Until the container has a process, its volumes may still need the image's files, and must get them before
-            // the daemon copies a file in. Only the requests that are derived from the spec populate a volume.
-            let may_need_populating = !requests.is_empty() && !has_process;
-            if may_need_populating && let Some(stored) = this.containers.stored(&record.id) {
-                return this.volumes_to_mount(&user, &stored);
-            }
-            Ok(requests)
-        });
+        let requests = self
+            .threads
+            .run(self, move |this| this.volumes_to_hold(&record, &user, has_process));
         for request in requests.await? {
             self.volumes.mount(request).await?;
         }
         Ok(hold)
+    }
+
+    /// Returns the mount requests of [`Self::hold_volumes`], in the name of the hold's `user`.
+    fn volumes_to_hold(
+        &self,
+        record: &ContainerRecord,
+        user: &str,
+        has_process: bool,
+    ) -> Result<Vec<MountSpec>, ContainerError> {
+        let mut requests = Vec::new();
+        for name in record.mounts.iter().filter_map(MountPoint::volume) {
+            if self.has_file_system(name)? {
+                requests.push(MountSpec {
+                    volume: name.to_owned(),
+                    container: user.to_owned(),
+                    ..MountSpec::default()
+                });
+            }
+        }
+        // Until the container has a process, its volumes may still need the image's files, and must get them before the
+        // daemon copies a file in. Only the requests that are derived from the spec populate a volume.
+        let may_need_populating = !requests.is_empty() && !has_process;
+        if may_need_populating && let Some(stored) = self.containers.stored(&record.id) {
+            return self.volumes_to_mount(user, &stored);
+        }
+        Ok(requests)
     }
 
     /// Returns the container's validated mounts, including the volumes that its image declares. May block.
@@ -233,7 +243,8 @@ impl Mounts {
     /// created first if it is missing. A plugin's volume must already exist.
     fn volumes_to_mount(&self, id: &str, stored: &StoredSpec) -> Result<Vec<MountSpec>, ContainerError> {
         let mounts = self.mounts_of(stored)?;
-        let layers = self.images.layers(&self.images.inspect(&stored.image_id)?.id)?;
+        let image = self.images.inspect(&stored.image_id)?;
+        let layers = self.images.layers(&image.id)?;
         let mut requests = Vec::new();
         for mount in &mounts {
             let MountKind::Volume { source, options } = &mount.kind else {
@@ -293,22 +304,11 @@ impl Mounts {
 
     /// Removes the container's anonymous volumes, except those that another container also mounts.
     pub(crate) fn remove_anonymous_volumes(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
-        let is_shared = |name: &str| {
-            let mounts_it =
-                |other: &ContainerView| other.record.mounts.iter().any(|mount| mount.volume() == Some(name));
-            self.containers
-                .all()
-                .iter()
-                .any(|other| other.record.id != record.id && mounts_it(other))
-        };
-        for mount in record
-            .mounts
-            .iter()
-            .filter(|mount| mount.is_anonymous_volume_of(record.key))
-        {
-            let Some(name) = mount.volume().filter(|name| !is_shared(name)) else {
+        for mount in &record.mounts {
+            let Some(name) = mount.volume() else { continue };
+            if !mount.is_anonymous_volume_of(record.key) || self.is_mounted_by_another(name, &record.id) {
                 continue;
-            };
+            }
             self.volumes.discard_plugin_volume(name);
             match self.volumes.remove(name) {
                 Err(error @ (VolumeError::Unreadable { .. } | VolumeError::ContainsMount { .. })) => {
@@ -318,6 +318,16 @@ impl Mounts {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a container other than `id` mounts the volume.
+    fn is_mounted_by_another(&self, volume: &str, id: &str) -> bool {
+        let mounts_volume =
+            |view: &ContainerView| view.record.mounts.iter().any(|mount| mount.volume() == Some(volume));
+        let containers = self.containers.all();
+        containers
+            .iter()
+            .any(|view| view.record.id != id && mounts_volume(view))
     }
 
     /// Gives a container that is about to be created the plain anonymous volumes that `previous` had at the same targets.
@@ -433,19 +443,12 @@ impl Mounts {
                 .inspect(reference)
                 .map_err(|error| ContainerError::InvalidRequest(error.to_string()))?;
             // This container's mounts replace the image mounts that earlier containers had at the same targets.
-            images.retain(|known| {
-                !donor
-                    .record
-                    .mounts
-                    .iter()
-                    .any(|point| is_same_path(&known.target, &point.target))
-            });
-            images.extend(
-                self.containers
-                    .spec(&donor.record.id)
-                    .into_iter()
-                    .flat_map(|donor| donor.image_mounts),
-            );
+            for point in &donor.record.mounts {
+                images.retain(|known| !is_same_path(&known.target, &point.target));
+            }
+            if let Some(donor_spec) = self.containers.spec(&donor.record.id) {
+                images.extend(donor_spec.image_mounts);
+            }
             for point in &donor.record.mounts {
                 let Some(kind) = self.inherited_kind(&donor.record, point)? else {
                     continue;
@@ -504,22 +507,17 @@ impl Mounts {
             .stored(&record.id)
             .map(|stored| requested_mounts(&stored.spec))
             .unwrap_or_default();
-        match requested
-            .into_iter()
-            .find(|mount| mount.target == point.target)
-            .map(|mount| mount.kind)
-        {
-            Some(MountKind::Bind { options, .. }) => options,
-            _ => {
-                let known = PROPAGATIONS.into_iter().find(|known| {
-                    let (_, name) = propagation(*known);
-                    name == point.propagation
-                });
-                BindOptions {
-                    propagation: known.unwrap_or_default(),
-                    ..BindOptions::default()
-                }
-            }
+        let at_target = requested.into_iter().find(|mount| mount.target == point.target);
+        if let Some(MountKind::Bind { options, .. }) = at_target.map(|mount| mount.kind) {
+            return options;
+        }
+        let recorded = PROPAGATIONS.into_iter().find(|mode| {
+            let (_, name) = propagation(*mode);
+            name == point.propagation
+        });
+        BindOptions {
+            propagation: recorded.unwrap_or_default(),
+            ..BindOptions::default()
         }
     }
 }
@@ -532,10 +530,10 @@ fn has_volumes(spec: &ContainerSpec) -> bool {
 
 /// An empty `driver` means the local one.
 fn volume_event<const N: usize>(name: &str, driver: &str, action: &str, attributes: [(&str, &str); N]) -> LocalEvent {
-    let attributes = attributes
-        .into_iter()
-        .chain([("driver", if driver.is_empty() { "local" } else { driver })]);
+    let driver = if driver.is_empty() { "local" } else { driver };
     let attributes: BTreeMap<_, _> = attributes
+        .into_iter()
+        .chain([("driver", driver)])
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect();
     LocalEvent {
@@ -549,23 +547,18 @@ fn volume_event<const N: usize>(name: &str, driver: &str, action: &str, attribut
 
 /// The block devices that the container may open. Any other device that it bind-mounts stays closed, as in Docker.
 pub(crate) fn block_devices(spec: &ContainerSpec, record: &ContainerRecord) -> Vec<BlockDevice> {
-    let device = |mount: &MountPoint| {
-        let number = mount
-            .source
-            .metadata()
-            .ok()
-            .filter(|found| found.file_type().is_block_device())?
-            .rdev();
-        Some(BlockDevice {
-            major: major(number),
-            minor: minor(number),
-            writable: mount.writable,
-        })
-    };
-    record
-        .mounts
-        .iter()
-        .filter(|mount| spec.block_devices.contains(&mount.source))
-        .filter_map(device)
-        .collect()
+    let mut devices = Vec::new();
+    for mount in &record.mounts {
+        if spec.block_devices.contains(&mount.source)
+            && let Ok(metadata) = mount.source.metadata()
+            && metadata.file_type().is_block_device()
+        {
+            devices.push(BlockDevice {
+                major: major(metadata.rdev()),
+                minor: minor(metadata.rdev()),
+                writable: mount.writable,
+            });
+        }
+    }
+    devices
 }

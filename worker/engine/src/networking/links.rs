@@ -22,10 +22,11 @@ pub(crate) struct Link {
 }
 
 impl Networking {
+    /// Removes a link from the stored spec. If the container has a process, the link's access and hosts entry go too.
     pub(crate) async fn remove_link(self: &Arc<Self>, reference: &str, alias: &str) -> Result<(), ContainerError> {
         let id = self.containers.resolve(reference)?;
         let _lock = self.containers.lock(&id).await;
-        let has_alias = |link: &String| link.split_once(':').is_some_and(|(_, own)| own == alias);
+        let has_alias = |link: &String| link.split_once(':').is_some_and(|(_, link_alias)| link_alias == alias);
         let spec = self
             .containers
             .spec(&id)
@@ -42,7 +43,8 @@ impl Networking {
         let alias = alias.to_owned();
         self.threads
             .run(self, move |this| {
-                this.edit_hosts(&id, |_, names| is_entry_of(&alias, names), "")
+                let no_new_entries = "";
+                this.edit_hosts(&id, |_, names| is_entry_of(&alias, names), no_new_entries)
             })
             .await
     }
@@ -58,60 +60,66 @@ impl Networking {
         if spec.links.is_empty() || !is_on_bridge {
             return Ok(Vec::new());
         }
-        let link = |(alias, view): (&str, ContainerView)| {
-            let name = &view.record.name;
-            if !view.state.is_running() {
-                return Err(ContainerError::Failed(format!(
-                    "Cannot link to a non running container: /{name} AS /{}/{alias}: start {name} first",
-                    spec.name
-                )));
-            }
-            // A task's container is on the gateway bridge, not on the default one, so it cannot be linked to.
-            let holder = self.network_holder(&view.record);
-            let address = if holder.owner == Owner::Client {
-                None
-            } else {
-                bridge_address(&holder.network.interfaces)
-            };
-            let address = address.ok_or_else(|| {
-                ContainerError::Failed(format!(
-                    "Cannot link to /{name}, as it does not belong to the default network: connect both to one network"
-                ))
-            })?;
-            Ok(Link {
-                alias: alias.to_owned(),
-                address,
-                target: view.record,
-            })
-        };
-        let links = self
-            .link_targets(spec)
-            .into_iter()
-            .map(link)
-            .collect::<Result<_, _>>()?;
+        let mut links = Vec::new();
+        for (alias, target) in self.link_targets(spec) {
+            links.push(self.resolve_link(&spec.name, alias, target)?);
+        }
         self.allow_links(id, spec).await?;
         Ok(links)
     }
 
-    async fn allow_links(&self, id: &str, spec: &ContainerSpec) -> Result<(), ContainerError> {
-        let access = |(_, view): (&str, ContainerView)| BridgeLink {
-            container: self.network_holder(&view.record).id.clone(),
-            ports: port_ranges(&view.record.config.exposed_ports),
+    /// Builds the link from the container named `linking_name` to `target`, which must run on the default bridge.
+    fn resolve_link(&self, linking_name: &str, alias: &str, target: ContainerView) -> Result<Link, ContainerError> {
+        let name = &target.record.name;
+        if !target.state.is_running() {
+            return Err(ContainerError::Failed(format!(
+                "Cannot link to a non running container: /{name} AS /{linking_name}/{alias}: start {name} first"
+            )));
+        }
+        // A task's container is on the gateway bridge, not on the default one, so it cannot be linked to.
+        let holder = self.network_holder(&target.record);
+        let is_task = holder.owner == Owner::Client;
+        let address = if is_task {
+            None
+        } else {
+            bridge_address(&holder.network.interfaces)
         };
-        let links = self.link_targets(spec).into_iter().map(access).collect();
+        let Some(address) = address else {
+            return Err(ContainerError::Failed(format!(
+                "Cannot link to /{name}, as it does not belong to the default network: connect both to one network"
+            )));
+        };
+        Ok(Link {
+            alias: alias.to_owned(),
+            address,
+            target: target.record,
+        })
+    }
+
+    /// Lets a container reach the exposed ports of exactly the containers that it links to.
+    async fn allow_links(&self, id: &str, spec: &ContainerSpec) -> Result<(), ContainerError> {
+        let mut links = Vec::new();
+        for (_, target) in self.link_targets(spec) {
+            links.push(BridgeLink {
+                container: self.network_holder(&target.record).id.clone(),
+                ports: port_ranges(&target.record.config.exposed_ports),
+            });
+        }
         Ok(self.networks.set_bridge_links(id, links).await?)
     }
 
     /// The container whose endpoint a container uses, which is usually itself.
     fn network_holder(&self, record: &Arc<ContainerRecord>) -> Arc<ContainerRecord> {
-        let stored = self.containers.stored(&record.id);
-        let joined = stored.and_then(|stored| self.containers.find(stored.spec.network_container()?).ok());
-        match joined {
-            Some(view) => view.record,
-            None => record.clone(),
+        if let Some(stored) = self.containers.stored(&record.id)
+            && let Some(joined) = stored.spec.network_container()
+            && let Ok(view) = self.containers.find(joined)
+        {
+            return view.record;
         }
+        record.clone()
     }
 
+    /// Returns the alias and the linked container of each link whose container still exists.
     fn link_targets<'a>(&self, spec: &'a ContainerSpec) -> Vec<(&'a str, ContainerView)> {
         bridge_links(spec)
             .filter_map(|(id, alias)| Some((alias, self.containers.get(id)?)))
@@ -157,7 +165,8 @@ impl Link {
     }
 }
 
-/// The ID and the alias of each link.
+/// Splits each of the spec's links, which have the form `CONTAINER_ID:ALIAS`. Returns none unless the container is on
+/// the default bridge.
 fn bridge_links(spec: &ContainerSpec) -> impl Iterator<Item = (&str, &str)> {
     let is_on_bridge = matches!(spec.network_mode.as_str(), "default" | "bridge");
     let links: &[String] = if is_on_bridge { &spec.links } else { &[] };
@@ -193,29 +202,33 @@ const PROTOCOLS: [(&str, PortProtocol); 3] = [
     ("udp", PortProtocol::Udp),
 ];
 
-/// Joins consecutive `PORT[-PORT][/PROTOCOL]` entries. The result is ordered by [`PROTOCOLS`], then by port.
+/// Parses `PORT[-PORT][/PROTOCOL]`. Returns `None` if it is malformed.
+fn parse_exposed(entry: &str) -> Option<PortRange> {
+    let (ports, protocol_name) = entry.split_once('/').unwrap_or((entry, "tcp"));
+    let (_, protocol) = PROTOCOLS
+        .into_iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(protocol_name))?;
+    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+    let first: u16 = first.parse().ok()?;
+    let last: u16 = last.parse().ok()?;
+    (first <= last).then_some(PortRange { protocol, first, last })
+}
+
+/// Merges the exposed ports that overlap or are consecutive. The result is ordered by [`PROTOCOLS`], then by port.
 fn port_ranges(exposed: &[String]) -> Vec<PortRange> {
     let mut ranges: Vec<PortRange> = Vec::new();
-    for (name, protocol) in PROTOCOLS {
-        let bounds = |entry: &String| {
-            let (ports, own_protocol) = entry.split_once('/').unwrap_or((entry, "tcp"));
-            if !own_protocol.eq_ignore_ascii_case(name) {
-                return None;
-            }
-            let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-            let first: u16 = first.parse().ok()?;
-            let last: u16 = last.parse().ok()?;
-            (first <= last).then_some((first, last))
-        };
-        let mut all: Vec<(u16, u16)> = exposed.iter().filter_map(bounds).collect();
-        all.sort();
-        for (first, last) in all {
-            match ranges
-                .last_mut()
-                .filter(|range| range.protocol == protocol && first <= range.last.saturating_add(1))
+    for (_, protocol) in PROTOCOLS {
+        let parsed = exposed.iter().filter_map(|entry| parse_exposed(entry));
+        let mut of_protocol: Vec<PortRange> = parsed.filter(|range| range.protocol == protocol).collect();
+        of_protocol.sort_by_key(|range| range.first);
+        for range in of_protocol {
+            if let Some(previous) = ranges.last_mut()
+                && previous.protocol == protocol
+                && range.first <= previous.last.saturating_add(1)
             {
-                Some(range) => range.last = range.last.max(last),
-                None => ranges.push(PortRange { protocol, first, last }),
+                previous.last = previous.last.max(range.last);
+            } else {
+                ranges.push(range);
             }
         }
     }
@@ -231,26 +244,24 @@ fn variables(own_name: &str, alias: &str, address: IpAddr, ports: &[PortRange], 
             .iter()
             .find(|(_, known)| *known == protocol)
             .map_or("tcp", |(name, _)| *name);
-        let key = |port: u16| format!("PORT_{port}_{}", scheme.to_uppercase());
-        let url = |port: u16| format!("{scheme}://{address}:{port}");
+        let upper_scheme = scheme.to_uppercase();
         // `PORT` describes the first exposed port.
         if variables.is_empty() {
-            variables.push(format!("PORT={}", url(first)));
+            variables.push(format!("PORT={scheme}://{address}:{first}"));
         }
         for port in first..=last {
-            let parts = [
-                format!("={}", url(port)),
-                format!("_ADDR={address}"),
-                format!("_PORT={port}"),
-                format!("_PROTO={scheme}"),
-            ];
-            variables.extend(parts.map(|part| key(port) + &part));
+            let key = format!("PORT_{port}_{upper_scheme}");
+            variables.push(format!("{key}={scheme}://{address}:{port}"));
+            variables.push(format!("{key}_ADDR={address}"));
+            variables.push(format!("{key}_PORT={port}"));
+            variables.push(format!("{key}_PROTO={scheme}"));
         }
         if first < last {
-            for (bound, port) in [("START", first), ("END", last)] {
-                variables.push(format!("{}_{bound}={}", key(first), url(port)));
-                variables.push(format!("{}_PORT_{bound}={port}", key(first)));
-            }
+            let key = format!("PORT_{first}_{upper_scheme}");
+            variables.push(format!("{key}_START={scheme}://{address}:{first}"));
+            variables.push(format!("{key}_PORT_START={first}"));
+            variables.push(format!("{key}_END={scheme}://{address}:{last}"));
+            variables.push(format!("{key}_PORT_END={last}"));
         }
     }
     variables.push(format!("NAME=/{own_name}/{alias}"));

@@ -94,8 +94,8 @@ impl Networking {
         }
         if self.containers.has_process(id) {
             let container = ContainerRef { id, name: &spec.name };
-            self.set_interfaces(id, networks.disconnect(container, &endpoints(&spec), network).await?)
-                .await?;
+            let interfaces = networks.disconnect(container, &endpoints(&spec), network).await?;
+            self.set_interfaces(id, interfaces).await?;
         }
         networks.release_addresses(id, Some(network));
         self.containers
@@ -106,18 +106,16 @@ impl Networking {
     }
 
     pub(crate) async fn disconnect_overlay_networks(self: &Arc<Self>) {
-        for view in self
-            .containers
-            .all()
-            .into_iter()
-            .filter(|view| view.state.has_process())
-        {
+        for view in self.containers.all() {
+            if !view.state.has_process() {
+                continue;
+            }
             let id = &view.record.id;
             let networks = self.containers.spec(id).map(|spec| spec.networks).unwrap_or_default();
-            for config in networks
-                .iter()
-                .filter(|config| matches!(config.network, AttachmentNetwork::Overlay(_)))
-            {
+            for config in &networks {
+                if !matches!(config.network, AttachmentNetwork::Overlay(_)) {
+                    continue;
+                }
                 let network = self.networks.name_of(config.network);
                 tracing::warn!(
                     container = view.record.name,
@@ -219,6 +217,7 @@ impl Networking {
             .await
     }
 
+    /// Returns the stored spec if the container may be connected to this network.
     fn check_connect(&self, id: &str, config: &EndpointConfig) -> Result<ContainerSpec, ContainerError> {
         let spec = self.connectable_spec(id)?;
         self.networks.check(config)?;
@@ -238,16 +237,18 @@ impl Networking {
             .containers
             .spec(id)
             .ok_or_else(|| ContainerError::NotFound(id.to_owned()))?;
+        if spec.network_container().is_some() {
+            return Err(ContainerError::FixedNetworkMode(
+                "container sharing network namespace with another container or host cannot be connected to any other \
+                 network",
+            ));
+        }
         match spec.network_mode.as_str() {
             "host" => Err(ContainerError::FixedNetworkMode(
                 "container cannot be disconnected from host network or connected to host network",
             )),
             "none" => Err(ContainerError::FixedNetworkMode(
                 "container cannot be connected to multiple networks with one of the networks in private (none) mode",
-            )),
-            _ if spec.network_container().is_some() => Err(ContainerError::FixedNetworkMode(
-                "container sharing network namespace with another container or host cannot be connected to any other \
-                 network",
             )),
             _ => Ok(spec),
         }
@@ -256,20 +257,19 @@ impl Networking {
     /// The ID, name and networks of each live unreadable container whose endpoint the engine created. If its spec cannot
     /// be read either, it keeps its interfaces and ports but has no DNS names.
     pub(crate) fn unreadable_endpoints(&self) -> Vec<(String, String, Vec<EndpointConfig>)> {
-        let endpoint = |id: String| match StoredSpec::load(&self.containers.dir(&id).file(SPEC_FILE)) {
-            Ok(stored) => {
-                // Without a stored spec, the container has an owner, which has created the endpoint.
-                let spec = stored?.spec;
-                spec.has_endpoint().then(|| (id, spec.name.clone(), endpoints(&spec)))
+        let mut found = Vec::new();
+        for id in self.containers.unreadable().live() {
+            let spec_path = self.containers.dir(&id).file(SPEC_FILE);
+            match StoredSpec::load(&spec_path) {
+                Ok(Some(stored)) if stored.spec.has_endpoint() => {
+                    found.push((id, stored.spec.name.clone(), endpoints(&stored.spec)));
+                }
+                // The container has no endpoint, or it has no stored spec because its owner has created the endpoint.
+                Ok(_) => {}
+                Err(_) => found.push((id.clone(), id, Vec::new())),
             }
-            Err(_) => Some((id.clone(), id, Vec::new())),
-        };
-        self.containers
-            .unreadable()
-            .live()
-            .into_iter()
-            .filter_map(endpoint)
-            .collect()
+        }
+        found
     }
 }
 

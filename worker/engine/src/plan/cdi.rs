@@ -61,12 +61,23 @@ pub(super) fn inject(
 /// The specifications of a host.
 #[derive(Default)]
 struct Registry {
-    /// Each file's path and the edits that all of its devices need.
-    files: Vec<(PathBuf, Edits)>,
-    /// By qualified name: the index in `files` and the device's own edits.
-    devices: BTreeMap<String, (usize, Edits)>,
+    files: Vec<SpecFile>,
+    /// By qualified name, which is `VENDOR/CLASS=NAME`.
+    devices: BTreeMap<String, KnownDevice>,
     /// Why files or devices were left out.
     problems: Vec<String>,
+}
+
+struct SpecFile {
+    path: PathBuf,
+    /// The edits that all of the file's devices need.
+    common_edits: Edits,
+}
+
+struct KnownDevice {
+    /// The index in [`Registry::files`] of the file that defines the device.
+    file: usize,
+    edits: Edits,
 }
 
 impl Registry {
@@ -88,10 +99,11 @@ impl Registry {
     /// defined twice within the directory is left out.
     fn add_directory(&mut self, paths: BTreeSet<PathBuf>) {
         let mut seen = BTreeSet::new();
-        for path in paths
-            .into_iter()
-            .filter(|path| path.extension().is_some_and(|kind| kind == "json" || kind == "yaml"))
-        {
+        for path in paths {
+            let is_spec = path.extension().is_some_and(|kind| kind == "json" || kind == "yaml");
+            if !is_spec {
+                continue;
+            }
             let spec = match read_spec(&path) {
                 Ok(spec) => spec,
                 Err(error) => {
@@ -103,15 +115,22 @@ impl Registry {
                 let name = format!("{}={}", spec.kind, device.name);
                 let is_first_in_directory = seen.insert(name.clone());
                 if is_first_in_directory {
-                    self.devices.insert(name, (self.files.len(), device.container_edits));
-                } else if let Some((other, _)) = self.devices.remove(&name) {
+                    let known = KnownDevice {
+                        file: self.files.len(),
+                        edits: device.container_edits,
+                    };
+                    self.devices.insert(name, known);
+                } else if let Some(first) = self.devices.remove(&name) {
                     // The current file is not in `files` yet, and may itself hold the first definition.
-                    let other = self.files.get(other).map_or(&path, |(other, _)| other);
+                    let other = self.files.get(first.file).map_or(&path, |file| &file.path);
                     self.problems
                         .push(format!("{} and {} both define {name}", other.display(), path.display()));
                 }
             }
-            self.files.push((path, spec.container_edits));
+            self.files.push(SpecFile {
+                path,
+                common_edits: spec.container_edits,
+            });
         }
     }
 
@@ -143,14 +162,14 @@ impl Registry {
             if !is_new_device {
                 continue;
             }
-            let (file, device_edits) = &self.devices[name];
-            let (path, file_edits) = &self.files[*file];
-            let in_file = |problem: String| format!("{}: {problem}", path.display());
-            let is_first_of_file = applied_files.insert(file);
+            let device = &self.devices[name];
+            let file = &self.files[device.file];
+            let in_file = |problem: String| format!("{}: {problem}", file.path.display());
+            let is_first_of_file = applied_files.insert(device.file);
             if is_first_of_file {
-                file_edits.apply(all).map_err(in_file)?;
+                file.common_edits.apply(all).map_err(in_file)?;
             }
-            device_edits.apply(all).map_err(in_file)?;
+            device.edits.apply(all).map_err(in_file)?;
         }
         Ok(())
     }
@@ -258,8 +277,8 @@ impl Edits {
         all.groups.extend(self.additional_gids.iter().filter(|gid| **gid != 0));
         for requested in &self.device_nodes {
             let node = requested.resolve()?;
-            all.rules
-                .push(node.rule(parse_access(&requested.permissions).map_err(|error| error.to_string())?));
+            let access = parse_access(&requested.permissions).map_err(|error| error.to_string())?;
+            all.rules.push(node.rule(access));
             all.nodes.push(node);
         }
         for mount in &self.mounts {
@@ -331,10 +350,9 @@ impl Mount {
     }
 
     fn bind(&self) -> Result<runtime::BindMount, String> {
-        let mut bind = runtime::BindMount {
-            recursive: false,
-            ..runtime::BindMount::new(&self.host_path, false)
-        };
+        let read_only = false;
+        let mut bind = runtime::BindMount::new(&self.host_path, read_only);
+        bind.recursive = false;
         for option in &self.options {
             match option.as_str() {
                 "bind" | "rbind" => bind.recursive |= option == "rbind",

@@ -138,14 +138,21 @@ pub fn process_problems(spec: &ContainerSpec) -> Vec<ContainerError> {
 /// Rejects a health check in the spec that would never run.
 pub(crate) fn check_command(spec: &ContainerSpec) -> Result<(), ContainerError> {
     let Some(check) = &spec.health_check else { return Ok(()) };
-    match check.test.split_first().map(|(kind, args)| (kind.as_str(), args)) {
-        // The test may be empty (the image's applies), disable the check, or be a command with at least one word.
-        None | Some(("NONE", _) | ("", []) | ("CMD" | "CMD-SHELL", [_, ..])) => Ok(()),
-        Some(_) => {
-            let remedy = "it must begin with CMD, CMD-SHELL or NONE, and the first two need a command";
-            Err(ContainerError::invalid("health check", check.test.join(" "), remedy))
-        }
+    let Some((kind, args)) = check.test.split_first() else {
+        // The image's test applies.
+        return Ok(());
+    };
+    let is_valid = match kind.as_str() {
+        "NONE" => true,
+        "" => args.is_empty(),
+        "CMD" | "CMD-SHELL" => !args.is_empty(),
+        _ => false,
+    };
+    if is_valid {
+        return Ok(());
     }
+    let remedy = "it must begin with CMD, CMD-SHELL or NONE, and the first two need a command";
+    Err(ContainerError::invalid("health check", check.test.join(" "), remedy))
 }
 
 fn check_directory(directory: &str) -> Result<(), ContainerError> {

@@ -37,14 +37,17 @@ pub(super) fn plan_resources(
     numbers: &DeviceNumbers,
     host: HostSupport,
 ) -> Result<(runtime::Resources, Vec<String>), ContainerError> {
-    let on_device = |path: &String, value: u64| {
-        let (major, minor) = numbers.get(path).copied().unwrap_or_default();
-        runtime::DeviceValue { major, minor, value }
-    };
-    let rates = |list: &[(String, u64)]| list.iter().map(|(path, rate)| on_device(path, *rate)).collect();
     let cpu = &spec.cpu;
-    let blkio = &spec.blkio;
-    let has_realtime = cpu.realtime_runtime.is_some();
+    let mut realtime = runtime::Realtime {
+        period: cpu.realtime_period,
+        runtime: cpu.realtime_runtime,
+        parent_period: None,
+        parent_runtime: None,
+    };
+    if cpu.realtime_runtime.is_some() {
+        realtime.parent_period = defaults.cpu_realtime_period;
+        realtime.parent_runtime = defaults.cpu_realtime_runtime;
+    }
     let mut resources = runtime::Resources {
         cpu_shares: cpu.shares,
         cpu_quota: cpu.quota,
@@ -52,32 +55,8 @@ pub(super) fn plan_resources(
         cpuset_cpus: cpu.cpuset_cpus.clone(),
         cpuset_mems: cpu.cpuset_mems.clone(),
         oom_kill_disable: spec.oom_kill_disable,
-        realtime: runtime::Realtime {
-            period: cpu.realtime_period,
-            runtime: cpu.realtime_runtime,
-            parent_period: if has_realtime {
-                defaults.cpu_realtime_period
-            } else {
-                None
-            },
-            parent_runtime: if has_realtime {
-                defaults.cpu_realtime_runtime
-            } else {
-                None
-            },
-        },
-        blkio: runtime::Blkio {
-            weight: blkio.weight,
-            weight_devices: blkio
-                .weight_devices
-                .iter()
-                .map(|(path, weight)| on_device(path, (*weight).into()))
-                .collect(),
-            read_bps: rates(&blkio.read_bps),
-            write_bps: rates(&blkio.write_bps),
-            read_iops: rates(&blkio.read_iops),
-            write_iops: rates(&blkio.write_iops),
-        },
+        realtime,
+        blkio: blkio_limits(spec, numbers),
         ..common_limits(&spec.resources)?
     };
     check_cpu(&resources, host)?;
@@ -90,6 +69,32 @@ pub(super) fn plan_resources(
         warnings.push(warning.to_owned());
     }
     Ok((resources, warnings))
+}
+
+/// Converts the block I/O limits, which name devices by path, to limits on device numbers.
+fn blkio_limits(spec: &ContainerSpec, numbers: &DeviceNumbers) -> runtime::Blkio {
+    let blkio = &spec.blkio;
+    runtime::Blkio {
+        weight: blkio.weight,
+        weight_devices: by_device_number(&blkio.weight_devices, numbers),
+        read_bps: by_device_number(&blkio.read_bps, numbers),
+        write_bps: by_device_number(&blkio.write_bps, numbers),
+        read_iops: by_device_number(&blkio.read_iops, numbers),
+        write_iops: by_device_number(&blkio.write_iops, numbers),
+    }
+}
+
+fn by_device_number<T: Copy + Into<u64>>(
+    by_path: &[(String, T)],
+    numbers: &DeviceNumbers,
+) -> Vec<runtime::DeviceValue> {
+    let mut values = Vec::new();
+    for (path, value) in by_path {
+        let (major, minor) = numbers.get(path).copied().unwrap_or_default();
+        let value: u64 = (*value).into();
+        values.push(runtime::DeviceValue { major, minor, value });
+    }
+    values
 }
 
 /// Converts the limits that services and standalone containers have in common: memory, swap, CPUs and PIDs.
@@ -161,7 +166,9 @@ fn check_cpu(resources: &runtime::Resources, host: HostSupport) -> Result<(), Co
         refuse(
             "kernel does not support CPU real-time scheduler: it needs cgroup v1 and CONFIG_RT_GROUP_SCHED".to_owned(),
         )
-    } else if let Some((runtime @ 1.., period)) = realtime.runtime.zip(realtime.period)
+    } else if let Some(runtime) = realtime.runtime
+        && let Some(period) = realtime.period
+        && runtime > 0
         && runtime.unsigned_abs() > period
     {
         refuse(format!(
