@@ -187,8 +187,10 @@ impl Access {
     }
 
     pub(super) fn archive_error(&self, error: ArchiveError) -> ContainerError {
+        if self.check_cancelled().is_err() {
+            return ContainerError::Conflict(CANCELLED.to_owned());
+        }
         match error {
-            _ if self.check_cancelled().is_err() => ContainerError::Conflict(CANCELLED.to_owned()),
             ArchiveError::File { path, source } if source.kind() != io::ErrorKind::ReadOnlyFilesystem => {
                 ContainerError::file("copy", path, source)
             }

@@ -215,15 +215,18 @@ fn container_user(access: &Access) -> Result<Option<(u32, u32)>, ContainerError>
     if user.is_empty() {
         return Ok(None);
     }
-    // A missing file reads as empty.
-    let read = |path: &str| {
-        let mut bytes = Vec::new();
-        let file = access.tree().open_file(Path::new(path));
-        match file.and_then(|file| file.take(ACCOUNT_FILE_BYTES_MAX as u64).read_to_end(&mut bytes)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ContainerError::file("read", path, error)),
-            _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-        }
-    };
-    let owner = shoal_runtime::resolve_user(user, &read("/etc/passwd")?, &read("/etc/group")?);
+    let passwd = read_account_file(access.tree(), "/etc/passwd")?;
+    let group = read_account_file(access.tree(), "/etc/group")?;
+    let owner = shoal_runtime::resolve_user(user, &passwd, &group);
     owner.map(Some).map_err(ContainerError::InvalidRequest)
+}
+
+/// Reads a container's `/etc/passwd` or `/etc/group`. A missing file reads as empty.
+fn read_account_file(tree: &Root, path: &str) -> Result<String, ContainerError> {
+    let mut bytes = Vec::new();
+    let file = tree.open_file(Path::new(path));
+    match file.and_then(|file| file.take(ACCOUNT_FILE_BYTES_MAX as u64).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ContainerError::file("read", path, error)),
+        _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+    }
 }

@@ -44,6 +44,13 @@ pub(super) struct View {
     pub(super) mappings: Option<IdMappings>,
 }
 
+/// Whether the copy of a mount has the mounts below it too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Submounts {
+    Include,
+    Omit,
+}
+
 /// A mount of a container that has no process.
 #[derive(Debug)]
 struct ViewMount {
@@ -56,7 +63,7 @@ struct ViewMount {
 /// container may have put symlinks there.
 #[derive(Debug)]
 enum Source {
-    Host { path: PathBuf, recursive: bool },
+    Host { path: PathBuf, submounts: Submounts },
     Volume { data: PathBuf, subpath: PathBuf },
     Image { layers: Vec<PathBuf>, subpath: PathBuf },
 }
@@ -96,9 +103,8 @@ impl ViewOpener {
         {
             return self.of_process(record, pid);
         }
-        let mut rootfs = self
-            .images
-            .prepare_rootfs(&record.id, &self.images.inspect(&record.image_id)?.id)?;
+        let image = self.images.inspect(&record.image_id)?;
+        let mut rootfs = self.images.prepare_rootfs(&record.id, &image.id)?;
         rootfs.lower.push(self.rootfs.lowest_layer());
         let opened = match scope {
             // A remapped process has the writable layer mounted, so use it as the top layer of a read-only overlay.
@@ -136,22 +142,11 @@ impl ViewOpener {
         let Ok(namespace) = namespace else {
             return Ok(None);
         };
-        let copy = || {
-            let tree = copy_mount(CWD, "/", true)?;
-            Ok(match record.options.id_mappings.clone() {
-                None => View {
-                    with_mounts: Some(tree.into()),
-                    ..View::of_root(copy_mount(CWD, "/", false)?)
-                },
-                mappings => View {
-                    mappings,
-                    ..View::of_root(tree)
-                },
-            })
-        };
-        in_namespace(&namespace, copy)
-            .map(Some)
-            .map_err(|error| open_error(record, error))
+        in_namespace(&namespace, || {
+            View::of_current_namespace(record.options.id_mappings.clone())
+        })
+        .map(Some)
+        .map_err(|error| open_error(record, error))
     }
 
     /// The mounts whose content outlives the container's process, parents first.
@@ -164,10 +159,14 @@ impl ViewOpener {
                     Source::Volume { data, subpath }
                 }
                 None if point.is_bind() => {
-                    let recursive = !self.mounts.bind_options(record, point).non_recursive;
+                    let submounts = if self.mounts.bind_options(record, point).non_recursive {
+                        Submounts::Omit
+                    } else {
+                        Submounts::Include
+                    };
                     Source::Host {
                         path: point.source.clone(),
-                        recursive,
+                        submounts,
                     }
                 }
                 None => continue,
@@ -200,7 +199,10 @@ impl ViewOpener {
             let path = self.containers.dir(&record.id).exec.join(name);
             let target = Path::new("/etc").join(name);
             if path.exists() && mounts.iter().all(|mount| mount.target != target) {
-                let source = Source::Host { path, recursive: false };
+                let source = Source::Host {
+                    path,
+                    submounts: Submounts::Omit,
+                };
                 mounts.push(ViewMount {
                     source,
                     target,
@@ -230,6 +232,24 @@ impl View {
         }
     }
 
+    /// Builds the view of a process with these ID mappings. It must run in that process's mount namespace.
+    fn of_current_namespace(mappings: Option<IdMappings>) -> io::Result<Self> {
+        let tree = copy_mount_at(CWD, "/", Submounts::Include)?;
+        if mappings.is_some() {
+            return Ok(Self {
+                root: tree.into(),
+                with_mounts: None,
+                mappings,
+            });
+        }
+        let root = copy_mount_at(CWD, "/", Submounts::Omit)?;
+        Ok(Self {
+            root: root.into(),
+            with_mounts: Some(tree.into()),
+            mappings: None,
+        })
+    }
+
     /// Builds the view of a container that has no process. It must run in a private mount namespace, because copies of
     /// the host's own mounts would propagate to the host whatever is mounted on them.
     fn assemble(rootfs: &Rootfs, mounts: &[ViewMount], read_only: bool) -> io::Result<Self> {
@@ -239,7 +259,7 @@ impl View {
             .map(|mount| mount.open(at).map_err(|error| mount.explain(&error)));
         let sources: Vec<OwnedFd> = sources.collect::<io::Result<_>>()?;
         while_attached(mount_root(rootfs)?, at, |tree| {
-            let root = copy_mount(tree, "", false)?.into();
+            let root = copy_mount(tree, Submounts::Omit)?.into();
             for (mount, source) in mounts.iter().zip(&sources) {
                 attach(source, tree, &mount.target).map_err(|error| mount.explain(&error))?;
             }
@@ -248,7 +268,7 @@ impl View {
             }
             Ok(Self {
                 root,
-                with_mounts: Some(copy_mount(tree, "", true)?.into()),
+                with_mounts: Some(copy_mount(tree, Submounts::Include)?.into()),
                 mappings: None,
             })
         })
@@ -259,12 +279,17 @@ impl ViewMount {
     /// Returns a detached mount. `empty` is an empty directory.
     fn open(&self, empty: &Path) -> io::Result<OwnedFd> {
         let mount = match &self.source {
-            Source::Host { path, recursive } => copy_mount(CWD, path, *recursive)?,
-            Source::Volume { data, subpath } => copy_mount(Root::open(data)?.handle(subpath)?, "", true)?,
+            Source::Host { path, submounts } => copy_mount_at(CWD, path, *submounts)?,
+            Source::Volume { data, subpath } => {
+                let volume = Root::open(data)?;
+                copy_mount(volume.handle(subpath)?, Submounts::Include)?
+            }
             Source::Image { layers, subpath } => {
                 // Add an empty layer, because `overlay::mount` opens a single layer instead of mounting it.
                 let image = overlay::mount(&[layers.as_slice(), &[empty.to_owned()]].concat(), None)?;
-                while_attached(image, empty, |image| copy_mount(image.handle(subpath)?, "", false))?
+                while_attached(image, empty, |image| {
+                    copy_mount(image.handle(subpath)?, Submounts::Omit)
+                })?
             }
         };
         if !self.writable {
@@ -308,15 +333,12 @@ fn attach(source: &OwnedFd, tree: &Root, target: &Path) -> io::Result<()> {
         return Err(io::Error::other("it is a symbolic link to /"));
     }
     let is_directory = FileType::from_raw_mode(rustix::fs::fstat(source)?.st_mode) == FileType::Directory;
-    create_missing(
-        tree,
-        &target,
-        if is_directory {
-            EntryKind::Directory
-        } else {
-            EntryKind::File
-        },
-    )?;
+    let kind = if is_directory {
+        EntryKind::Directory
+    } else {
+        EntryKind::File
+    };
+    create_missing(tree, &target, kind)?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     Ok(move_mount(source, "", tree.handle(&target)?, "", flags)?)
 }
@@ -333,10 +355,15 @@ fn create_missing(tree: &Root, path: &Path, kind: EntryKind) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns a detached bind mount of an open file or directory.
+fn copy_mount(handle: impl AsFd, submounts: Submounts) -> io::Result<OwnedFd> {
+    copy_mount_at(handle, "", submounts)
+}
+
 /// Returns a detached bind mount of `path`, or of `directory` itself if the path is empty.
-fn copy_mount(directory: impl AsFd, path: impl AsRef<Path>, recursive: bool) -> io::Result<OwnedFd> {
+fn copy_mount_at(directory: impl AsFd, path: impl AsRef<Path>, submounts: Submounts) -> io::Result<OwnedFd> {
     let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
-    flags.set(OpenTreeFlags::AT_RECURSIVE, recursive);
+    flags.set(OpenTreeFlags::AT_RECURSIVE, submounts == Submounts::Include);
     Ok(rustix::mount::open_tree(directory, path.as_ref(), flags)?)
 }
 

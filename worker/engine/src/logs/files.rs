@@ -113,7 +113,8 @@ pub(super) async fn seek_to_tail(files: &mut Vec<LogFile>, lines: u64) -> io::Re
         while !search.is_done()
             && let Some((offset, entry)) = entries.previous(file).await?
         {
-            if search.visit(&entry) {
+            let is_in_tail = search.visit(&entry);
+            if is_in_tail {
                 start = Some((index, offset));
             }
         }

@@ -62,11 +62,13 @@ impl Message<'_> {
     }
 
     fn encode(&self, text: &str, (format, address): &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
+        let allows_empty_message = matches!(format, LogFormat::Journald | LogFormat::Fluentd);
+        if text.is_empty() && !allows_empty_message {
+            return Ok(Vec::new());
+        }
         Ok(match (format, address) {
             (LogFormat::Journald, _) => vec![self.journald(text)],
             (LogFormat::Fluentd, _) => vec![self.fluentd(text)?],
-            // The other formats do not allow an empty message.
-            _ if text.is_empty() => Vec::new(),
             (LogFormat::Syslog { facility, header }, _) => {
                 vec![self.syslog(text, *facility, *header).map_err(io::Error::other)?.into()]
             }
@@ -104,26 +106,19 @@ impl Message<'_> {
             ("SYSLOG_IDENTIFIER", self.tag()),
             ("IMAGE_NAME", image),
         ];
-        // Field names have only capitals, digits and underscores. A leading underscore is reserved for journald.
-        let field = |(key, value): (&str, &str)| {
-            let key = key
+        let mut packet = Vec::new();
+        for (key, value) in standard_fields.into_iter().chain(self.attributes()) {
+            // Field names have only capitals, digits and underscores. A leading underscore is reserved for journald.
+            let name = key
                 .to_ascii_uppercase()
                 .replace(|char: char| !char.is_ascii_alphanumeric(), "_");
-            let length = (value.len() as u64).to_le_bytes();
-            [
-                key.trim_start_matches('_').as_bytes(),
-                b"\n",
-                &length,
-                value.as_bytes(),
-                b"\n",
-            ]
-            .concat()
-        };
-        standard_fields
-            .into_iter()
-            .chain(self.attributes())
-            .flat_map(field)
-            .collect()
+            packet.extend_from_slice(name.trim_start_matches('_').as_bytes());
+            packet.push(b'\n');
+            packet.extend_from_slice(&(value.len() as u64).to_le_bytes());
+            packet.extend_from_slice(value.as_bytes());
+            packet.push(b'\n');
+        }
+        packet
     }
 
     /// GELF 1.1.
@@ -160,7 +155,8 @@ impl Message<'_> {
             ("container_name", &name),
         ];
         let fields: BTreeMap<&str, &str> = self.attributes().chain(standard_fields).collect();
-        codec::encode(&(self.tag(), self.record.time.0 / 1_000_000_000, fields)).map_err(io::Error::other)
+        let unix_seconds = self.record.time.0 / 1_000_000_000;
+        codec::encode(&(self.tag(), unix_seconds, fields)).map_err(io::Error::other)
     }
 
     /// The syslog severity: error for standard error, otherwise informational.

@@ -91,45 +91,48 @@ impl PluginSink {
 
     /// Starts the stream. Fails if the plugin refuses the options, or does not open the FIFO in time.
     pub(super) async fn start(&mut self, plugin: &Plugin) -> io::Result<()> {
-        let fifo = plugin.host_path(&self.file);
         let name = plugin.name();
-        let start = async {
-            plugin.check_confined(&fifo)?;
-            self.stop(plugin).await?;
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(fifo.parent().unwrap_or(&fifo))?;
-            mknodat(CWD, &fifo, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)?;
-            // The plugin's open blocks until there is a writer, but a writer can open only while there is a reader. So
-            // open a temporary reader first.
-            let reader = pipe::OpenOptions::new().open_receiver(&fifo)?;
-            let writer = pipe::OpenOptions::new().open_sender(&fifo)?;
-            // Close that reader, so that a write fails when the plugin has died.
-            drop(reader);
-            let request = json!({ "File": self.file, "Info": self.info });
-            let started = plugin
-                .call::<IgnoredAny>("LogDriver.StartLogging", &request, LOG_PLUGIN_TIMEOUT)
-                .await;
-            let is_refusal = |error: &PluginError| error.is_absent() || matches!(error, PluginError::Rejected { .. });
-            if started.as_ref().is_err_and(is_refusal) {
-                fs::remove_file(&fifo)?;
-            }
-            started.map_err(io::Error::other)?;
-            // Some plugins open the FIFO only after they have responded. Opening a writer fails until they have.
-            while pipe::OpenOptions::new().open_sender(&fifo).is_err() {
-                sleep(LOG_PLUGIN_POLL).await;
-            }
-            Ok::<_, io::Error>(writer)
-        };
-        let writer = timeout(LOG_PLUGIN_TIMEOUT, start).await.map_err(|_| {
+        let Ok(opened) = timeout(LOG_PLUGIN_TIMEOUT, self.open_fifo(plugin)).await else {
             let remedy = "check its log, or restart it";
-            io::Error::other(format!(
+            return Err(io::Error::other(format!(
                 "plugin {name} did not start logging within {LOG_PLUGIN_TIMEOUT:?}: {remedy}"
-            ))
-        })??;
+            )));
+        };
+        let writer = opened?;
         self.stream = Some((writer, self.plugins.acquire(name)));
         Ok(())
+    }
+
+    /// Creates the FIFO, calls `StartLogging`, and waits until the plugin has opened the FIFO. Returns the writing end.
+    async fn open_fifo(&self, plugin: &Plugin) -> io::Result<pipe::Sender> {
+        let fifo = plugin.host_path(&self.file);
+        plugin.check_confined(&fifo)?;
+        self.stop(plugin).await?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(fifo.parent().unwrap_or(&fifo))?;
+        mknodat(CWD, &fifo, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)?;
+        // The plugin's open blocks until there is a writer, but a writer can open only while there is a reader. So
+        // open a temporary reader first.
+        let reader = pipe::OpenOptions::new().open_receiver(&fifo)?;
+        let writer = pipe::OpenOptions::new().open_sender(&fifo)?;
+        // Close that reader, so that a write fails when the plugin has died.
+        drop(reader);
+        let request = json!({ "File": self.file, "Info": self.info });
+        let started = plugin
+            .call::<IgnoredAny>("LogDriver.StartLogging", &request, LOG_PLUGIN_TIMEOUT)
+            .await;
+        let is_refusal = |error: &PluginError| error.is_absent() || matches!(error, PluginError::Rejected { .. });
+        if started.as_ref().is_err_and(is_refusal) {
+            fs::remove_file(&fifo)?;
+        }
+        started.map_err(io::Error::other)?;
+        // Some plugins open the FIFO only after they have responded. Opening a writer fails until they have.
+        while pipe::OpenOptions::new().open_sender(&fifo).is_err() {
+            sleep(LOG_PLUGIN_POLL).await;
+        }
+        Ok(writer)
     }
 
     /// Retries until the line is sent or the container is removed.
@@ -172,7 +175,10 @@ impl PluginSink {
         let (writer, _) = self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         while !frames.is_empty() {
             match timeout(LOG_PLUGIN_TIMEOUT, writer.write(frames)).await {
-                Ok(written) => frames = &frames[written?..],
+                Ok(written) => {
+                    let count = written?;
+                    frames = &frames[count..];
+                }
                 Err(late) if is_removed(state) => return Err(late.into()),
                 Err(_) => {}
             }

@@ -89,15 +89,11 @@ async fn last_matches(mut reader: LogReader, pattern: LogPattern, lines: u64) ->
     let lines = usize::try_from(lines).unwrap_or(usize::MAX);
     let mut found = reader.count(&pattern).await?;
     if found < lines {
-        reader = LogReader::open(
-            reader.path,
-            LogQuery {
-                tail: None,
-                ..reader.query
-            },
-            reader.state,
-        )
-        .await?;
+        let whole_log = LogQuery {
+            tail: None,
+            ..reader.query
+        };
+        reader = LogReader::open(reader.path, whole_log, reader.state).await?;
         found = reader.count(&pattern).await?;
     }
     if found == 0 && !reader.query.follow {
@@ -115,6 +111,7 @@ pub(super) struct LogReader {
     path: PathBuf,
     query: LogQuery,
     state: watch::Receiver<RunState>,
+    /// Signals changes of the log's files. `None` unless the log is followed.
     changes: Option<Changes>,
     /// The remaining files, oldest first. The first is being read.
     files: VecDeque<LogFile>,
@@ -122,6 +119,7 @@ pub(super) struct LogReader {
     buffer: Vec<u8>,
     /// The number of bytes in `buffer` that have been consumed.
     taken: usize,
+    /// Reassembles the lines that were written as several entries.
     joiner: Joiner,
     /// The end of the log was reached, and only unfinished lines remain.
     at_end: bool,
@@ -234,14 +232,17 @@ impl LogReader {
             if self.read_some().await? {
                 continue;
             }
-            if !self.advance_to_next_file().await? {
-                self.at_end = !self.query.follow || finished;
-                if !self.at_end {
-                    self.wait().await?;
-                } else if self.query.follow {
-                    // If the last file has been rotated, its successors were removed with the container.
-                    self.has_gap = self.files.front().is_some_and(|last| last.has_gap_before(None));
-                }
+            if self.advance_to_next_file().await? {
+                continue;
+            }
+            if !self.query.follow {
+                self.at_end = true;
+            } else if finished {
+                self.at_end = true;
+                // If the last file has been rotated, its successors were removed with the container.
+                self.has_gap = self.files.front().is_some_and(|last| last.has_gap_before(None));
+            } else {
+                self.wait().await?;
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Sends a container's log lines to its collector or plugin. It owns the running shippers, at most one for each
-//! container, and the cursor files that record their progress.
+//! Sends a container's log lines to a log plugin or to a collector, such as a syslog server. A shipper is the task that
+//! does this for one container. This module owns the shippers, and the cursor files that record their progress.
 //!
 //! A line is retried until the collector's socket accepts it. Lines written while the collector or the daemon was down
 //! are therefore sent later, unless rotation has deleted them. Lines in flight when a connection breaks are lost,
@@ -114,12 +114,7 @@ impl Shippers {
             .log_driver
             .as_ref()
             .is_some_and(|default| default.name == driver);
-        if is_default
-            && matches!(
-                plugins.get(driver, Capability::Log).await,
-                Err(PluginError::NotFound { .. })
-            )
-        {
+        if is_default && let Err(PluginError::NotFound { .. }) = plugins.get(driver, Capability::Log).await {
             return Ok(());
         }
         let plugin = plugins
@@ -233,8 +228,8 @@ impl Cursor {
         }
     }
 
-    /// The cursor is saved too often to be synced. A file that a power failure left without data means the start of
-    /// the log, so lines are sent twice rather than lost.
+    /// Reads the cursor file. It is saved too often to be synced, so a power failure can leave it without data. That
+    /// counts as the start of the log, so lines are sent twice rather than lost.
     async fn load(path: &Path) -> io::Result<Self> {
         let parsed = match tokio::fs::read(path).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
@@ -268,9 +263,8 @@ impl Shipper {
             stderr: true,
             ..LogQuery::default()
         };
-        let mut lines = LogReader::open(self.log.clone(), query, self.state.clone())
-            .await?
-            .stream();
+        let reader = LogReader::open(self.log.clone(), query, self.state.clone()).await?;
+        let mut lines = reader.stream();
         // The log is read from its beginning, and the lines up to this position are skipped as already sent.
         let resume_at = Cursor::load(&self.log.with_file_name(CURSOR)).await?;
         let mut read = Cursor::default();

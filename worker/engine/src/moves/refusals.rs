@@ -125,7 +125,8 @@ impl MoveChecks {
         Ok(())
     }
 
-    /// Validates a localized manifest like a create request, as far as that is possible without the image.
+    /// Validates a manifest like a create request, as far as that is possible without the image. Call it after
+    /// [`Self::localize_networks`].
     pub(super) fn check_host(&self, manifest: &MoveManifest) -> Result<(), ContainerError> {
         for volume in &manifest.volumes {
             self.volumes.check_arrival(volume)?;
@@ -169,10 +170,8 @@ impl MoveChecks {
             return Ok(());
         };
         let network = self.networks.find(&id.to_string())?;
-        for address in [config.address.map(IpAddr::V4), config.address6.map(IpAddr::V6)]
-            .into_iter()
-            .flatten()
-        {
+        let static_addresses = [config.address.map(IpAddr::V4), config.address6.map(IpAddr::V6)];
+        for address in static_addresses.into_iter().flatten() {
             let has_address = |member: &LocalMember| {
                 member.address.address == address || member.ipv6.as_ref().is_some_and(|ipv6| ipv6.address == address)
             };

@@ -1,5 +1,7 @@
-//! The source's steps of a move: describe what moves, and fence it so that no request can start, change or remove it.
-//! In the end, either release it to stay on this host, or drop it because the target has taken over.
+//! The source host's steps in moving a container or volumes (the *content*) to another host.
+//!
+//! The source describes the content, and then *fences* it, so that no request can start, change or remove it. In the
+//! end, it either releases the content to stay on this host, or drops it because the target has taken over.
 //!
 //! The caller may copy the files to the target several times, to catch up with changes. Each such copy is a *pass*.
 
@@ -326,19 +328,24 @@ fn is_finished_task(record: &ContainerRecord, state: &RunState) -> bool {
     record.owner == Owner::Client && state.is_finished()
 }
 
+/// Returns the inode numbers of a container's log files in `directory`, by file name.
+fn log_inodes(container: &str, directory: &Path) -> io::Result<BTreeMap<OsString, u64>> {
+    let mut inodes = BTreeMap::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if is_log_file(container, &entry.file_name().to_string_lossy()) {
+            inodes.insert(entry.file_name(), entry.ino());
+        }
+    }
+    Ok(inodes)
+}
+
 /// Makes `links` hold a hard link to each file of a container's log, and nothing else.
 fn link_log(container: &str, directory: &Path, links: &Path) -> io::Result<()> {
-    let inodes = |directory: &Path| -> io::Result<BTreeMap<OsString, u64>> {
-        let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
-        let log = entries
-            .iter()
-            .filter(|entry| is_log_file(container, &entry.file_name().to_string_lossy()));
-        Ok(log.map(|entry| (entry.file_name(), entry.ino())).collect())
-    };
     reserve::create_directory(links.parent().unwrap_or(links))?;
     reserve::create_directory(links)?;
-    let wanted = inodes(directory)?;
-    let linked = inodes(links)?;
+    let wanted = log_inodes(container, directory)?;
+    let linked = log_inodes(container, links)?;
     for (name, _) in linked.iter().filter(|(name, inode)| wanted.get(*name) != Some(inode)) {
         fs::remove_file(links.join(name))?;
     }
@@ -346,7 +353,7 @@ fn link_log(container: &str, directory: &Path, links: &Path) -> io::Result<()> {
         match reserve::retry(|| fs::hard_link(directory.join(name), links.join(name))) {
             // The log was rotated. The next pass finds the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            linked => linked?,
+            outcome => outcome?,
         }
     }
     Ok(())

@@ -1,4 +1,7 @@
-//! The target's steps of a move: stage a copy that no request can see, and then publish or discard it.
+//! The target host's steps in moving a container or volumes (the *subject*) from another host.
+//!
+//! The target first *stages* a copy that no request can see. It then either *publishes* the copy, which turns it into a
+//! real container and volumes, or discards it. Until then the move's *fence* keeps requests away from their names.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
