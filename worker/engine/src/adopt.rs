@@ -72,41 +72,57 @@ impl Adoption {
         ids.retain(|name| move_of(name).is_none());
         ids.extend(keeper_states.keys().cloned());
         for id in ids {
-            let dir = self.roots.dir(&id);
-            let live = keeper_states.remove(&id);
-            let is_abandoned = || id.ends_with(ASIDE_SUFFIX) || dir.is_torn();
-            if live.is_none() && is_abandoned() {
-                self.remove_leftover(&id);
-                continue;
-            }
-            let (file, reason) = match dir.load() {
-                Ok(Some((record, exit))) if record.id == id => match StoredSpec::load(&dir.file(SPEC_FILE)) {
-                    Ok(stored) => {
-                        self.adopt(record, stored, exit.as_ref(), live)?;
-                        continue;
-                    }
-                    Err(error) => (SPEC_FILE, error.to_string()),
-                },
-                Ok(None) if live.is_none() && dir.is_leftover() => {
-                    self.remove_leftover(&id);
-                    continue;
-                }
-                Ok(None) => (RECORD_FILE, "the file is missing".to_owned()),
-                Ok(Some((record, _))) => (RECORD_FILE, format!("it describes container {}", record.id)),
-                Err(error) => (RECORD_FILE, error.to_string()),
-            };
-            // Only an unreadable container gets here. `file` could not be used, for `reason`.
-            let state = state_of(live, None);
-            if state.is_finished() {
-                self.mounts.release_mounts(&id);
-            } else {
-                // Without its record, the container may be using any volume.
-                self.volumes.hold_all_mounted(&id)?;
-            }
-            self.containers.unreadable().add(&id, &dir, file, reason, state);
+            self.load_container(&id, keeper_states.remove(&id))?;
         }
         self.moves.load_moves(moves)?;
         self.mounts.adopt_volumes()
+    }
+
+    /// Adopts one container, removes what is left of it, or registers it as unreadable. `live` is its state in the
+    /// keeper, if the keeper knows it.
+    fn load_container(&self, id: &str, live: Option<ContainerState>) -> Result<(), ContainerError> {
+        let dir = self.roots.dir(id);
+        let is_abandoned = live.is_none() && (id.ends_with(ASIDE_SUFFIX) || dir.is_torn());
+        if is_abandoned {
+            self.remove_leftover(id);
+            return Ok(());
+        }
+        let (record, exit) = match dir.load() {
+            Ok(Some(loaded)) => loaded,
+            Ok(None) if live.is_none() && dir.is_leftover() => {
+                self.remove_leftover(id);
+                return Ok(());
+            }
+            Ok(None) => return self.add_unreadable(id, live, RECORD_FILE, "the file is missing".to_owned()),
+            Err(error) => return self.add_unreadable(id, live, RECORD_FILE, error.to_string()),
+        };
+        if record.id != id {
+            return self.add_unreadable(id, live, RECORD_FILE, format!("it describes container {}", record.id));
+        }
+        match StoredSpec::load(&dir.file(SPEC_FILE)) {
+            Ok(stored) => self.adopt(record, stored, exit.as_ref(), live),
+            Err(error) => self.add_unreadable(id, live, SPEC_FILE, error.to_string()),
+        }
+    }
+
+    /// Registers a container whose `file` cannot be used.
+    fn add_unreadable(
+        &self,
+        id: &str,
+        live: Option<ContainerState>,
+        file: &str,
+        reason: String,
+    ) -> Result<(), ContainerError> {
+        let state = state_of(live, None);
+        if state.is_finished() {
+            self.mounts.release_mounts(id);
+        } else {
+            // Without its record, the container may be using any volume.
+            self.volumes.hold_all_mounted(id)?;
+        }
+        let dir = self.roots.dir(id);
+        self.containers.unreadable().add(id, &dir, file, reason, state);
+        Ok(())
     }
 
     fn remove_leftover(&self, id: &str) {

@@ -101,15 +101,11 @@ impl BuildSteps {
             ..spec.clone()
         };
         let opened = async {
-            self.networks
-                .allocate_addresses(
-                    ContainerRef {
-                        id: &id,
-                        name: &spec.name,
-                    },
-                    &spec.networks,
-                )
-                .await?;
+            let container = ContainerRef {
+                id: &id,
+                name: &spec.name,
+            };
+            self.networks.allocate_addresses(container, &spec.networks).await?;
             self.networking.open_sandbox(&id, &spec).await
         };
         let sandbox = opened
@@ -252,7 +248,8 @@ impl BuildSteps {
             planned.record.options.id_mappings.as_ref(),
         )?;
         self.keeper.create(&planned.spec)?;
-        let attachment = self.keeper.attach(&planned.spec.id, false)?;
+        let with_stdin = false;
+        let attachment = self.keeper.attach(&planned.spec.id, with_stdin)?;
         self.keeper.start(&planned.spec.id)?;
         Ok(attachment)
     }
@@ -260,12 +257,13 @@ impl BuildSteps {
     /// Attaches to a step that is still running, or else returns how it exited.
     fn follow_step(&self, id: &str) -> Result<StepState, ContainerError> {
         let id = runtime_id(id)?;
-        let refusal = match self.keeper.attach(&id, false) {
+        let with_stdin = false;
+        let refusal = match self.keeper.attach(&id, with_stdin) {
             Err(error @ KeeperError::Rejected(Failure::WrongStatus { .. })) => error,
             attachment => return Ok(StepState::Running(attachment?)),
         };
-        let listed = self.keeper.list()?.into_iter().find(|state| state.id == id);
-        match listed.map(|state| state.status) {
+        let in_keeper = self.keeper.list()?.into_iter().find(|state| state.id == id);
+        match in_keeper.map(|state| state.status) {
             Some(ContainerStatus::Exited(exit)) => Ok(StepState::Exited(exit)),
             _ => Err(refusal.into()),
         }

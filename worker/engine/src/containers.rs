@@ -56,7 +56,7 @@ struct Entry {
     removing: bool,
     restart: RestartState,
     lock: Arc<tokio::sync::Mutex<()>>,
-    /// Set if the current run has been sampled.
+    /// Measures the resource usage of the current run. It is created for the first sample.
     meter: Option<SharedMeter>,
 }
 
@@ -333,26 +333,29 @@ impl Containers {
 
     /// The containers that have a process and links, by ID.
     pub(crate) fn live_with_links(&self) -> Vec<(String, Arc<StoredSpec>)> {
-        let linking = |(id, entry): (&String, &Entry)| {
-            let stored = entry.stored.as_ref().filter(|stored| !stored.spec.links.is_empty())?;
-            entry
-                .state
-                .borrow()
-                .has_process()
-                .then(|| (id.clone(), Arc::clone(stored)))
-        };
-        self.maps().entries.iter().filter_map(linking).collect()
+        let mut linking = Vec::new();
+        for (id, entry) in &self.maps().entries {
+            if let Some(stored) = &entry.stored
+                && !stored.spec.links.is_empty()
+                && entry.state.borrow().has_process()
+            {
+                linking.push((id.clone(), Arc::clone(stored)));
+            }
+        }
+        linking
     }
 
     /// The process of a running container that has joined the network of container `id`.
     pub(crate) fn process_in_network_of(&self, id: &str) -> Option<i32> {
-        self.maps().entries.values().find_map(|entry| {
-            let joined = entry.stored.as_ref()?.spec.network_container()?;
-            let RunState::Running { pid, .. } = *entry.state.borrow() else {
-                return None;
-            };
-            (joined == id).then_some(pid)
-        })
+        for entry in self.maps().entries.values() {
+            if let Some(stored) = &entry.stored
+                && stored.spec.network_container() == Some(id)
+                && let RunState::Running { pid, .. } = *entry.state.borrow()
+            {
+                return Some(pid);
+            }
+        }
+        None
     }
 
     pub(crate) fn set_stored(&self, id: &str, stored: StoredSpec) {
@@ -371,6 +374,7 @@ impl Containers {
             .unwrap_or_default()
     }
 
+    /// Returns all containers, newest first.
     pub(crate) fn list(&self) -> Vec<ContainerView> {
         let mut all = self.all();
         all.sort_by_key(|view| std::cmp::Reverse(view.record.created_at));
@@ -410,6 +414,7 @@ impl Containers {
         readable.chain(self.unreadable.claimed()).collect()
     }
 
+    /// Whether a container that has not finished mounts `directory` or a path below it.
     pub(crate) fn uses_directory(&self, directory: &Path) -> bool {
         let mut unfinished = self.all().into_iter().filter(|view| !view.state.is_finished());
         unfinished.any(|view| {

@@ -196,33 +196,10 @@ impl Creator {
 
     /// Validates the spec by planning the container, then stores the record and the spec.
     pub(crate) fn register(&self, id: &str, stored: StoredSpec, origin: Origin) -> Result<(), ContainerError> {
-        let dir = self.containers.dir(id);
         let name = stored.spec.name.clone();
         self.containers.unreadable().check_name(&name)?;
         let _reservation = self.containers.reserve_name(&name, id)?;
-        // The network namespace is created only for a run, so an empty one stands in for it.
-        let placeholder = stored.spec.has_endpoint().then(Sandbox::default);
-        let planned = self
-            .planner
-            .plan(id, &stored, placeholder.as_ref(), HostResources::default());
-        let saved = planned.and_then(|ContainerPlan { mut record, .. }| {
-            record.owner = Owner::User { prepared: false };
-            record.network.namespace = None;
-            // The files of a new `--rm` container need no sync, because a power failure removes it anyway. That does
-            // not hold if it has anonymous volumes: only the record says which ones to remove with it.
-            let has_anonymous_volume = record
-                .mounts
-                .iter()
-                .any(|mount| mount.is_anonymous_volume_of(record.key));
-            if origin == Origin::Request && stored.spec.auto_remove && !has_anonymous_volume {
-                dir.mark_unsynced()?;
-            }
-            // Saving the spec syncs the directory for both files.
-            dir.save_record(&record, Durability::ContentSynced)?;
-            dir.save_spec(&stored)?;
-            Ok(record)
-        });
-        let record = match saved {
+        let record = match self.plan_and_save(id, &stored, origin) {
             Ok(record) => record,
             Err(error) => {
                 self.rootfs.delete_files(id)?;
@@ -233,6 +210,31 @@ impl Creator {
             .insert(record, RunState::Created { pid: 0 }, Some(stored));
         self.containers.publish(id, "create", BTreeMap::new());
         Ok(())
+    }
+
+    /// Plans a new standalone container, and writes its record and its spec. Returns the record.
+    fn plan_and_save(&self, id: &str, stored: &StoredSpec, origin: Origin) -> Result<ContainerRecord, ContainerError> {
+        let dir = self.containers.dir(id);
+        // The network namespace is created only for a run, so an empty one stands in for it.
+        let placeholder = stored.spec.has_endpoint().then(Sandbox::default);
+        let ContainerPlan { mut record, .. } =
+            self.planner
+                .plan(id, stored, placeholder.as_ref(), HostResources::default())?;
+        record.owner = Owner::User { prepared: false };
+        record.network.namespace = None;
+        // The files of a new `--rm` container need no sync, because a power failure removes it anyway. That does not
+        // hold if it has anonymous volumes: only the record says which ones to remove with it.
+        let has_anonymous_volume = record
+            .mounts
+            .iter()
+            .any(|mount| mount.is_anonymous_volume_of(record.key));
+        if origin == Origin::Request && stored.spec.auto_remove && !has_anonymous_volume {
+            dir.mark_unsynced()?;
+        }
+        // Saving the spec syncs the directory for both files.
+        dir.save_record(&record, Durability::ContentSynced)?;
+        dir.save_spec(stored)?;
+        Ok(record)
     }
 
     /// Creates a container that has an owner, with its process. Does nothing if it already waits for its start.
@@ -272,6 +274,7 @@ impl Creator {
         Ok(())
     }
 
+    /// Plans one run, writes its files and its record, and has the keeper create the waiting process.
     fn create_process(
         &self,
         id: &str,
@@ -283,9 +286,8 @@ impl Creator {
         delete_process(&self.keeper, id)?;
         self.health.remove(id);
         let dir = self.containers.dir(id);
-        let mut planned = self
-            .planner
-            .plan(id, stored, sandbox, self.planner.host_resources(&stored.spec)?)?;
+        let host_resources = self.planner.host_resources(&stored.spec)?;
+        let mut planned = self.planner.plan(id, stored, sandbox, host_resources)?;
         for mount in &planned.spec.mounts {
             check_image_subpath(mount)?;
         }
@@ -325,7 +327,8 @@ impl Creator {
         dir.save_record(&planned.record, durability)?;
         planned.spec.rootfs.volatile =
             is_disposable(&stored.spec, &planned.record, &dir) && self.keeper.supports_volatile()?;
-        let pid = i32::try_from(self.keeper.create(&planned.spec)?.pid).unwrap_or_default();
+        let pid = self.keeper.create(&planned.spec)?.pid;
+        let pid = i32::try_from(pid).unwrap_or_default();
         self.containers
             .insert(planned.record.clone(), RunState::Created { pid }, None);
         self.mounts.publish_volume_mounts(&planned.record);

@@ -198,16 +198,7 @@ impl Execs {
         }
         check_can_exec(&view, &container)?;
         let (request, mut exited) = self.with(id, |exec| {
-            if exec.view.running || exec.view.exit_code.is_some() {
-                let state = if exec.view.running {
-                    "is already running"
-                } else {
-                    "has already run"
-                };
-                return Err(ContainerError::Conflict(format!(
-                    "exec command {id} {state}: create a new one"
-                )));
-            }
+            check_not_started(&exec.view)?;
             exec.view.running = true;
             Ok((exec.view.request.clone(), exec.exited.subscribe()))
         })?;
@@ -255,11 +246,10 @@ impl Execs {
     /// Kills an exec. Succeeds if it has already exited.
     pub(crate) async fn kill(&self, id: &str) -> Result<(), ContainerError> {
         let keeper_id = self.with(id, |exec| {
-            Ok(if exec.view.running {
-                exec.keeper_id.clone()
-            } else {
-                None
-            })
+            if !exec.view.running {
+                return Ok(None);
+            }
+            Ok(exec.keeper_id.clone())
         })?;
         let Some(keeper_id) = keeper_id else { return Ok(()) };
         self.threads
@@ -428,17 +418,30 @@ impl Execs {
         work: impl FnOnce(&mut Exec) -> Result<T, ContainerError>,
     ) -> Result<T, ContainerError> {
         let mut table = self.lock();
-        work(
-            table
-                .execs
-                .get_mut(id)
-                .ok_or_else(|| ContainerError::ExecNotFound(id.to_owned()))?,
-        )
+        match table.execs.get_mut(id) {
+            Some(exec) => work(exec),
+            None => Err(ContainerError::ExecNotFound(id.to_owned())),
+        }
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, ExecTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn check_not_started(exec: &ExecView) -> Result<(), ContainerError> {
+    if !exec.running && exec.exit_code.is_none() {
+        return Ok(());
+    }
+    let id = &exec.id;
+    let state = if exec.running {
+        "is already running"
+    } else {
+        "has already run"
+    };
+    Err(ContainerError::Conflict(format!(
+        "exec command {id} {state}: create a new one"
+    )))
 }
 
 /// Fails unless the container is running and not paused. `reference` is the client's name for it.
@@ -476,6 +479,12 @@ fn exec_attributes(id: &str) -> BTreeMap<String, String> {
     BTreeMap::from([("execID".to_owned(), id.to_owned())])
 }
 
+fn input_pipe(fd: Option<OwnedFd>) -> io::Result<Option<ExecInput>> {
+    let Some(fd) = fd else { return Ok(None) };
+    let input: ExecInput = Box::pin(pipe::Sender::from_owned_fd(fd)?);
+    Ok(Some(input))
+}
+
 /// Wraps an output pipe, if it was requested, so that it ends shortly after the exec has exited.
 fn output_pipe(fd: Option<OwnedFd>, exited: &watch::Receiver<bool>) -> io::Result<Option<Output>> {
     let Some(fd) = fd else { return Ok(None) };
@@ -489,20 +498,14 @@ fn streams(stdio: Stdio, exited: &watch::Receiver<bool>) -> io::Result<(Option<E
     match stdio {
         Stdio::Terminal(master) => {
             let writer = Terminal::new(master.try_clone()?)?;
-            Ok((
-                Some(Box::pin(writer)),
-                ExecOutput::Terminal(Box::pin(UntilExit::new(Terminal::new(master)?, exited.clone()))),
-            ))
+            let reader = UntilExit::new(Terminal::new(master)?, exited.clone());
+            Ok((Some(Box::pin(writer)), ExecOutput::Terminal(Box::pin(reader))))
         }
         Stdio::Pipes { stdin, stdout, stderr } => {
-            let stdin = stdin.map(|fd| io::Result::Ok(Box::pin(pipe::Sender::from_owned_fd(fd)?) as ExecInput));
-            Ok((
-                stdin.transpose()?,
-                ExecOutput::Pipes {
-                    stdout: output_pipe(stdout, exited)?,
-                    stderr: output_pipe(stderr, exited)?,
-                },
-            ))
+            let stdin = input_pipe(stdin)?;
+            let stdout = output_pipe(stdout, exited)?;
+            let stderr = output_pipe(stderr, exited)?;
+            Ok((stdin, ExecOutput::Pipes { stdout, stderr }))
         }
     }
 }

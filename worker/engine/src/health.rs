@@ -289,7 +289,8 @@ impl Monitor {
 }
 
 impl Health {
-    /// One success makes the container healthy. Failures during the start period do not count until then.
+    /// Adds a check's result and updates the status. One success makes the container healthy. Before the first success,
+    /// failures during the start period do not count.
     fn record(&mut self, result: HealthResult, retries: u32, in_start_period: bool) {
         let is_starting_up = in_start_period && self.status == HealthStatus::Starting;
         if result.exit_code == 0 {
@@ -343,15 +344,14 @@ pub(crate) async fn run_command(
     timeout: Duration,
     noun: &str,
 ) -> Result<(i32, String), ContainerError> {
-    let id = &execs.create(
-        container,
-        ExecRequest {
-            stdout: true,
-            stderr: true,
-            ..command
-        },
-    )?;
-    let Some(streams) = execs.start(id, false).await? else {
+    let request = ExecRequest {
+        stdout: true,
+        stderr: true,
+        ..command
+    };
+    let id = &execs.create(container, request)?;
+    let detach = false;
+    let Some(streams) = execs.start(id, detach).await? else {
         return Ok((NO_EXIT_CODE, String::new()));
     };
     let ExecOutput::Pipes { stdout, stderr } = streams.output else {

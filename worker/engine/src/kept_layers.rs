@@ -198,20 +198,22 @@ fn read_user(layer: &Path) -> Result<Option<LayerUser>, ContainerError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| ContainerError::file("read", &path, error))?,
     };
-    let parse = || {
-        let (key, image_id) = text.trim_end().split_once(' ')?;
-        Some(LayerUser {
-            key: key.parse().ok()?,
-            image_id: image_id.to_owned(),
-        })
-    };
-    match parse() {
+    match parse_user(&text) {
         Some(user) => Ok(Some(user)),
         None => {
             let reason = "it names no container and image: delete it to keep the layer's files for the next container";
             Err(ContainerError::file("parse", &path, io::Error::other(reason)))
         }
     }
+}
+
+/// Parses the `user` file, which has the form `CONTAINER_KEY IMAGE_ID`.
+fn parse_user(text: &str) -> Option<LayerUser> {
+    let (key, image_id) = text.trim_end().split_once(' ')?;
+    Some(LayerUser {
+        key: key.parse().ok()?,
+        image_id: image_id.to_owned(),
+    })
 }
 
 /// Writes the `user` file, and creates the layer if it is missing.

@@ -37,15 +37,18 @@ impl Freezer {
     pub(crate) async fn pause(self: &Arc<Self>, reference: &str) -> Result<(), ContainerError> {
         let id = self.containers.resolve(reference)?;
         let _lock = self.containers.lock(&id).await;
-        let has_paused = self.request_pause(&id, true).await?;
+        let has_paused = self.set_paused_on_thread(&id, true).await?;
         if has_paused {
             return Ok(());
         }
-        Err(match self.containers.inspect(&id)? {
-            view if view.paused => ContainerError::Conflict(format!("container {id} is already paused")),
-            view if view.restarting.is_some() => ContainerError::Restarting(id),
-            _ => ContainerError::NotRunning(id),
-        })
+        let view = self.containers.inspect(&id)?;
+        if view.paused {
+            return Err(ContainerError::Conflict(format!("container {id} is already paused")));
+        }
+        if view.restarting.is_some() {
+            return Err(ContainerError::Restarting(id));
+        }
+        Err(ContainerError::NotRunning(id))
     }
 
     pub(crate) async fn unpause(self: &Arc<Self>, reference: &str) -> Result<(), ContainerError> {
@@ -54,7 +57,7 @@ impl Freezer {
         if !self.containers.inspect(&id)?.paused {
             return Err(ContainerError::Failed(format!("Container {id} is not paused")));
         }
-        self.request_pause(&id, false).await.map(drop)
+        self.set_paused_on_thread(&id, false).await.map(drop)
     }
 
     /// Pauses a running container until `work` is done. The future must not be dropped.
@@ -81,7 +84,7 @@ impl Freezer {
         Ok(outcome)
     }
 
-    async fn request_pause(self: &Arc<Self>, id: &str, paused: bool) -> Result<bool, ContainerError> {
+    async fn set_paused_on_thread(self: &Arc<Self>, id: &str, paused: bool) -> Result<bool, ContainerError> {
         let id = id.to_owned();
         self.threads.run(self, move |this| this.set_paused(&id, paused)).await
     }

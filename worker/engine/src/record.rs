@@ -398,8 +398,8 @@ impl ContainerDir {
         }
     }
 
-    /// Whether a directory that has no record was left by an interrupted creation or removal, and can be deleted. If
-    /// the removal had not begun, a writable layer must be empty and have no spec beside it.
+    /// Whether a directory that has no record can be deleted without losing data. It can if its removal had begun, if
+    /// it has no writable layer of its own, or if a creation left only an empty layer and no spec.
     pub(crate) fn is_leftover(&self) -> bool {
         if self.file(REMOVED_FILE).exists() {
             return true;
@@ -415,6 +415,7 @@ impl ContainerDir {
         }
     }
 
+    /// Serializes `value` as one line of JSON, and calls `write` with the record's path and that line.
     fn write_line(
         &self,
         value: &impl Serialize,

@@ -1,4 +1,4 @@
-//! Handles the exits of containers whose spec is stored: releases their endpoints, then removes them or performs the
+//! Handles the exits of standalone containers: releases their endpoints, then removes them or performs the
 //! restart that `restart_policy` has decided on. At startup it also restores endpoints and handles the exits that
 //! happened while the daemon was down. It owns the queue of exits and the timers of pending restarts.
 //!
@@ -31,6 +31,14 @@ pub struct Supervisor {
     exits: mpsc::Receiver<String>,
 }
 
+/// A restart that the restart policy has asked for.
+#[derive(Debug)]
+struct PendingRestart {
+    /// The exit, or the failed start, that the restart follows. It also identifies the restart.
+    exit: ExitInfo,
+    delay: Duration,
+}
+
 impl Supervisor {
     pub(crate) fn new(
         base: &Base,
@@ -61,9 +69,9 @@ impl Supervisor {
         // The containers that keep their overlay addresses: those that have a process or are about to restart.
         let mut active: BTreeSet<String> = restarter.containers.unreadable().live().into_iter().collect();
         for id in exited {
-            if let Some((exit, delay)) = restarter.handle_exit(&id).await {
+            if let Some(pending) = restarter.handle_exit(&id).await {
                 active.insert(id.clone());
-                handlers.spawn(boxed(restarter.clone().restart_after(id, exit, delay)));
+                handlers.spawn(boxed(restarter.clone().restart_after_delay(id, pending)));
             }
         }
         let live = restarter
@@ -79,8 +87,8 @@ impl Supervisor {
             while handlers.try_join_next().is_some() {}
             let restarter = restarter.clone();
             handlers.spawn(boxed(async move {
-                if let Some((exit, delay)) = restarter.handle_exit(&id).await {
-                    restarter.restart_after(id, exit, delay).await;
+                if let Some(pending) = restarter.handle_exit(&id).await {
+                    restarter.restart_after_delay(id, pending).await;
                 }
             }));
         }
@@ -155,8 +163,8 @@ impl Restarter {
         Ok(exited.into_iter().map(|(id, _)| id).collect())
     }
 
-    /// Cleans up after an exit. Returns the exit and the delay if a restart is pending.
-    async fn handle_exit(&self, id: &str) -> Option<(ExitInfo, Duration)> {
+    /// Cleans up after an exit. Returns the restart that is to follow, if any.
+    async fn handle_exit(&self, id: &str) -> Option<PendingRestart> {
         let _lock = self.containers.lock(id).await;
         let has_exited = matches!(self.containers.get(id)?.state, RunState::Exited(_));
         let restart = self.containers.with_restart(id, |restart| restart.clone())?;
@@ -185,21 +193,20 @@ impl Restarter {
             tracing::warn!(container = id, error, "failed to clean up after a container exited");
         }
         let delay = restart.delay();
-        Some((restart.pending?, delay))
+        restart.pending.map(|exit| PendingRestart { exit, delay })
     }
 
-    /// Restarts the container after `delay`, and tries again for as long as the restart policy asks for that.
-    async fn restart_after(self: Arc<Self>, id: String, exit: ExitInfo, delay: Duration) {
-        let mut next = Some((exit, delay));
-        while let Some((exit, delay)) = next {
+    /// Restarts the container after the delay, and tries again for as long as the restart policy asks for that.
+    async fn restart_after_delay(self: Arc<Self>, id: String, pending: PendingRestart) {
+        let mut next = Some(pending);
+        while let Some(PendingRestart { exit, delay }) = next {
             tokio::time::sleep(delay).await;
             next = self.restart(&id, &exit).await;
         }
     }
 
-    /// Performs the restart that is pending for `exit`. If the start fails and is to be tried again, returns the
-    /// failure and the delay.
-    async fn restart(&self, id: &str, exit: &ExitInfo) -> Option<(ExitInfo, Duration)> {
+    /// Performs the restart that is pending for `exit`. Returns the next attempt if it fails and is to be retried.
+    async fn restart(&self, id: &str, exit: &ExitInfo) -> Option<PendingRestart> {
         // After a timeout, the start reports the dependency that is not running.
         let _timed_out = tokio::time::timeout(DEPENDENCY_WAIT, self.await_dependencies(id)).await;
         // A client may start, stop or remove the container at any time until the lock is taken.
@@ -225,7 +232,7 @@ impl Restarter {
         let delay = restart.delay();
         // A failed start that is to be retried has replaced `exit` as the pending one.
         let failure = restart.pending.filter(|pending| pending != exit)?;
-        Some((failure, delay))
+        Some(PendingRestart { exit: failure, delay })
     }
 
     async fn await_dependencies(&self, id: &str) {

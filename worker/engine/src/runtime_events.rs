@@ -1,5 +1,7 @@
-//! Follows the keeper's events: updates container states, notifies owners of exits and queues the other exits for the
-//! supervisor. A container's mounts and endpoint are released before anyone learns of its exit.
+//! Updates container states from the events of the keeper, the process that starts and reaps all containers.
+//!
+//! If a container has an owner, such as the agent, its exit is reported to that owner. Other exits are queued for the
+//! engine's supervisor. A container's mounts and endpoint are released before anyone learns of its exit.
 //!
 //! This runs on its own thread, because the keeper's client blocks. It never takes a container's lock. After missing
 //! events, it catches up from the keeper's container list.
@@ -145,16 +147,15 @@ impl KeeperEvents {
             self.release_endpoint(id);
         }
         let has_run = exit.started_at != Timestamp::default();
-        let duration = if has_run {
+        let run_seconds = if has_run {
             exit.finished_at.since(exit.started_at).as_secs()
         } else {
             0
         };
-        let attributes = [
-            ("exitCode", exit.code.to_string()),
-            ("execDuration", duration.to_string()),
-        ];
-        let attributes = attributes.map(|(key, value)| (key.to_owned(), value)).into();
+        let attributes = BTreeMap::from([
+            ("exitCode".to_owned(), exit.code.to_string()),
+            ("execDuration".to_owned(), run_seconds.to_string()),
+        ]);
         let was_started = has_run || view.state.is_running();
         let may_restart = || was_started && self.gate.check_not_shutting_down().is_ok();
         self.containers.record_exit(id, exit, attributes, may_restart);
@@ -202,7 +203,8 @@ impl KeeperEvents {
         self.log_unreadable_records();
         for view in unfinished {
             let id = view.record.id.as_str();
-            match (state_of(live.remove(id), None), view.state) {
+            let state_in_keeper = state_of(live.remove(id), None);
+            match (state_in_keeper, view.state) {
                 (running @ RunState::Running { .. }, _) => self.containers.record_start(id, running),
                 (RunState::Exited(exit), _) => self.on_exited(id, exit),
                 (RunState::Lost, RunState::Running { started_at, .. }) => {
@@ -236,7 +238,8 @@ impl KeeperEvents {
         }
         let states = self.keeper.list()?;
         for id in live {
-            let exit = match state_of(states.iter().find(|state| state.id.as_str() == id).cloned(), None) {
+            let in_keeper = states.iter().find(|state| state.id.as_str() == id).cloned();
+            let exit = match state_of(in_keeper, None) {
                 RunState::Exited(exit) => exit,
                 RunState::Lost => ExitInfo::unobserved(""),
                 _ => continue,

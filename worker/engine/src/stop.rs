@@ -202,8 +202,9 @@ impl Stopper {
                 .run_as(Work::Signal, self, move |this| this.request_stop(&id, signal, grace))
         };
         request(signal, timeout.saturating_add(KEEPER_KILL_DELAY)).await?;
-        // An error from the watch means that the container has been removed.
-        if tokio::time::timeout(timeout, state.wait_for(has_ended)).await.is_err() {
+        // The wait's own result is ignored: it fails only if the container has been removed, which also ends the run.
+        let timed_out = tokio::time::timeout(timeout, state.wait_for(has_ended)).await.is_err();
+        if timed_out {
             request(Some(Signal::KILL), Duration::ZERO).await?;
             self.mounts.abort_hung_volumes(id);
             drop(state.wait_for(has_ended).await);
@@ -288,17 +289,17 @@ impl Stopper {
         // A start that began before the shutdown holds the lock until the container runs, so wait for it.
         drop(self.containers.lock(&id).await);
         self.containers.cancel_restart(&id);
-        let stopped = match (self.containers.get(&id), self.containers.watch(&id)) {
-            (Some(view), Ok(state)) if view.state.is_running() => {
-                let grace = Duration::from_secs(view.record.stop_timeout_s);
-                tokio::time::timeout(
-                    grace.saturating_add(KILL_WAIT),
-                    self.stop_process(&id, state, None, grace),
-                )
-                .await
-            }
-            _ if self.containers.unreadable().contains(&id) => Ok(self.stop(&id, None, None).await),
-            _ => return,
+        let stopped = if let Some(view) = self.containers.get(&id)
+            && let Ok(state) = self.containers.watch(&id)
+            && view.state.is_running()
+        {
+            let grace = Duration::from_secs(view.record.stop_timeout_s);
+            let limit = grace.saturating_add(KILL_WAIT);
+            tokio::time::timeout(limit, self.stop_process(&id, state, None, grace)).await
+        } else if self.containers.unreadable().contains(&id) {
+            Ok(self.stop(&id, None, None).await)
+        } else {
+            return;
         };
         match stopped {
             Ok(Ok(())) => {}

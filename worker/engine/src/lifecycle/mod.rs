@@ -6,7 +6,8 @@
 //! end in `_locked` or require "the lock" must be called with the container's lock held.
 //!
 //! An owner is a client that supervises its own containers, such as the agent. Only the other, standalone containers
-//! have a stored spec.
+//! have a stored spec. A container is fenced while it moves to another host, and no request may then start, change or
+//! remove it.
 
 mod update;
 
@@ -179,7 +180,10 @@ impl Lifecycle {
             }
         }
         let _lock = self.fences.lock_unfenced(&id).await?;
-        if let Some(view) = self.containers.get(&id).filter(|view| view.is_active() && !force) {
+        if let Some(view) = self.containers.get(&id)
+            && view.is_active()
+            && !force
+        {
             let reason = if view.paused {
                 "paused and must be unpaused first"
             } else if view.restarting.is_some() {
@@ -236,6 +240,7 @@ impl Lifecycle {
             .await
     }
 
+    /// Returns a future that yields the container's exit code once the condition is met.
     pub(crate) fn wait(
         self: &Arc<Self>,
         reference: &str,
@@ -300,20 +305,11 @@ impl Lifecycle {
         // reboot.
         self.gate.check_not_shutting_down()?;
         self.fences.check_unfenced(id)?;
-        let started = async {
-            acquired?;
-            self.save_start(id).await?;
-            self.creator.prepare(id).await?;
-            self.start_shipping(id).await?;
-            let _permit = self.gate.permit().await;
-            let container = id.to_owned();
-            self.threads
-                .run(self, move |this| this.start_process(&container))
-                .await?;
-            self.health.spawn_monitor(id, false);
-            Ok::<_, ContainerError>(())
+        let started = match acquired {
+            Ok(()) => self.attempt_start(id).await,
+            Err(error) => Err(error),
         };
-        if let Err(error) = started.await {
+        if let Err(error) = started {
             let will_retry = match starter {
                 Starter::Policy => self.schedule_retry(id, &error).await,
                 Starter::Request => false,
@@ -330,6 +326,21 @@ impl Lifecycle {
         self.containers
             .await_state(id, START_WAIT, |state| !matches!(state, RunState::Created { .. }))
             .await;
+        Ok(())
+    }
+
+    /// Performs the steps of a start. The caller cleans up after a failure.
+    async fn attempt_start(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
+        self.save_start(id).await?;
+        self.creator.prepare(id).await?;
+        self.start_shipping(id).await?;
+        let _permit = self.gate.permit().await;
+        let container = id.to_owned();
+        self.threads
+            .run(self, move |this| this.start_process(&container))
+            .await?;
+        let known_healthy = false;
+        self.health.spawn_monitor(id, known_healthy);
         Ok(())
     }
 
