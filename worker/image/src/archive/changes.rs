@@ -87,13 +87,10 @@ impl Comparison<'_> {
             return Ok(());
         };
         let present = BTreeSet::from_iter(present);
-        for name in self
-            .lower
-            .list(directory)?
-            .iter()
-            .filter(|name| !present.contains(*name))
-        {
-            self.add(&directory.join(name), Change::Deleted);
+        for name in self.lower.list(directory)? {
+            if !present.contains(&name) {
+                self.add(&directory.join(name), Change::Deleted);
+            }
         }
         Ok(())
     }

@@ -49,17 +49,18 @@ pub(crate) fn split(path: &[u8]) -> Result<PathComponents, EntryError> {
         return Err(EntryError::Invalid("its path contains a NUL byte".into()));
     }
     let mut parts = PathComponents::new();
-    for part in path
-        .split(|&byte| byte == b'/')
-        .filter(|part| !part.is_empty() && *part != b".")
-    {
-        if part != b".." {
-            parts.push(part.to_vec());
-        } else if parts.pop().is_none() && !path.starts_with(b"/") {
-            return Err(EntryError::Invalid(format!(
-                "the path {:?} is outside of the archive",
-                display_path(path)
-            )));
+    let is_absolute = path.starts_with(b"/");
+    for part in path.split(|&byte| byte == b'/') {
+        match part {
+            b"" | b"." => {}
+            b".." => {
+                if parts.is_empty() && !is_absolute {
+                    let reason = format!("the path {:?} is outside of the archive", display_path(path));
+                    return Err(EntryError::Invalid(reason));
+                }
+                parts.pop();
+            }
+            name => parts.push(name.to_vec()),
         }
     }
     check_depth(parts)

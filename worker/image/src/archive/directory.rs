@@ -64,10 +64,8 @@ impl DirFd {
                 continue;
             }
             let directory = self.open(&resolved)?;
-            match directory
-                .lstat(&part)?
-                .map(|stat| FileType::from_raw_mode(stat.st_mode))
-            {
+            let stat = directory.lstat(&part)?;
+            match stat.map(|stat| FileType::from_raw_mode(stat.st_mode)) {
                 Some(FileType::Directory) => resolved.push(part),
                 Some(FileType::Symlink) if links == limits::SYMLINKS_MAX => return Err(Errno::LOOP),
                 Some(FileType::Symlink) => {
@@ -81,9 +79,11 @@ impl DirFd {
                         .filter(|name| !name.is_empty() && *name != b".");
                     pending.extend(names.map(<[u8]>::to_vec));
                 }
-                _ if is_from_link => return Err(Errno::NOENT),
-                // The path leaves the existing directories here, so the rest of it has no symlinks.
-                _ => {
+                Some(_) | None => {
+                    if is_from_link {
+                        return Err(Errno::NOENT);
+                    }
+                    // The path leaves the existing directories here, so the rest of it has no symlinks.
                     resolved.push(part);
                     resolved.extend(pending.drain(..).rev());
                 }
@@ -112,7 +112,8 @@ impl DirFd {
     }
 
     pub(crate) fn create_node(&self, name: &[u8], kind: FileType, device: (u32, u32)) -> Result<(), Errno> {
-        let device = rustix::fs::makedev(device.0, device.1);
+        let (major, minor) = device;
+        let device = rustix::fs::makedev(major, minor);
         rustix::fs::mknodat(&self.0, name, kind, Mode::from_raw_mode(0o600), device)
     }
 

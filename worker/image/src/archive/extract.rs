@@ -39,7 +39,7 @@ pub struct Extractor<'a> {
     options: ExtractOptions,
     /// The previous entry's parent. The next entry usually has the same one.
     parent: Option<(PathComponents, DirFd)>,
-    /// Applied last, because creating a file changes its directory's mtime.
+    /// In seconds and nanoseconds. They are applied last, because creating a file changes its directory's mtime.
     directory_times: Vec<(PathBuf, (i64, u32))>,
     links: HardLinks,
     entries: u64,
@@ -141,11 +141,8 @@ impl<'a> Extractor<'a> {
     /// Sets the modification times of the directories.
     pub fn finish(self) -> Result<(), ArchiveError> {
         for (path, mtime) in &self.directory_times {
-            match self
-                .root
-                .directory(path)
-                .and_then(|directory| rustix::fs::futimens(directory, &times(*mtime)))
-            {
+            let directory = self.root.directory(path);
+            match directory.and_then(|directory| rustix::fs::futimens(directory, &times(*mtime))) {
                 // These errors mean that a later entry or the container has replaced the directory.
                 Ok(()) | Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                 Err(error) => return Err(ArchiveError::file(path.as_os_str().as_encoded_bytes(), error)),
@@ -158,14 +155,21 @@ impl<'a> Extractor<'a> {
     fn check(&mut self, entry: &Entry) -> Result<PathComponents, EntryError> {
         self.entries += 1;
         let path = split(&entry.path)?;
-        let problem = match entry.kind {
-            _ if self.entries > LAYER_ENTRIES_MAX => format!("the archive has more than {LAYER_ENTRIES_MAX} entries"),
-            EntryKind::HardLink if split(&entry.link)? == path => "it is a hard link to itself".to_owned(),
-            EntryKind::Symlink if entry.link.is_empty() => "it is a symbolic link without a target".to_owned(),
-            kind if path.is_empty() && kind != EntryKind::Directory => "it has no name".to_owned(),
-            _ => return Ok(path),
-        };
-        Err(EntryError::Invalid(problem))
+        if self.entries > LAYER_ENTRIES_MAX {
+            return Err(EntryError::Invalid(format!(
+                "the archive has more than {LAYER_ENTRIES_MAX} entries"
+            )));
+        }
+        if entry.kind == EntryKind::HardLink && split(&entry.link)? == path {
+            return Err(EntryError::Invalid("it is a hard link to itself".to_owned()));
+        }
+        if entry.kind == EntryKind::Symlink && entry.link.is_empty() {
+            return Err(EntryError::Invalid("it is a symbolic link without a target".to_owned()));
+        }
+        if entry.kind != EntryKind::Directory && path.is_empty() {
+            return Err(EntryError::Invalid("it has no name".to_owned()));
+        }
+        Ok(path)
     }
 
     /// Opens an entry's parent directory, and creates it if it is missing. Reuses the previous entry's if it is the

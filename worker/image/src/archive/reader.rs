@@ -221,20 +221,7 @@ impl Extension {
     fn complete(&mut self, header: &tar::Header, type_flag: u8, size: u64) -> Result<Entry, TarError> {
         let extension = std::mem::take(self);
         let path = extension.path.unwrap_or_else(|| header.path_bytes().into_owned());
-        let header_number = |at: Range<usize>, name: &str| {
-            field(header.as_bytes(), at).ok_or_else(|| malformed(&path, &format!("its {name} is not a number")))
-        };
-        let owner_id = |from_pax: Option<u64>, at: Range<usize>, name: &str| -> Result<u32, TarError> {
-            let wide = match from_pax {
-                Some(id) => id,
-                None => header_number(at, name)?,
-            };
-            // `u32::MAX` is refused too, because chown treats it as "leave unchanged".
-            u32::try_from(wide)
-                .ok()
-                .filter(|&id| id != u32::MAX)
-                .ok_or_else(|| malformed(&path, &format!("its {name} {wide} is out of range")))
-        };
+        let fields = NumericFields { header, path: &path };
         let kind = kind_of(type_flag, &path)?;
         // Only regular files have data, regardless of the size field.
         let size = if kind == EntryKind::File {
@@ -253,18 +240,16 @@ impl Extension {
         };
         let mtime = match extension.mtime {
             Some(mtime) => mtime,
-            None => (
-                field(header.as_bytes(), MTIME_AT)
-                    .and_then(|seconds| seconds.try_into().ok())
-                    .unwrap_or(0),
-                0,
-            ),
+            None => {
+                let seconds = field(header.as_bytes(), MTIME_AT).and_then(|seconds| i64::try_from(seconds).ok());
+                (seconds.unwrap_or(0), 0)
+            }
         };
         Ok(Entry {
             kind,
-            mode: (header_number(MODE_AT, "mode")? & 0o7777) as u32,
-            uid: owner_id(extension.uid, UID_AT, "uid")?,
-            gid: owner_id(extension.gid, GID_AT, "gid")?,
+            mode: (fields.number(MODE_AT, "mode")? & 0o7777) as u32,
+            uid: fields.owner_id(extension.uid, UID_AT, "uid")?,
+            gid: fields.owner_id(extension.gid, GID_AT, "gid")?,
             size,
             mtime,
             device,
@@ -272,6 +257,31 @@ impl Extension {
             link: link.unwrap_or_default(),
             path,
         })
+    }
+}
+
+/// Reads the numbers in an entry's header. An error names the entry's `path` and the field.
+struct NumericFields<'a> {
+    header: &'a tar::Header,
+    path: &'a [u8],
+}
+
+impl NumericFields<'_> {
+    fn number(&self, at: Range<usize>, name: &str) -> Result<u64, TarError> {
+        field(self.header.as_bytes(), at).ok_or_else(|| malformed(self.path, &format!("its {name} is not a number")))
+    }
+
+    /// Returns a user or group ID. One from a pax header overrides the field.
+    fn owner_id(&self, from_pax: Option<u64>, at: Range<usize>, name: &str) -> Result<u32, TarError> {
+        let id = match from_pax {
+            Some(id) => id,
+            None => self.number(at, name)?,
+        };
+        match u32::try_from(id) {
+            // `u32::MAX` is refused too, because chown treats it as "leave unchanged".
+            Ok(u32::MAX) | Err(_) => Err(malformed(self.path, &format!("its {name} {id} is out of range"))),
+            Ok(id) => Ok(id),
+        }
     }
 }
 
@@ -297,13 +307,16 @@ fn kind_of(type_flag: u8, path: &[u8]) -> Result<EntryKind, TarError> {
 }
 
 fn device_of(header: &tar::Header) -> Option<(u32, u32)> {
-    Some((header.device_major().ok()??, header.device_minor().ok()??))
+    let major = header.device_major().ok().flatten()?;
+    let minor = header.device_minor().ok().flatten()?;
+    Some((major, minor))
 }
 
 fn checksum_is_valid(block: &[u8; BLOCK]) -> bool {
     let Ok(stated) = tar::Header::from_byte_slice(block).cksum() else {
         return false;
     };
+    // The checksum's own field counts as spaces.
     let blanked = |(at, &byte): (usize, &u8)| if CHECKSUM_AT.contains(&at) { b' ' } else { byte };
     let sum: u32 = block.iter().enumerate().map(blanked).map(u32::from).sum();
     sum == stated
@@ -343,11 +356,12 @@ fn decimal_time(text: &[u8]) -> Option<(i64, u32)> {
     if !fraction.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
-    let nanoseconds: u32 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
-    match (whole.starts_with('-'), nanoseconds) {
-        (true, 1..) => Some((seconds.checked_sub(1)?, 1_000_000_000 - nanoseconds)),
-        _ => Some((seconds, nanoseconds)),
+    let padded = format!("{fraction:0<9}");
+    let nanoseconds: u32 = padded[..9].parse().ok()?;
+    if whole.starts_with('-') && nanoseconds > 0 {
+        return Some((seconds.checked_sub(1)?, 1_000_000_000 - nanoseconds));
     }
+    Some((seconds, nanoseconds))
 }
 
 fn until_nul(mut bytes: Vec<u8>) -> Vec<u8> {

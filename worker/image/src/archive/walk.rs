@@ -4,7 +4,7 @@
 //! descriptor. Replacing the entry or one of its parents therefore cannot redirect the walk.
 
 use std::{
-    collections::{HashMap, hash_map},
+    collections::HashMap,
     fs::File,
     io,
     os::fd::{AsFd, OwnedFd},
@@ -70,8 +70,8 @@ impl Walk {
     /// Returns the next entry, or `None` at the end.
     pub fn next_entry(&mut self) -> Result<Option<Found>, ArchiveError> {
         while let Some((handle, path)) = self.next_handle()? {
-            let Some(found) = Found::new(handle, path.clone()).map_err(|error| ArchiveError::file(&path, error))?
-            else {
+            let found = Found::new(handle, path.clone()).map_err(|error| ArchiveError::file(&path, error))?;
+            let Some(found) = found else {
                 continue;
             };
             if found.entry.kind == EntryKind::Directory {
@@ -92,12 +92,12 @@ impl Walk {
             return Ok(Some((start, Vec::new())));
         }
         if let Some((directory, path)) = self.next_directory.take() {
-            let names = if self.levels.len() < PATH_DEPTH_MAX {
-                list(&*directory)
-            } else {
-                Err(Errno::NAMETOOLONG)
-            };
-            let names = names.map_err(|error| ArchiveError::file(&path, error))?.into_iter();
+            if self.levels.len() >= PATH_DEPTH_MAX {
+                return Err(ArchiveError::file(&path, Errno::NAMETOOLONG));
+            }
+            let names = list(&*directory)
+                .map_err(|error| ArchiveError::file(&path, error))?
+                .into_iter();
             self.levels.push(Level { directory, path, names });
         }
         while let Some(level) = self.levels.last_mut() {
@@ -159,15 +159,11 @@ impl HardLinks {
     pub(super) fn apply(&mut self, found: &mut Found) {
         let Some(inode) = found.shared_inode else { return };
         let entry = &mut found.entry;
-        match self.0.entry(inode) {
-            hash_map::Entry::Occupied(first) if *first.get() != entry.path => {
-                entry.kind = EntryKind::HardLink;
-                entry.link = first.get().clone();
-                entry.size = 0;
-            }
-            slot => {
-                slot.or_insert_with(|| entry.path.clone());
-            }
+        let first_path = self.0.entry(inode).or_insert_with(|| entry.path.clone());
+        if *first_path != entry.path {
+            entry.kind = EntryKind::HardLink;
+            entry.link = first_path.clone();
+            entry.size = 0;
         }
     }
 }

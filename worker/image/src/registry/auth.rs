@@ -272,33 +272,32 @@ fn parameters(text: &str) -> Vec<(String, String)> {
     let mut rest = text;
     while let Some((key, after)) = rest.split_once('=') {
         let key = key.trim_matches([' ', ',', '\t']).to_ascii_lowercase();
-        let value = match after.strip_prefix('"') {
-            Some(quoted) => {
-                let mut value = String::new();
-                let mut characters = quoted.char_indices();
-                let mut end = quoted.len();
-                while let Some((at, character)) = characters.next() {
-                    match character {
-                        '\\' => value.extend(characters.next().map(|(_, escaped)| escaped)),
-                        '"' => {
-                            end = at + 1;
-                            break;
-                        }
-                        other => value.push(other),
-                    }
-                }
-                rest = &quoted[end..];
-                value
-            }
+        let (value, after_value) = match after.strip_prefix('"') {
+            Some(quoted) => split_quoted(quoted),
             None => {
                 let end = after.find(',').unwrap_or(after.len());
-                rest = &after[end..];
-                after[..end].trim().to_owned()
+                (after[..end].trim().to_owned(), &after[end..])
             }
         };
         found.push((key, value));
+        rest = after_value;
     }
     found
+}
+
+/// Reads a quoted value from just after its opening quote. Returns the unescaped value, and the text that follows its
+/// closing quote.
+fn split_quoted(text: &str) -> (String, &str) {
+    let mut value = String::new();
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => value.extend(characters.next()),
+            '"' => break,
+            other => value.push(other),
+        }
+    }
+    (value, characters.as_str())
 }
 
 /// URL-encodes pairs for a query string or form body, skipping empty values.

@@ -280,12 +280,11 @@ impl Session {
         let mut last_error = None;
         for endpoint_index in 0..self.endpoints.len() {
             let with_transfer_retries = |failure| self.download_failure(endpoint_index, failure);
-            match retrying(|| {
+            let attempt = || {
                 self.small_blob_at(endpoint_index, what, digest)
                     .map_err(with_transfer_retries)
-            })
-            .await
-            {
+            };
+            match retrying(attempt).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(error) => self.record_error(endpoint_index, &error, &mut last_error),
             }
@@ -509,17 +508,16 @@ impl Session {
             scopes: &self.scopes,
             auth: if is_trusted { self.auth.as_ref() } else { None },
         };
-        let authorization =
-            authenticator
-                .authorize(challenge)
-                .await
-                .map_err(|failure| match (&failure.error, &audience) {
-                    (ImageError::AccessDenied { .. }, Some(target)) if !is_trusted => {
-                        transport::withheld_credentials(&endpoint.authority, target)
-                    }
-                    _ => failure,
-                })?;
-        *current = authorization.map(|authorization| Grant {
+        let outcome = authenticator.authorize(challenge).await;
+        // If an anonymous request after a redirect is denied, tell the user why no credentials were sent.
+        if let Err(failure) = &outcome
+            && matches!(failure.error, ImageError::AccessDenied { .. })
+            && let Some(target) = &audience
+            && !is_trusted
+        {
+            return Err(transport::withheld_credentials(&endpoint.authority, target).into());
+        }
+        *current = outcome?.map(|authorization| Grant {
             authorization,
             audience,
         });
@@ -569,7 +567,8 @@ fn shares_credentials(endpoint: &Endpoint, url: &Uri) -> bool {
 }
 
 fn content_digest(headers: &HeaderMap) -> Option<Digest> {
-    headers.get("docker-content-digest")?.to_str().ok()?.parse().ok()
+    let value = headers.get("docker-content-digest")?;
+    value.to_str().ok()?.parse().ok()
 }
 
 async fn resolve_addresses(registry: &str) -> Vec<IpAddr> {

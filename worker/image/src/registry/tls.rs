@@ -142,7 +142,8 @@ fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
     let mut bytes = Vec::new();
     let outcome =
         File::open(path).and_then(|file| file.take(limits::CERTIFICATE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    if outcome.map_err(|error| invalid(path, error))? as u64 > limits::CERTIFICATE_BYTES_MAX {
+    let length = outcome.map_err(|error| invalid(path, error))?;
+    if length as u64 > limits::CERTIFICATE_BYTES_MAX {
         return Err(invalid(
             path,
             format!("it is larger than {}", byte_size(limits::CERTIFICATE_BYTES_MAX)),

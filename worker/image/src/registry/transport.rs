@@ -275,11 +275,13 @@ impl Transport {
                 proxy: proxy.uri().clone(),
                 source: "proxy authorization required".into(),
             };
-            return Err(request_error(&url, error, true));
+            let at_connect = true;
+            return Err(request_error(&url, error, at_connect));
         }
         Ok(response)
     }
 
+    /// Returns the HTTP client for the URL's server, and creates it on first use.
     async fn client(&self, endpoint: &Endpoint, url: &Uri, proxy: Option<Intercept>) -> Result<HttpClient, ImageError> {
         let key = (
             endpoint.authority.clone(),
@@ -291,12 +293,15 @@ impl Transport {
         }
         let proxy = match proxy {
             Some(proxy) => {
-                let tls = self.tls(endpoint, proxy.uri(), false).await?;
+                // A proxy's certificate is verified even if the registry is insecure.
+                let insecure = false;
+                let tls = self.tls(endpoint, proxy.uri(), insecure).await?;
                 Some((proxy, tls))
             }
             None => None,
         };
-        let client = connector::client(self.tls(endpoint, url, self.is_insecure(endpoint, url)).await?, proxy);
+        let tls = self.tls(endpoint, url, self.is_insecure(endpoint, url)).await?;
+        let client = connector::client(tls, proxy);
         clients.insert(key, client.clone());
         Ok(client)
     }
@@ -413,7 +418,10 @@ async fn send_until_stalled(
     let activity = Arc::new(Notify::new());
     let sent = Arc::clone(&activity);
     let request = request.map(|request| match &request.upload {
-        Some(open) => StreamBody::new(open().inspect_ok(move |_| sent.notify_one()).map_ok(Frame::data)).boxed_unsync(),
+        Some(open) => {
+            let blocks = open().inspect_ok(move |_| sent.notify_one());
+            StreamBody::new(blocks.map_ok(Frame::data)).boxed_unsync()
+        }
         None => {
             let form = Full::new(Bytes::from(request.form.clone().unwrap_or_default()));
             form.map_err(|never| match never {}).boxed_unsync()

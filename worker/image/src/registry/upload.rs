@@ -99,11 +99,9 @@ impl Session {
             return true;
         }
         // The registry started an ordinary upload instead. If this does not cancel it, it expires.
-        if let Ok(location) = self.upload_location(&response, "") {
-            drop(
-                self.send(REGISTRY, &path, without_body(Method::DELETE, Some(location)), None)
-                    .await,
-            );
+        if let Ok(location) = self.upload_location(&response, NO_PARAMETERS) {
+            let cancellation = without_body(Method::DELETE, Some(location));
+            drop(self.send(REGISTRY, &path, cancellation, None).await);
         }
         false
     }
@@ -153,7 +151,7 @@ impl Session {
             method: Method::PATCH,
             headers: HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM))]),
             upload: Some(hashed(source, &sent)),
-            location: Some(self.upload_location(&started, "")?),
+            location: Some(self.upload_location(&started, NO_PARAMETERS)?),
             ..RegistryRequest::default()
         };
         let response = self.send(REGISTRY, &path, patch, None).await;
@@ -250,35 +248,59 @@ fn hashed(source: &BlobSource, sent: &Sent) -> UploadBody {
     let path = source.path.clone();
     let expected = source.digest.clone();
     Arc::new(move || {
-        let sent = Arc::clone(&sent);
-        let path = path.clone();
-        let expected = expected.clone();
-        let mut hasher = Hasher::new(expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm));
-        let mut size = 0;
-        // A final `None` is appended to the blocks, so that the closure learns when the body has ended.
-        let items = open().map(Some).chain(stream::iter([None])).filter_map(move |item| {
-            let outcome = match item {
-                Some(Ok(bytes)) => {
-                    hasher.update(&bytes);
-                    size += bytes.len() as u64;
-                    return std::future::ready(Some(Ok(bytes)));
-                }
-                Some(Err(error)) => Err(ImageError::storage("read", &path, error)),
-                None => match hasher.clone().finish() {
-                    digest if expected.as_ref().is_none_or(|expected| *expected == digest) => Ok((digest, size)),
-                    _ => Err(ImageError::Damaged {
-                        path: path.clone(),
-                        reason: "it does not match its digest".into(),
-                    }),
-                },
-            };
-            let failed = sent.get_or_init(|| outcome).is_err();
-            std::future::ready(failed.then(|| Err(io::Error::other("failed to read the blob"))))
-        });
-        items.boxed()
+        let mut body = BodyHasher {
+            path: path.clone(),
+            expected: expected.clone(),
+            hasher: Hasher::new(expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm)),
+            size: 0,
+            sent: Arc::clone(&sent),
+        };
+        // A final `None` is appended to the blocks, so that the hasher learns when the body has ended.
+        let blocks = open().map(Some).chain(stream::iter([None]));
+        blocks
+            .filter_map(move |block| std::future::ready(body.observe(block)))
+            .boxed()
     })
 }
 
+/// Hashes one transmission of a blob: see [`hashed`].
+struct BodyHasher {
+    path: PathBuf,
+    expected: Option<Digest>,
+    hasher: Hasher,
+    size: u64,
+    sent: Sent,
+}
+
+impl BodyHasher {
+    /// Takes the blob's next block, or `None` at its end, and returns what the request's body yields for it.
+    fn observe(&mut self, block: Option<io::Result<Bytes>>) -> Option<io::Result<Bytes>> {
+        let outcome = match block {
+            Some(Ok(bytes)) => {
+                self.hasher.update(&bytes);
+                self.size += bytes.len() as u64;
+                return Some(Ok(bytes));
+            }
+            Some(Err(error)) => Err(ImageError::storage("read", &self.path, error)),
+            None => self.verified_digest().map(|digest| (digest, self.size)),
+        };
+        let has_failed = self.sent.get_or_init(|| outcome).is_err();
+        has_failed.then(|| Err(io::Error::other("failed to read the blob")))
+    }
+
+    fn verified_digest(&self) -> Result<Digest, ImageError> {
+        let digest = self.hasher.clone().finish();
+        if self.expected.as_ref().is_some_and(|expected| *expected != digest) {
+            return Err(ImageError::Damaged {
+                path: self.path.clone(),
+                reason: "it does not match its digest".into(),
+            });
+        }
+        Ok(digest)
+    }
+}
+
+const NO_PARAMETERS: &str = "";
 const OCTET_STREAM: &str = "application/octet-stream";
 
 #[cfg(test)]
