@@ -103,7 +103,8 @@ impl Inner {
             return Ok(pruned);
         }
         let target = u64::from(threshold.saturating_sub(limits::COLLECTION_MARGIN_PERCENT));
-        if self.shrink_build_cache(target)? && used_percent()? < target {
+        let has_pruned_cache = self.shrink_build_cache(target)?;
+        if has_pruned_cache && used_percent()? < target {
             return Ok(pruned);
         }
         let keep = snapshot.find_all(keep);
@@ -113,7 +114,8 @@ impl Inner {
             .collect();
         candidates.sort_by_key(|image| image.last_tag_time);
         for candidate in candidates {
-            if self.delete_if_unused(candidate, "the disk is filling up", &mut pruned)? && used_percent()? < target {
+            let was_deleted = self.delete_if_unused(candidate, "the disk is filling up", &mut pruned)?;
+            if was_deleted && used_percent()? < target {
                 break;
             }
         }
@@ -136,10 +138,11 @@ impl Inner {
             .images
             .get(&candidate.id)
             .is_some_and(|now| now.stored == *candidate);
-        if !is_unchanged
-            || uses.values().any(|used| used.contains(&candidate.id))
-            || !self.claims.begin_deletion(&candidate.id)
-        {
+        if !is_unchanged || uses.values().any(|used| used.contains(&candidate.id)) {
+            return Ok(false);
+        }
+        let may_delete = self.claims.begin_deletion(&candidate.id);
+        if !may_delete {
             return Ok(false);
         }
         let size_before = writer.snapshot().layers_size();
@@ -197,12 +200,18 @@ impl Inner {
 impl Snapshot {
     /// Returns the images that these references or digests name.
     pub(super) fn find_all(&self, names: &[String]) -> BTreeSet<ImageId> {
-        let by_digest = |name: &str| self.with_digest(&name.rsplit('@').next()?.parse().ok()?);
-        let find_image = |name: &String| match self.resolve(name) {
-            Ok((id, _)) => Some(id),
-            Err(_) => by_digest(name),
-        };
-        names.iter().filter_map(find_image).collect()
+        names
+            .iter()
+            .filter_map(|name| self.find_by_name_or_digest(name))
+            .collect()
+    }
+
+    fn find_by_name_or_digest(&self, name: &str) -> Option<ImageId> {
+        if let Ok((id, _)) = self.resolve(name) {
+            return Some(id);
+        }
+        let digest = name.rsplit('@').next()?;
+        self.with_digest(&digest.parse().ok()?)
     }
 }
 

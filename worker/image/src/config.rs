@@ -118,7 +118,8 @@ impl RegistryAuth {
     pub fn decode(header: &str) -> Option<Self> {
         // Clients differ in alphabet and padding.
         let url_safe = header.trim().replace('+', "-").replace('/', "_");
-        let document: AuthDocument = serde_json::from_slice(&BASE64.decode(url_safe).ok()?).ok()?;
+        let json = BASE64.decode(url_safe).ok()?;
+        let document: AuthDocument = serde_json::from_slice(&json).ok()?;
         let AuthDocument {
             mut username,
             mut password,
@@ -127,7 +128,8 @@ impl RegistryAuth {
             registry_token,
         } = document;
         if username.is_empty() && !packed.is_empty() {
-            let pair = String::from_utf8(base64::engine::general_purpose::STANDARD.decode(&packed).ok()?).ok()?;
+            let decoded = base64::engine::general_purpose::STANDARD.decode(&packed).ok()?;
+            let pair = String::from_utf8(decoded).ok()?;
             let (name, secret) = pair.split_once(':')?;
             username = name.to_owned();
             password = secret.to_owned();

@@ -174,14 +174,9 @@ impl ImageStore {
                 }
                 Document::Manifest(manifest) => {
                     let volumes = read_config(&session, &manifest.config).await?.config.volumes;
-                    if let Some(known) = known {
-                        self.inner.lookups.insert(
-                            reference,
-                            &Distribution {
-                                volumes: Some(volumes.clone()),
-                                ..known
-                            },
-                        );
+                    if let Some(mut known) = known {
+                        known.volumes = Some(volumes.clone());
+                        self.inner.lookups.insert(reference, &known);
                     }
                     return Ok(volumes);
                 }
@@ -195,9 +190,8 @@ impl ImageStore {
 }
 
 async fn read_config(session: &Session, config: &Descriptor) -> Result<ConfigDocument, ImageError> {
-    ConfigDocument::parse(
-        &session
-            .small_blob("image configuration", &config.digest, config.size)
-            .await?,
-    )
+    let bytes = session
+        .small_blob("image configuration", &config.digest, config.size)
+        .await?;
+    ConfigDocument::parse(&bytes)
 }

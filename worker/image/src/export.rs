@@ -29,7 +29,7 @@ use super::{
     store::{ImageStore, Inner},
 };
 
-/// An image whose content is all in the store, and leased.
+/// An image whose content is all in the store. The content is leased, which protects it from garbage collection.
 #[derive(Debug)]
 pub(super) struct Export {
     pub(super) id: ImageId,
@@ -73,7 +73,7 @@ enum Gathered {
     LacksArchive(usize),
 }
 
-/// Credentials, and the registry that they are for.
+/// A registry's name, and the credentials for it.
 pub(super) type Credentials = (String, RegistryAuth);
 
 impl ExportLayer {
@@ -130,8 +130,8 @@ impl Export {
             size: self.config_size,
         };
         let layers: Vec<Descriptor> = layers.collect();
-        let bytes = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
-        let bytes = bytes.to_string().into_bytes();
+        let document = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
+        let bytes = document.to_string().into_bytes();
         let descriptor = Descriptor {
             media_type: media_type.into(),
             digest: Digest::sha256(&bytes),
@@ -328,17 +328,18 @@ async fn find_archive(
         return Ok(Some(known));
     }
     let mut outcome = Ok(None);
-    for (name, descriptor) in installer.blocking(move |inner| Ok(sources(inner, &wanted))).await? {
+    let repositories = installer.blocking(move |inner| Ok(sources(inner, &wanted))).await?;
+    for (name, descriptor) in repositories {
         let auth = credentials
             .filter(|(registry, _)| registry == name.registry())
             .map(|(_, auth)| auth.clone());
         let (temp, file) = installer.create("blob").await?;
-        if let Err(error) = store
+        let fetched = store
             .session(&name, auth)
             .await
             .fetch(&descriptor, file, temp.path(), &|_| ())
-            .await
-        {
+            .await;
+        if let Err(error) = fetched {
             outcome = Err(error);
             continue;
         }

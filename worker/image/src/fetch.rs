@@ -89,10 +89,8 @@ impl Fetch<'_> {
             manifests.push(content);
             match parsed {
                 Document::Index(entries) => {
-                    content = self
-                        .source
-                        .manifest(&manifest::choose(&entries, wanted)?.descriptor.digest)
-                        .await?;
+                    let chosen = manifest::choose(&entries, wanted)?;
+                    content = self.source.manifest(&chosen.descriptor.digest).await?;
                 }
                 Document::Manifest(Manifest { config, layers }) => {
                     if config.media_type == "application/vnd.docker.plugin.v1+json" {
@@ -252,9 +250,9 @@ impl Layer<'_> {
             return inner.known_blob(self.diff_id, |_| true);
         }
         let wanted = self.blob.clone();
-        if let Some((_, lease)) = inner.known_blob(self.diff_id, |blob| {
-            (&blob.digest, blob.size) == (&wanted.digest, wanted.size)
-        }) {
+        let is_wanted = |blob: &LayerBlob| blob.digest == wanted.digest && blob.size == wanted.size;
+        let same_archive = inner.known_blob(self.diff_id, is_wanted);
+        if let Some((_, lease)) = same_archive {
             return Some((wanted, lease));
         }
         let pushed = layers::compressed(&inner.paths, chain_id)?;
@@ -294,7 +292,8 @@ impl Layer<'_> {
             Arc::new(move |current| progress_sender.layer(&id, Status::Extracting(Counter { current, total })));
         // The archive reaches the disk while it is unpacked, so it adds nothing to the sync at the end of the pull.
         let write_back = installer.blocking(move |_| {
-            writeback::start(&File::open(&path).map_err(|error| ImageError::storage("open", &path, error))?);
+            let archive = File::open(&path).map_err(|error| ImageError::storage("open", &path, error))?;
+            writeback::start(&archive);
             Ok(())
         });
         let (staged, ()) = tokio::try_join!(

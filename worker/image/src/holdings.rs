@@ -73,7 +73,9 @@ impl ImageStore {
     /// unused images.
     #[must_use]
     pub fn find_by_digest(&self, digest: &Digest) -> Option<ImageId> {
-        self.snapshot().with_digest(digest).filter(|id| self.inner.claim(id))
+        let id = self.snapshot().with_digest(digest)?;
+        let still_exists = self.inner.claim(&id);
+        still_exists.then_some(id)
     }
 
     /// Returns false if no image has this digest, or if it was stored without its layer archives or its index.
@@ -128,6 +130,7 @@ impl Snapshot {
 }
 
 impl Image {
+    /// Returns whether the digest is that of the image's configuration, or of one of its stored manifests or indexes.
     fn has_document(&self, digest: &Digest) -> bool {
         self.stored.documents().any(|known| known == *digest)
     }

@@ -39,6 +39,7 @@ pub(super) struct StoredImage {
     pub(super) other_manifests: Vec<Descriptor>,
     /// Bottom layer first.
     pub(super) layers: Vec<StoredLayer>,
+    /// In Unix seconds.
     pub(super) last_tag_time: i64,
     /// Only tasks have pulled the image, so it may be deleted when it is unused.
     #[serde(default)]
@@ -246,6 +247,7 @@ impl Snapshot {
             .sum()
     }
 
+    /// Returns the layers and blobs that the readable images need.
     pub(super) fn referenced(&self) -> Referenced {
         let mut referenced = Referenced::default();
         for image in self.images.values() {
@@ -390,7 +392,8 @@ impl Writer<'_> {
     pub(super) fn add(&mut self, image: Image, names: &[Reference]) -> Result<(), ImageError> {
         let id = image.stored.id.clone();
         let is_new = !self.next.contains(&id);
-        if self.next.unreadable.remove(&id).is_some() {
+        let was_unreadable = self.next.unreadable.remove(&id).is_some();
+        if was_unreadable {
             // Pulling or loading the image again repairs it. The previous record stays available for inspection.
             let path = self.image_path(&id);
             match fs::copy(&path, path.with_extension("damaged")) {

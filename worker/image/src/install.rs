@@ -94,12 +94,8 @@ impl ImageStore {
     ) -> Result<T, ImageError> {
         let cancel = self.inner.stop.child_token();
         let _guard = cancel.clone().drop_guard();
-        match self
-            .inner
-            .jobs
-            .spawn(boxed(Installer::run(self.clone(), cancel, job)))
-            .await
-        {
+        let task = self.inner.jobs.spawn(boxed(Installer::run(self.clone(), cancel, job)));
+        match task.await {
             Ok(outcome) => outcome,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(ImageError::Cancelled),
@@ -271,21 +267,14 @@ impl Installer {
                 report,
                 cancel: cancel.clone(),
             };
-            let unpack = || -> Result<Unpacked, ImageError> {
-                let stream = archive::decoder(source).map_err(malformed_layer)?;
-                unpack::unpack(
-                    stream,
-                    &target,
-                    diff_id.as_ref().map_or(Algorithm::Sha256, Digest::algorithm),
-                )
-            };
-            let unpacked = unpack().map_err(|error| {
-                if cancel.is_cancelled() {
-                    ImageError::Cancelled
-                } else {
-                    error
-                }
-            })?;
+            let algorithm = diff_id.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
+            let stream = archive::decoder(source).map_err(malformed_layer);
+            let outcome = stream.and_then(|stream| unpack::unpack(stream, &target, algorithm));
+            // A cancellation makes the reader fail, which must not be reported as a malformed layer.
+            if outcome.is_err() && cancel.is_cancelled() {
+                return Err(ImageError::Cancelled);
+            }
+            let unpacked = outcome?;
             if let Some(expected) = diff_id {
                 content::check_diff_id(&expected, &unpacked.diff_id)?;
             }
@@ -456,15 +445,10 @@ impl Blob {
 
 pub(super) fn open(blob: &Blob) -> Result<io::Take<File>, ImageError> {
     let path = blob.file.path();
-    let open = || -> io::Result<File> {
-        let mut file = File::open(path)?;
-        file.seek(SeekFrom::Start(blob.offset))?;
-        Ok(file)
-    };
-    Ok(Read::take(
-        open().map_err(|error| ImageError::storage("open", path, error))?,
-        blob.length,
-    ))
+    let failed = |error: io::Error| ImageError::storage("open", path, error);
+    let mut file = File::open(path).map_err(failed)?;
+    file.seek(SeekFrom::Start(blob.offset)).map_err(failed)?;
+    Ok(Read::take(file, blob.length))
 }
 
 fn malformed_layer(error: io::Error) -> ImageError {

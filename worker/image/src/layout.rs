@@ -92,17 +92,16 @@ pub(super) fn read_images(file: &Blob, platform: Option<&Platform>) -> Result<Ve
 fn add_manifests(archive: &Archive, images: &mut [ArchiveImage], platform: &Platform) {
     let index = archive
         .read("index.json", limits::MANIFEST_BYTES_MAX)
-        .and_then(|bytes| Document::parse(&bytes, ""));
+        .and_then(|bytes| Document::parse(&bytes, UNKNOWN_MEDIA_TYPE));
     let Ok(Document::Index(entries)) = index else { return };
-    for found in entries
-        .iter()
-        .filter_map(|entry| oci_image(archive, entry, platform).ok())
-    {
-        for image in images
-            .iter_mut()
-            .filter(|image| image.manifest.is_none() && image.config == found.config)
-        {
-            image.manifest.clone_from(&found.manifest);
+    for entry in &entries {
+        let Ok(found) = oci_image(archive, entry, platform) else {
+            continue;
+        };
+        for image in images.iter_mut() {
+            if image.manifest.is_none() && image.config == found.config {
+                image.manifest.clone_from(&found.manifest);
+            }
         }
     }
 }
@@ -130,7 +129,7 @@ fn docker_images(archive: &Archive) -> Result<Vec<ArchiveImage>, ImageError> {
 /// Returns the images that index.json lists. Entries for the same image are merged into one with all their names.
 fn oci_images(archive: &Archive, platform: &Platform) -> Result<Vec<ArchiveImage>, ImageError> {
     let bytes = archive.read("index.json", limits::MANIFEST_BYTES_MAX)?;
-    let Document::Index(entries) = Document::parse(&bytes, "")? else {
+    let Document::Index(entries) = Document::parse(&bytes, UNKNOWN_MEDIA_TYPE)? else {
         return Err(ImageError::Archive("index.json is not an index".into()));
     };
     let mut found: Vec<ArchiveImage> = Vec::new();
@@ -237,12 +236,16 @@ impl Archive {
                         continue;
                     };
                     // A symlink's target is relative to the symlink, and a hard link's to the root of the archive.
-                    let base = if entry.kind == EntryKind::Symlink { path } else { "" };
+                    let base = if entry.kind == EntryKind::Symlink {
+                        path
+                    } else {
+                        ARCHIVE_ROOT
+                    };
                     Member::Link(normalize_path(base, target))
                 }
                 _ => continue,
             };
-            members.insert(normalize_path("", path), member);
+            members.insert(normalize_path(ARCHIVE_ROOT, path), member);
             if members.len() > limits::ARCHIVE_ENTRIES_MAX {
                 return Err(ImageError::TooLarge {
                     what: "archive",
@@ -255,7 +258,7 @@ impl Archive {
 
     /// Returns the byte range of a member, following links.
     fn blob(&self, path: &str) -> Result<Blob, ImageError> {
-        let mut path = normalize_path("", path);
+        let mut path = normalize_path(ARCHIVE_ROOT, path);
         for _ in 0..LINKS_MAX {
             match self.members.get(&path) {
                 Some(&Member::File { offset, length }) => {
@@ -315,5 +318,9 @@ fn normalize_path(base: &str, path: &str) -> String {
 
 pub(super) const NAME_ANNOTATION: &str = "io.containerd.image.name";
 pub(super) const TAG_ANNOTATION: &str = "org.opencontainers.image.ref.name";
+/// The `base` of [`normalize_path`] for a path that is relative to the root of the archive.
+const ARCHIVE_ROOT: &str = "";
+/// No descriptor refers to index.json, so only its content shows its type.
+const UNKNOWN_MEDIA_TYPE: &str = "";
 /// Maximum links followed when resolving a member.
 const LINKS_MAX: usize = 8;

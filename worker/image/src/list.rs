@@ -40,7 +40,7 @@ impl ImageStore {
         let since = self.creation_times(&filters.since)?.into_iter().max();
         let snapshot = self.snapshot();
         let mut records: Vec<ImageRecord> = snapshot.records().collect();
-        records.retain_mut(|record| {
+        records.retain(|record| {
             let built = record.created_nanos().unwrap_or(0);
             let has_tag = !record.repo_tags.is_empty();
             let has_digest = !record.repo_digests.is_empty();
@@ -50,11 +50,9 @@ impl ImageStore {
                 Some(false) => has_tag || has_digest,
                 None => true,
             };
-            is_in_period
-                && matches_dangling
-                && filters.label.iter().all(|label| has_label(record, label))
-                && retain_matching_names(record, &filters.reference)
+            is_in_period && matches_dangling && filters.label.iter().all(|label| has_label(record, label))
         });
+        records.retain_mut(|record| retain_matching_names(record, &filters.reference));
         records.sort_by_cached_key(|record| (Reverse(record.created_nanos()), record.id.clone()));
         Ok(records)
     }
@@ -83,7 +81,7 @@ impl ImageStore {
                 .stored
                 .layers
                 .iter()
-                .filter(|layer| users.get(&layer.chain_id) > Some(&1));
+                .filter(|layer| users.get(&layer.chain_id).is_some_and(|count| *count > 1));
             (id.clone(), shared.map(|layer| layer.size).sum())
         });
         sizes.collect()
@@ -122,7 +120,7 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
     let mut text_at = 0;
     // The position of the last `*` in the pattern, and the position in the text where its match ends. After a mismatch,
     // that `*` takes one more byte. Earlier ones never need backtracking.
-    let mut star = None;
+    let mut star: Option<(usize, usize)> = None;
     loop {
         match pattern.get(pattern_at) {
             Some(b'*') => {
@@ -133,23 +131,21 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
             None if text_at == text.len() => return true,
             _ => {}
         }
-        match text
-            .get(text_at)
-            .and_then(|&byte| match_byte(&pattern[pattern_at..], byte))
+        if let Some(&byte) = text.get(text_at)
+            && let Some(element_length) = match_byte(&pattern[pattern_at..], byte)
         {
-            Some(used) => {
-                pattern_at += used;
-                text_at += 1;
-            }
-            None => match star {
-                Some((at, reached)) if text.get(reached).is_some_and(|&byte| byte != b'/') => {
-                    star = Some((at, reached + 1));
-                    pattern_at = at + 1;
-                    text_at = reached + 1;
-                }
-                _ => return false,
-            },
+            pattern_at += element_length;
+            text_at += 1;
+            continue;
         }
+        let Some((star_at, match_end)) = star else { return false };
+        let can_take_more = text.get(match_end).is_some_and(|&byte| byte != b'/');
+        if !can_take_more {
+            return false;
+        }
+        pattern_at = star_at + 1;
+        text_at = match_end + 1;
+        star = Some((star_at, text_at));
     }
 }
 
@@ -162,7 +158,8 @@ fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
         b'[' => {
             let negated = pattern.get(1) == Some(&b'^');
             let start = if negated { 2 } else { 1 };
-            let end = start + 1 + pattern.get(start + 1..)?.iter().position(|&byte| byte == b']')?;
+            // A class has at least one member, so a `]` in the first position does not close it.
+            let end = (start + 1..pattern.len()).find(|&at| pattern[at] == b']')?;
             let mut at = start;
             let mut found = false;
             while at < end {

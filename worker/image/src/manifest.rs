@@ -158,16 +158,25 @@ fn index_entry(wire: RawDescriptor) -> Result<IndexEntry, ImageError> {
 /// Returns the index entry that best matches a platform. Failing that, it returns an entry without a platform, and then
 /// the best entry for the 32-bit platform whose programs `wanted` can run.
 pub(super) fn choose<'a>(entries: &'a [IndexEntry], wanted: &Platform) -> Result<&'a IndexEntry, ImageError> {
-    let images = || entries.iter().filter(|entry| entry.is_image());
-    let best_match_for = |wanted: &Platform| {
-        let ranked = images().filter_map(|entry| Some((wanted.rank(entry.platform.as_ref()?)?, entry)));
-        ranked.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry)
-    };
-    best_match_for(wanted)
+    best_match(entries, wanted)
         // Single-image archives may omit the platform.
-        .or_else(|| images().find(|entry| entry.platform.is_none()))
-        .or_else(|| best_match_for(&wanted.compatible_32_bit()?))
+        .or_else(|| {
+            entries
+                .iter()
+                .find(|entry| entry.is_image() && entry.platform.is_none())
+        })
+        .or_else(|| best_match(entries, &wanted.compatible_32_bit()?))
         .ok_or_else(|| ImageError::NoPlatform(wanted.clone()))
+}
+
+/// Returns the image whose platform fits `wanted` best, or the first of several that fit equally well.
+fn best_match<'a>(entries: &'a [IndexEntry], wanted: &Platform) -> Option<&'a IndexEntry> {
+    let images = entries.iter().filter(|entry| entry.is_image());
+    let ranked = images.filter_map(|entry| {
+        let platform = entry.platform.as_ref()?;
+        wanted.rank(platform).map(|rank| (rank, entry))
+    });
+    ranked.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry)
 }
 
 impl IndexEntry {

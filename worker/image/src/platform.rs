@@ -148,24 +148,18 @@ impl FromStr for Platform {
 fn normalise(architecture: &str, variant: &str) -> (String, String) {
     let architecture = architecture.to_ascii_lowercase();
     let variant = variant.to_ascii_lowercase();
-    let (name, implied) = match architecture.as_str() {
-        "x86_64" | "x86-64" | "amd64" => ("amd64", if variant == "v1" { "" } else { variant.as_str() }),
-        "i386" | "i486" | "i586" | "i686" | "x86" | "386" => ("386", ""),
-        "aarch64" | "arm64" => (
-            "arm64",
-            if matches!(variant.as_str(), "8" | "v8") {
-                ""
-            } else {
-                variant.as_str()
-            },
-        ),
-        "armhf" => ("arm", "v7"),
-        "armel" => ("arm", "v6"),
-        "arm" => ("arm", if variant.is_empty() { "v7" } else { variant.as_str() }),
-        "powerpc64le" => ("ppc64le", variant.as_str()),
-        other => (other, variant.as_str()),
+    let (name, variant) = match (architecture.as_str(), variant.as_str()) {
+        ("x86_64" | "x86-64" | "amd64", "v1") => ("amd64", ""),
+        ("x86_64" | "x86-64" | "amd64", variant) => ("amd64", variant),
+        ("i386" | "i486" | "i586" | "i686" | "x86" | "386", _) => ("386", ""),
+        ("aarch64" | "arm64", "8" | "v8") => ("arm64", ""),
+        ("aarch64" | "arm64", variant) => ("arm64", variant),
+        ("armhf", _) | ("arm", "") => ("arm", "v7"),
+        ("armel", _) => ("arm", "v6"),
+        ("powerpc64le", variant) => ("ppc64le", variant),
+        unchanged => unchanged,
     };
-    (name.into(), implied.into())
+    (name.into(), variant.into())
 }
 
 /// Returns the number of a variant, such as 7 for `v7`.

@@ -322,18 +322,14 @@ fn split_upload(
     let mut writer = TarWriter::new(GzEncoder::new(hashing, Compression::new(3)));
     let mut config = None;
     let mut has_rootfs = false;
-    let in_rootfs = |path: &[u8]| {
-        let inner = path.strip_prefix(PLUGIN_ROOTFS.as_bytes())?.strip_prefix(b"/")?;
-        Some(inner.to_vec())
-    };
     read_entries(upload, cancel, |mut entry, data| {
         if entry.path == PLUGIN_CONFIG.as_bytes() {
             config = Some(read_config(&entry, data)?);
-        } else if let Some(inner) = in_rootfs(&entry.path) {
+        } else if let Some(inner) = path_in_rootfs(&entry.path) {
             if entry.kind == EntryKind::HardLink {
-                let target = in_rootfs(&archive::clean_path(&entry.link).map_err(ArchiveError::from)?);
-                entry.link =
-                    target.ok_or_else(|| invalid_entry(&entry, "it is a hard link to a file outside rootfs"))?;
+                let target = archive::clean_path(&entry.link).map_err(ArchiveError::from)?;
+                entry.link = path_in_rootfs(&target)
+                    .ok_or_else(|| invalid_entry(&entry, "it is a hard link to a file outside rootfs"))?;
             }
             entry.path = inner;
             has_rootfs = true;
@@ -350,7 +346,8 @@ fn split_upload(
     if !has_rootfs {
         return Err(missing("no rootfs found"));
     }
-    let mut hashing = writer.finish()?.finish().map_err(failed)?;
+    let encoder = writer.finish()?;
+    let mut hashing = encoder.finish().map_err(failed)?;
     hashing.flush().map_err(failed)?;
     let layer = Descriptor {
         media_type: DOCKER_LAYER.into(),
@@ -359,6 +356,12 @@ fn split_upload(
     };
     fs::rename(&path, directory.join(layer.digest.hex())).map_err(failed)?;
     Ok((config, layer))
+}
+
+/// Turns an upload's path `rootfs/PATH` into `PATH`. Returns `None` for any other path.
+fn path_in_rootfs(path: &[u8]) -> Option<Vec<u8>> {
+    let rest = path.strip_prefix(PLUGIN_ROOTFS.as_bytes())?;
+    rest.strip_prefix(b"/").map(<[u8]>::to_vec)
 }
 
 fn read_config(entry: &Entry, data: &mut dyn Read) -> Result<Vec<u8>, ImageError> {
@@ -420,7 +423,8 @@ async fn push_blob(
     let open = move || {
         let reporter = reporter.clone();
         let name = name.clone();
-        let counted = gzip::blocks(file.clone(), total, false).map_ok(move |(bytes, current)| {
+        let compress = false;
+        let counted = gzip::blocks(file.clone(), total, compress).map_ok(move |(bytes, current)| {
             reporter.layer(&name, Status::Pushing(Counter { current, total }));
             bytes
         });

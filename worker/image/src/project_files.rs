@@ -127,6 +127,7 @@ fn owner_of(image: &Image) -> Option<&str> {
     image.document.config.labels.get(OWNER_LABEL).map(String::as_str)
 }
 
+/// Returns whether the image has exactly one name, and that is in the repository of project files.
 fn has_no_other_name(snapshot: &Snapshot, image: &Image) -> bool {
     snapshot
         .names_of(&image.stored.id)
@@ -214,7 +215,8 @@ fn check_entries(archive: impl Read) -> Result<(), String> {
         if !parts.is_empty() && kinds.get(&parts.join(&b'/')) != Some(&EntryKind::Directory) {
             return Err(format!("{path:?} comes before the entry of its directory"));
         }
-        if kinds.insert(key, entry.kind).is_some() {
+        let is_repeated = kinds.insert(key, entry.kind).is_some();
+        if is_repeated {
             return Err(format!("it has {path:?} twice"));
         }
         if kinds.len() > ENTRIES_MAX {

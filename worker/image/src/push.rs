@@ -150,7 +150,8 @@ impl Push<'_> {
 
     async fn push_config(&self, export: &Export) -> Result<(), ImageError> {
         if !self.session.has_blob(&export.id.0).await? {
-            let source = self.source(&export.id.0, export.config_size, false, |_| ());
+            let compress = false;
+            let source = self.source(&export.id.0, export.config_size, compress, |_| ());
             self.session.upload(&source, &|_| ()).await?;
         }
         Ok(())
@@ -250,11 +251,10 @@ impl Push<'_> {
     fn mount_sources(&self, diff_id: &Digest) -> Vec<String> {
         let snapshot = self.store.snapshot();
         let mut sources: Vec<String> = Vec::new();
-        for name in snapshot
-            .layers_with(diff_id)
-            .flat_map(|(image, ..)| snapshot.names_of(&image.id))
-        {
+        let layers = snapshot.layers_with(diff_id);
+        for name in layers.flat_map(|(image, ..)| snapshot.names_of(&image.id)) {
             let is_sibling = name.registry() == self.reference.registry() && name.name() != self.reference.name();
+            // A name with a digest shows that the image was pulled from that repository or pushed to it.
             if is_sibling && name.digest().is_some() && !sources.iter().any(|known| known == name.repository()) {
                 sources.push(name.repository().to_owned());
             }

@@ -169,6 +169,9 @@ fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Re
         };
         tar.append(&entry, BufReader::with_capacity(limits::WRITE_BUFFER_BYTES, file))?;
     }
+    for (path, bytes) in manifests {
+        append_file(&mut tar, &path, &bytes)?;
+    }
     let lists: [(&str, Value); 4] = [
         ("oci-layout", json!({"imageLayoutVersion": "1.0.0"})),
         ("repositories", json!(repositories)),
@@ -178,17 +181,18 @@ fn write_archive(paths: &Paths, images: &[Selected], out: ChunkWriter<'_>) -> Re
         ),
         ("manifest.json", json!(docker_entries)),
     ];
-    let lists = lists.map(|(path, value)| (path.to_owned(), value.to_string().into_bytes()));
-    for (path, bytes) in manifests.into_iter().chain(lists) {
-        tar.append(
-            &Entry {
-                size: bytes.len() as u64,
-                ..Entry::new(EntryKind::File, path)
-            },
-            bytes.as_slice(),
-        )?;
+    for (path, list) in lists {
+        append_file(&mut tar, path, list.to_string().as_bytes())?;
     }
     tar.finish().map(drop)
+}
+
+fn append_file(tar: &mut TarWriter<ChunkWriter<'_>>, path: &str, content: &[u8]) -> Result<(), ArchiveError> {
+    let entry = Entry {
+        size: content.len() as u64,
+        ..Entry::new(EntryKind::File, path)
+    };
+    tar.append(&entry, content)
 }
 
 /// Sends what is written to it in chunks, and blocks while the client is slow.

@@ -161,17 +161,20 @@ impl Inner {
         let mut excess = options.excess(used, self.disk_space()?.free);
         let mut pruned = Vec::new();
         let mut step_keys = BTreeSet::new();
-        for item in items
-            .into_iter()
-            .filter(|item| options.allows(&item.entry) && matches(&item.entry))
-        {
+        for item in items {
+            if !options.allows(&item.entry) || !matches(&item.entry) {
+                continue;
+            }
             if excess == Some(0) {
                 break;
             }
             if item.entry.kind == CacheKind::Step {
                 step_keys.insert(item.name.clone());
-            } else if self.detach_cache_directory(&item.name)?.is_none() {
-                continue;
+            } else {
+                let was_removed = self.detach_cache_directory(&item.name)?.is_some();
+                if !was_removed {
+                    continue;
+                }
             }
             excess = excess.map(|bytes| bytes.saturating_sub(item.entry.reclaimable()));
             pruned.push(item);
@@ -213,11 +216,12 @@ impl Inner {
         Ok(items)
     }
 
+    /// Returns the entries of the cached build steps.
     fn step_items(&self) -> Vec<Item> {
         let in_images = self.index.snapshot().referenced().layers;
         let leased = self.leases.lock();
         let steps = self.steps.lock();
-        let by_layer: BTreeMap<_, _> = steps
+        let keys_by_top_layer: BTreeMap<_, _> = steps
             .by_key
             .values()
             .filter_map(|step| Some((&step.layers.last()?.chain_id, &step.key)))
@@ -225,12 +229,9 @@ impl Inner {
         let size = |layer: &StoredLayer| layer.size + layer.blob.as_ref().map_or(0, |blob| blob.size);
         let items = steps.by_key.values().map(|step| {
             let top_layer = step.layers.last().map(|layer| &layer.chain_id).or(step.base.as_ref());
+            let parent_key = step.base.as_ref().and_then(|base| keys_by_top_layer.get(base));
             let entry = CacheEntry {
-                parent: step
-                    .base
-                    .as_ref()
-                    .and_then(|base| by_layer.get(base))
-                    .map(|key| short_id(key.hex())),
+                parent: parent_key.map(|key| short_id(key.hex())),
                 in_use: top_layer.is_some_and(|top_layer| leased.contains_key(top_layer)),
                 shared: top_layer.is_some_and(|top_layer| in_images.contains(top_layer)),
                 size: step.layers.iter().map(size).sum(),

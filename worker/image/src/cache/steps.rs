@@ -1,4 +1,4 @@
-//! Records of build steps: a key, the chain that the step started from, and the layers that it added.
+//! Records of build steps: a cache key, the chain of layers that the step started from, and the layers that it added.
 //!
 //! A record keeps only its own layers from garbage collection, so removing a base image frees it. All records are in
 //! `build-cache.json`, which a build rewrites once. Invariant: the file changes only under the index's write lock, and
@@ -217,7 +217,8 @@ impl Steps {
             .map(|step| (step.usage.last_used, step.key.clone()))
             .collect();
         by_age.sort();
-        for (_, key) in &by_age[..by_age.len().saturating_sub(limits::CACHE_STEPS_MAX)] {
+        let surplus = by_age.len().saturating_sub(limits::CACHE_STEPS_MAX);
+        for (_, key) in &by_age[..surplus] {
             self.by_key.remove(key);
         }
     }

@@ -176,7 +176,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Source for Peer<S> {
         let mut buffer = vec![0; limits::WRITE_BUFFER_BYTES];
         let mut received = 0;
         while received < size {
-            let block = &mut buffer[..(size - received).min(limits::WRITE_BUFFER_BYTES as u64) as usize];
+            let block_bytes = (size - received).min(limits::WRITE_BUFFER_BYTES as u64) as usize;
+            let block = &mut buffer[..block_bytes];
             wire::read_bytes(&mut *stream, block).await?;
             file.write_all(block)
                 .await
