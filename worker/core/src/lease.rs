@@ -1,4 +1,4 @@
-//! The lease under which this host runs at-most-one tasks.
+//! The lease under which this host runs at-most-one tasks, which must never run on two hosts at once.
 //!
 //! The lease is counted from when a renewal was requested, not from when it was granted. Tasks get the stop signal
 //! shortly before it expires, so that most exit cleanly. The keeper (the container supervisor) kills the rest, even if

@@ -1,5 +1,5 @@
-//! The table of the moves that have a record on this host, and the fences that they put on containers. It owns only the
-//! copies in memory. `moves` writes the records and runs the steps.
+//! Tracks this host's moves in memory, with the fences that they put on containers. A move transfers a container or
+//! volumes to another host. The `moves` module runs its steps and writes its record to disk.
 //!
 //! A fence keeps a container from being started, changed or removed: [`Fences::lock_unfenced`] fails for it. A
 //! container belongs to at most one move.
@@ -143,6 +143,7 @@ impl Fences {
         Ok(lock)
     }
 
+    /// Lets the move's container run on this host. The move keeps its record.
     pub(crate) fn lift_fence(&self, id: MoveId) {
         let container = self.entries().get_mut(&id).and_then(|entry| {
             entry.is_fenced = false;

@@ -22,6 +22,8 @@ pub struct Frozen {
 }
 
 impl Frozen {
+    /// Locks and freezes the running containers that `is_writer` selects. A background task holds the locks, and thaws
+    /// the containers on request or after `limit`.
     pub(crate) async fn new(
         base: Arc<Base>,
         is_writer: impl Fn(&ContainerRecord) -> bool + Send + Sync + 'static,

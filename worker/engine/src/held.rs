@@ -1,5 +1,5 @@
-//! Hands the keeper the sockets that must survive a restart of the daemon. It owns the daemon's listening sockets,
-//! which are set once. A failure is logged and never fails a request.
+//! Keeps DNS and API sockets open across a restart of the daemon, by handing them to the keeper (the container
+//! supervisor, which outlives the daemon). A failure is logged and never fails a request.
 //!
 //! A container's DNS queries wait in its resolver's sockets while no daemon runs. A container that bind-mounts the API
 //! socket is tied to that one socket file, so the next daemon must accept on the same socket instead of binding a new
@@ -76,6 +76,7 @@ impl HeldSockets {
         }
     }
 
+    /// Registers the daemon's listening sockets, and hands over those that containers mount. Later calls do nothing.
     pub(crate) async fn set_api_sockets(self: &Arc<Self>, sockets: Vec<(PathBuf, OwnedFd)>) {
         let named = sockets
             .into_iter()
@@ -98,22 +99,24 @@ impl HeldSockets {
     /// Gives the resolver the sockets that an earlier daemon served. Containers for which the keeper holds none, as
     /// after an upgrade, get new ones.
     pub(crate) fn adopt_dns_sockets(&self) {
-        self.for_each_live(|this, record| {
-            let Some(namespace) = &record.network.namespace else {
-                return Ok(());
-            };
-            let mut held = this.keeper.held(&runtime_id(&record.id)?)?;
-            let mut take = |wanted| {
-                let index = held.iter().position(|(name, _)| name == wanted)?;
-                let (_, socket) = held.swap_remove(index);
-                Some(socket)
-            };
-            if let (Some(udp), Some(tcp)) = (take(DNS_UDP), take(DNS_TCP)) {
-                let inherited = this.networks.dns_sockets().inherit(&record.id, namespace, udp, tcp);
-                inherited.map_err(|error| ContainerError::file("reuse the DNS sockets in", namespace, error))?;
-            }
-            this.hold_dns_sockets(record)
-        });
+        self.for_each_live(Self::adopt_dns_sockets_of);
+    }
+
+    fn adopt_dns_sockets_of(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
+        let Some(namespace) = &record.network.namespace else {
+            return Ok(());
+        };
+        let mut held = self.keeper.held(&runtime_id(&record.id)?)?;
+        let mut take = |wanted| {
+            let index = held.iter().position(|(name, _)| name == wanted)?;
+            let (_, socket) = held.swap_remove(index);
+            Some(socket)
+        };
+        if let (Some(udp), Some(tcp)) = (take(DNS_UDP), take(DNS_TCP)) {
+            let inherited = self.networks.dns_sockets().inherit(&record.id, namespace, udp, tcp);
+            inherited.map_err(|error| ContainerError::file("reuse the DNS sockets in", namespace, error))?;
+        }
+        self.hold_dns_sockets(record)
     }
 
     /// Hands the sockets of all containers over again, because a keeper that has crashed has lost them.
@@ -165,13 +168,10 @@ impl HeldSockets {
     }
 
     fn for_each_live(&self, work: impl Fn(&Self, &ContainerRecord) -> Result<(), ContainerError>) {
-        for view in self
-            .containers
-            .all()
-            .into_iter()
-            .filter(|view| view.state.has_process())
-        {
-            warn_on_failure(&view.record, work(self, &view.record));
+        for view in self.containers.all() {
+            if view.state.has_process() {
+                warn_on_failure(&view.record, work(self, &view.record));
+            }
         }
     }
 }

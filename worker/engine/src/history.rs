@@ -40,7 +40,8 @@ impl<T> History<T> {
 
     /// Makes an entry the newest, and returns it.
     pub(crate) fn renew(&mut self, key: &str) -> Option<&mut T> {
-        let key = self.order.remove(self.order.iter().rposition(|known| known == key)?)?;
+        let position = self.order.iter().rposition(|known| known == key)?;
+        let key = self.order.remove(position)?;
         let entry = self.entries.get_mut(&key);
         self.order.push_back(key);
         entry

@@ -55,12 +55,14 @@ impl HostMemory {
     }
 
     fn parse(text: &str) -> Self {
-        let [total, available] = ["MemTotal:", "MemAvailable:"].map(|name| {
+        let bytes_of = |name: &str| {
             let value = text
                 .lines()
                 .find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
             value.and_then(|kibibytes| kibibytes.parse::<u64>().ok()).unwrap_or(0) * 1024
-        });
+        };
+        let total = bytes_of("MemTotal:");
+        let available = bytes_of("MemAvailable:");
         Self {
             total,
             used: total.saturating_sub(available),

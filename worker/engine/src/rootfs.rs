@@ -51,37 +51,42 @@ impl RootFilesystems {
 
     /// Resolves the image mounts. Their images are in use until the container's root file system is removed.
     pub(crate) fn image_mounts(&self, id: &str, spec: &ContainerSpec) -> Result<Vec<Mounted>, ContainerError> {
-        let mounted = |image: &ImageMount| {
-            let lower = self.hold_image(id, image)?;
-            let point = MountPoint {
-                kind: "image".to_owned(),
-                name: Some(image.source.clone()),
-                source: lower.first().cloned().unwrap_or_default(),
-                target: image.target.clone(),
-                writable: false,
-                propagation: "rprivate".to_owned(),
-                driver: String::new(),
-            };
-            let subpath = image.subpath.as_ref().map(PathBuf::from);
-            let kind = runtime::MountKind::Overlay(runtime::OverlayMount {
-                lower,
-                subpath,
-                writable: false,
-            });
-            Ok(Mounted {
-                mount: runtime::Mount {
-                    target: PathBuf::from(&image.target),
-                    kind,
-                },
-                point,
-            })
+        spec.image_mounts
+            .iter()
+            .map(|image| self.image_mount(id, image))
+            .collect()
+    }
+
+    fn image_mount(&self, id: &str, image: &ImageMount) -> Result<Mounted, ContainerError> {
+        let lower = self.hold_image(id, image)?;
+        let point = MountPoint {
+            kind: "image".to_owned(),
+            name: Some(image.source.clone()),
+            source: lower.first().cloned().unwrap_or_default(),
+            target: image.target.clone(),
+            writable: false,
+            propagation: "rprivate".to_owned(),
+            driver: String::new(),
         };
-        spec.image_mounts.iter().map(mounted).collect()
+        let subpath = image.subpath.as_ref().map(PathBuf::from);
+        let kind = runtime::MountKind::Overlay(runtime::OverlayMount {
+            lower,
+            subpath,
+            writable: false,
+        });
+        Ok(Mounted {
+            mount: runtime::Mount {
+                target: PathBuf::from(&image.target),
+                kind,
+            },
+            point,
+        })
     }
 
     /// Keeps a mounted image from being removed while container `id` exists, and returns its layers, top first.
     pub(crate) fn hold_image(&self, id: &str, image: &ImageMount) -> Result<Vec<PathBuf>, ContainerError> {
-        Ok(self.images.hold_image(id, &self.images.inspect(&image.image_id)?.id)?)
+        let stored = self.images.inspect(&image.image_id)?;
+        Ok(self.images.hold_image(id, &stored.id)?)
     }
 
     /// Renames the container's directories, which is much faster than deleting them, and returns their new name. If a
@@ -122,12 +127,9 @@ fn create_mountpoints(layer: &Path) -> io::Result<()> {
     for name in ["dev", "proc", "sys", "etc"] {
         DirBuilder::new().recursive(true).mode(0o755).create(layer.join(name))?;
     }
+    let etc_files = ETC_FILES.map(|name| format!("etc/{name}"));
     // Many programs look for `/.dockerenv` to learn that they run in a container.
-    for file in ETC_FILES
-        .map(|name| format!("etc/{name}"))
-        .into_iter()
-        .chain([".dockerenv".to_owned()])
-    {
+    for file in etc_files.into_iter().chain([".dockerenv".to_owned()]) {
         OpenOptions::new().create(true).append(true).open(layer.join(file))?;
     }
     match symlink("/proc/mounts", layer.join("etc/mtab")) {

@@ -422,19 +422,17 @@ pub(crate) fn check_cpusets(
 fn parse_list(list: &str) -> Option<Vec<(u16, u16)>> {
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        Some((first.parse().ok()?, last.parse().ok()?)).filter(|(first, last)| first <= last)
+        let first: u16 = first.parse().ok()?;
+        let last: u16 = last.parse().ok()?;
+        (first <= last).then_some((first, last))
     };
     list.split(',').map(range).collect()
 }
 
 /// Returns the kernel's list of the CPUs (`cpu`) or memory nodes (`node`) that are online, if it has one.
 pub(crate) fn online(kind: &str) -> Option<String> {
-    Some(
-        fs::read_to_string(format!("/sys/devices/system/{kind}/online"))
-            .ok()?
-            .trim()
-            .to_owned(),
-    )
+    let list = fs::read_to_string(format!("/sys/devices/system/{kind}/online")).ok()?;
+    Some(list.trim().to_owned())
 }
 
 #[cfg(test)]

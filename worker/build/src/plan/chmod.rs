@@ -93,16 +93,20 @@ fn clauses(text: &str) -> Option<Vec<Clause>> {
         };
     }
     let operators = actions.chars().filter(|char| OPERATORS.contains(char));
-    let clause = |(operator, permissions): (char, &str)| {
-        let is_valid = permissions.chars().all(|permission| "rwxXstugo".contains(permission));
-        is_valid.then(|| Clause {
+    // `actions` begins with an operator, so the first piece of the split is empty.
+    let permission_lists = actions.split(OPERATORS).skip(1);
+    let mut clauses = Vec::new();
+    for (operator, permissions) in operators.zip(permission_lists) {
+        if !permissions.chars().all(|permission| "rwxXstugo".contains(permission)) {
+            return None;
+        }
+        clauses.push(Clause {
             mask,
             operator,
             permissions: permissions.to_owned(),
-        })
-    };
-    // `actions` begins with an operator, so the first piece of the split is empty.
-    operators.zip(actions.split(OPERATORS).skip(1)).map(clause).collect()
+        });
+    }
+    Some(clauses)
 }
 
 #[cfg(test)]

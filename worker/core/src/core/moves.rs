@@ -1,4 +1,5 @@
-//! Connects the moves with the tasks whose volumes they transfer.
+//! Coordinates tasks with moves, which transfer their volumes to another node. A move learns whether its tasks may
+//! still run, and a task waits while a move holds its volumes.
 
 use shoal_proto::model::Task;
 

@@ -82,11 +82,12 @@ pub(crate) fn write_etc_files(
         sandbox.is_none(),
     );
     let (uid, gid) = host_owner(defaults.id_mappings_of(spec), 0, 0)?;
-    for (file, text) in [
+    let files = [
         ("hosts", hosts),
         ("hostname", format!("{hostname}\n")),
         ("resolv.conf", resolvers),
-    ] {
+    ];
+    for (file, text) in files {
         let path = directory.join(file);
         // Every user in the container must be able to read the file, whatever the daemon's umask is.
         let written =

@@ -83,16 +83,18 @@ pub(crate) fn block_device_numbers(spec: &ContainerSpec) -> Result<DeviceNumbers
     let paths = rates
         .map(|(path, _)| path)
         .chain(blkio.weight_devices.iter().map(|(path, _)| path));
-    let numbers = |path: &String| {
-        let problem = match fs::metadata(path).map(|metadata| node_like(&metadata, PathBuf::new())) {
-            Ok(Some(node)) if node.kind == DeviceKind::Block => return Ok((path.clone(), (node.major, node.minor))),
-            Ok(_) => "not a block device".to_owned(),
-            Err(error) => describe(&error),
-        };
-        let path = path.escape_debug();
-        Err(ContainerError::InvalidRequest(format!(
-            "stat {path}: {problem}; block I/O limits need a disk of the host"
-        )))
+    paths.map(|path| Ok((path.clone(), major_and_minor(path)?))).collect()
+}
+
+/// Fails unless `path` is a block device.
+fn major_and_minor(path: &str) -> Result<(u32, u32), ContainerError> {
+    let problem = match fs::metadata(path).map(|metadata| node_like(&metadata, PathBuf::new())) {
+        Ok(Some(node)) if node.kind == DeviceKind::Block => return Ok((node.major, node.minor)),
+        Ok(_) => "not a block device".to_owned(),
+        Err(error) => describe(&error),
     };
-    paths.map(numbers).collect()
+    let path = path.escape_debug();
+    Err(ContainerError::InvalidRequest(format!(
+        "stat {path}: {problem}; block I/O limits need a disk of the host"
+    )))
 }
