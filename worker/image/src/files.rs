@@ -32,11 +32,11 @@ impl Paths {
             root: data_root.join("image"),
             containers: data_root.join("container"),
         };
-        create_private_directory(data_root, false)?;
-        for directory in [&paths.root, &paths.containers] {
-            create_private_directory(directory, true)?;
-        }
-        for directory in [
+        // An existing data root keeps its mode, but the store's own directories are reset to 0700.
+        create_private_directory(data_root)?;
+        let store_directories = [
+            paths.root.clone(),
+            paths.containers.clone(),
             paths.empty_layer(),
             paths.content().join("sha256"),
             paths.content().join("sha512"),
@@ -44,8 +44,11 @@ impl Paths {
             paths.images(),
             paths.cache(),
             paths.ingest(),
-        ] {
-            create_private_directory(&directory, true)?;
+        ];
+        for directory in &store_directories {
+            create_private_directory(directory)?;
+            fs::set_permissions(directory, fs::Permissions::from_mode(0o700))
+                .map_err(|error| ImageError::storage("create", directory, error))?;
         }
         Ok(paths)
     }
@@ -182,20 +185,10 @@ pub(super) fn list_directory(directory: &Path) -> Result<Vec<String>, ImageError
     Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect())
 }
 
-/// Creates a directory and its parents with mode 0700. With `force_mode`, an existing directory gets that mode too.
-fn create_private_directory(directory: &Path, force_mode: bool) -> Result<(), ImageError> {
-    let failed = |error| ImageError::storage("create", directory, error);
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory)
-        .map_err(failed)?;
-    // An existing data root keeps its mode, but the store's own subdirectories are reset to 0700.
-    if force_mode {
-        fs::set_permissions(directory, fs::Permissions::from_mode(0o700)).map_err(failed)
-    } else {
-        Ok(())
-    }
+/// Creates a directory and its parents with mode 0700. An existing directory keeps its mode.
+fn create_private_directory(directory: &Path) -> Result<(), ImageError> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    created.map_err(|error| ImageError::storage("create", directory, error))
 }
 
 #[cfg(test)]

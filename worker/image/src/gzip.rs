@@ -30,14 +30,18 @@ pub(super) fn blocks(path: PathBuf, size: u64, compress: bool) -> impl Stream<It
     };
     let path = Arc::new(path);
     // An empty file still has one block, so that its compressed form is valid gzip.
-    let jobs = stream::iter(0..size.div_ceil(UPLOAD_BLOCK_BYTES).max(1)).map(move |index| {
+    let block_count = size.div_ceil(UPLOAD_BLOCK_BYTES).max(1);
+    let jobs = stream::iter(0..block_count).map(move |index| {
         let path = Arc::clone(&path);
         spawn_blocking(move || {
             let start = index * UPLOAD_BLOCK_BYTES;
             let end = size.min(start + UPLOAD_BLOCK_BYTES);
             let mut block = vec![0; (end - start) as usize];
             File::open(&*path)?.read_exact_at(&mut block, start)?;
-            Ok((Bytes::from(if compress { member(&block)? } else { block }), end))
+            if compress {
+                block = member(&block)?;
+            }
+            Ok((Bytes::from(block), end))
         })
     });
     jobs.buffered(read_ahead)

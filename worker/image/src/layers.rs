@@ -95,7 +95,8 @@ pub(super) fn check(paths: &Paths, chain_id: &Digest) -> Result<(), ImageError> 
 /// Returns the descriptor of the gzip archive that the last push made from the layer's tar. Knowing it only saves work,
 /// so an unreadable file is ignored.
 pub(super) fn compressed(paths: &Paths, chain_id: &Digest) -> Option<Descriptor> {
-    serde_json::from_slice(&fs::read(directory(paths, chain_id).join(COMPRESSED)).ok()?).ok()
+    let bytes = fs::read(directory(paths, chain_id).join(COMPRESSED)).ok()?;
+    serde_json::from_slice(&bytes).ok()
 }
 
 pub(super) fn remember_compressed(paths: &Paths, chain_id: &Digest, descriptor: &Descriptor) {

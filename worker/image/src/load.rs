@@ -53,12 +53,8 @@ impl ImageStore {
     ) -> Result<Vec<LoadedImage>, ImageError> {
         let sender = ProgressSender::default();
         let progress = sender.clone();
-        sender
-            .forward(
-                out,
-                self.run_job(move |installer| Load { installer, progress }.run(archive, platform)),
-            )
-            .await
+        let load = self.run_job(move |installer| Load { installer, progress }.run(archive, platform));
+        sender.forward(out, load).await
     }
 }
 
@@ -73,10 +69,8 @@ impl Load {
         archive: impl AsyncRead + Unpin,
         platform: Option<Platform>,
     ) -> Result<Vec<LoadedImage>, ImageError> {
-        let file = self
-            .installer
-            .decompress(self.installer.receive(archive).await?)
-            .await?;
+        let received = self.installer.receive(archive).await?;
+        let file = self.installer.decompress(received).await?;
         let found = self
             .installer
             .blocking(move |_| layout::read_images(&file, platform.as_ref()))
@@ -149,16 +143,11 @@ impl Load {
                 // is not the layer is therefore no error: the layer keeps the archive that the store has for it, if
                 // any.
                 if installer.verify(file.file.path().into(), &diff_id).await.is_err() {
-                    return Ok(match inner.known_blob(&diff_id, |_| true) {
-                        Some((known, known_lease)) => (
-                            StoredLayer {
-                                blob: Some(known),
-                                ..layer
-                            },
-                            known_lease,
-                        ),
-                        None => (StoredLayer { blob: None, ..layer }, lease),
-                    });
+                    let (blob, lease) = match inner.known_blob(&diff_id, |_| true) {
+                        Some((known, known_lease)) => (Some(known), known_lease),
+                        None => (None, lease),
+                    };
+                    return Ok((StoredLayer { blob, ..layer }, lease));
                 }
                 layer
             }

@@ -81,9 +81,8 @@ impl Root {
 
     /// Returns whether the file is on a read-only mount.
     pub fn is_read_only(&self, path: &Path) -> io::Result<bool> {
-        Ok(rustix::fs::fstatvfs(self.lookup(path, OFlags::PATH)?)?
-            .f_flag
-            .contains(StatVfsMountFlags::RDONLY))
+        let file_system = rustix::fs::fstatvfs(self.handle(path)?)?;
+        Ok(file_system.f_flag.contains(StatVfsMountFlags::RDONLY))
     }
 
     /// Returns the absolute path, with all symlinks replaced by their targets. It need not exist.
@@ -174,11 +173,8 @@ impl Root {
 
     fn describe(&self, path: &Path, flags: OFlags) -> io::Result<Entry> {
         let handle = self.lookup(path, flags)?;
-        Ok(walk::describe(
-            &handle,
-            &rustix::fs::fstat(&handle)?,
-            path.as_os_str().as_bytes().to_vec(),
-        )?)
+        let stat = rustix::fs::fstat(&handle)?;
+        Ok(walk::describe(&handle, &stat, path.as_os_str().as_bytes().to_vec())?)
     }
 
     /// Returns `None` if the path does not exist or is not a symlink.

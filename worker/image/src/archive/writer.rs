@@ -42,7 +42,8 @@ impl<W: Write> TarWriter<W> {
         self.write_headers(entry, size).map_err(ArchiveError::Write)?;
         let mut left = size;
         while left > 0 {
-            let chunk = &mut self.buffer[..usize::try_from(left).unwrap_or(COPY_BUFFER).min(COPY_BUFFER)];
+            let chunk_bytes = left.min(COPY_BUFFER as u64) as usize;
+            let chunk = &mut self.buffer[..chunk_bytes];
             data.read_exact(chunk)
                 .map_err(|error| ArchiveError::file(&entry.path, error))?;
             self.out.write_all(chunk).map_err(ArchiveError::Write)?;
@@ -113,8 +114,9 @@ impl<W: Write> TarWriter<W> {
 
     /// Writes the zeros that fill up the last block after `size` bytes of data.
     fn pad(&mut self, size: u64) -> io::Result<()> {
-        self.out
-            .write_all(&[0; BLOCK][..(size.wrapping_neg() % BLOCK as u64) as usize])
+        let bytes_in_last_block = (size % BLOCK as u64) as usize;
+        let padding = (BLOCK - bytes_in_last_block) % BLOCK;
+        self.out.write_all(&[0; BLOCK][..padding])
     }
 }
 

@@ -119,7 +119,8 @@ impl Inner {
 impl DirectoryRecord {
     /// Returns `None` if the record is missing or was cut off by a host crash.
     pub(super) fn read(paths: &Paths, name: &str) -> Option<Self> {
-        serde_json::from_slice(&fs::read(paths.cache().join(name).join(RECORD)).ok()?).ok()
+        let bytes = fs::read(paths.cache().join(name).join(RECORD)).ok()?;
+        serde_json::from_slice(&bytes).ok()
     }
 }
 

@@ -185,9 +185,10 @@ fn split_credentials(url: &str) -> Option<(String, RegistryAuth)> {
 }
 
 fn file_name(headers: &HeaderMap) -> Option<String> {
-    let mut parameters = headers.get(CONTENT_DISPOSITION)?.to_str().ok()?.split(';');
-    let name = parameters
-        .find_map(|parameter| parameter.trim().strip_prefix("filename="))?
-        .trim_matches('"');
-    Some(Path::new(name).file_name()?.to_str()?.to_owned())
+    let disposition = headers.get(CONTENT_DISPOSITION)?.to_str().ok()?;
+    let quoted = disposition
+        .split(';')
+        .find_map(|parameter| parameter.trim().strip_prefix("filename="))?;
+    let name = Path::new(quoted.trim_matches('"')).file_name()?;
+    name.to_str().map(str::to_owned)
 }
