@@ -46,8 +46,10 @@ pub(super) fn group_changes(
     let mut switched = Vec::new();
     let mut removed = Vec::new();
     let absent = PortGroup::default();
-    for id in older.keys().chain(newer.keys()).copied().collect::<BTreeSet<_>>() {
-        let [old, new] = [older, newer].map(|groups| groups.get(&id).unwrap_or(&absent));
+    let ids: BTreeSet<FamilyPort> = older.keys().chain(newer.keys()).copied().collect();
+    for id in ids {
+        let old = older.get(&id).unwrap_or(&absent);
+        let new = newer.get(&id).unwrap_or(&absent);
         if old.ports != new.ports || old.backends.is_empty() != new.backends.is_empty() {
             for (set, element) in old.elements_not_in(new, id) {
                 batch.removed(set, element);
@@ -102,18 +104,18 @@ pub(super) fn group_changes(
 }
 
 impl PortGroup {
-    /// Returns the set elements of this group that `other` does not have.
+    /// Returns the set elements of this group that `other` does not have, each with the name of its set.
     fn elements_not_in(&self, other: &Self, id: FamilyPort) -> Vec<(&'static str, Element)> {
         let (family, (protocol, _)) = id;
         let chain = group_chain(id);
         // A group with backends has its ports in other sets than a group without.
         let uses_same_sets = self.backends.is_empty() == other.backends.is_empty();
         let mut elements = Vec::new();
-        for (port, target) in self
-            .ports
-            .iter()
-            .filter(|(port, target)| !uses_same_sets || other.ports.get(port) != Some(target))
-        {
+        for (port, target) in &self.ports {
+            let is_in_other = uses_same_sets && other.ports.get(port) == Some(target);
+            if is_in_other {
+                continue;
+            }
             let element = |sets, value| {
                 (
                     for_family(family, sets),

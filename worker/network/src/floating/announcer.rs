@@ -1,4 +1,5 @@
-//! Sends and hears gratuitous ARP requests (RFC 5227) and unsolicited neighbour advertisements (RFC 4861).
+//! Announces that this host holds a floating IP address, and detects other hosts that claim it. An announcement is a
+//! gratuitous ARP request (RFC 5227) or an unsolicited neighbour advertisement (RFC 4861).
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6, UdpSocket};

@@ -100,7 +100,8 @@ impl PathSocket {
     /// Fails if `sendto(2)` does, for example because the host's own interface has a smaller MTU.
     pub fn send(&self, (host, mac): (IpAddr, MacAddress), payload: &[u8], length: u16) -> io::Result<()> {
         let mut datagram = encapsulated(&self.vxlan, mac, payload);
-        datagram.resize(datagram.len().max(usize::from(length).saturating_sub(headers(host))), 0);
+        let padded_bytes = usize::from(length).saturating_sub(headers(host));
+        datagram.resize(datagram.len().max(padded_bytes), 0);
         self.datagrams.send_to(&datagram, (host, self.vxlan.port)).map(drop)
     }
 

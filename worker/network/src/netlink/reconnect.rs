@@ -66,13 +66,10 @@ fn number_of(path: &Path) -> Option<i32> {
 
 /// Returns the inode of the socket behind a `/proc/PID/fd` entry.
 fn socket_at(path: &Path) -> Option<u32> {
-    fs::read_link(path)
-        .ok()?
-        .to_str()?
-        .strip_prefix("socket:[")?
-        .strip_suffix(']')?
-        .parse()
-        .ok()
+    let target = fs::read_link(path).ok()?;
+    let target = target.to_str()?;
+    let inode = target.strip_prefix("socket:[")?.strip_suffix(']')?;
+    inode.parse().ok()
 }
 
 /// Connects descriptor `number` of a process to the address that the process asked for. For a socket whose virtual IP

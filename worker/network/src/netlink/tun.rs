@@ -54,19 +54,16 @@ impl TunQueue {
         let header = HEADER;
         // SAFETY: the descriptor is open, and the kernel reads one `c_int`.
         checked(unsafe { libc::ioctl(descriptor, libc::TUNSETVNETHDRSZ, &raw const header) })?;
-        let mut supports_gso = true;
-        // A kernel without GSO for UDP tunnels rejects the first set of offloads. Then only checksums are offloaded.
-        let candidates = [CHECKSUMS | TCP_SEGMENTS | UDP_SEGMENTS | TUNNELLED, CHECKSUMS];
-        let mut outcome = Ok(());
-        for offloads in candidates {
+        let set_offloads = |offloads: c_ulong| {
             // SAFETY: as above; the argument is a number.
-            outcome = checked(unsafe { libc::ioctl(descriptor, libc::TUNSETOFFLOAD, offloads) });
-            if outcome.is_ok() {
-                break;
-            }
-            supports_gso = false;
+            checked(unsafe { libc::ioctl(descriptor, libc::TUNSETOFFLOAD, offloads) })
+        };
+        // A kernel without GSO for UDP tunnels rejects the full set of offloads.
+        let supports_gso = set_offloads(CHECKSUMS | TCP_SEGMENTS | UDP_SEGMENTS | TUNNELLED).is_ok();
+        if !supports_gso {
+            set_offloads(CHECKSUMS)?;
         }
-        outcome.map(|()| Self { file, supports_gso })
+        Ok(Self { file, supports_gso })
     }
 
     /// Returns whether GSO packets larger than the MTU may be written.

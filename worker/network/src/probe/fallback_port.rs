@@ -1,5 +1,8 @@
 //! Decides which hosts are reached on the fallback VXLAN port because something on the path drops the standard one.
 //!
+//! A host becomes *suspect* if it is unreachable or has probed on the fallback port. While any host uses that port, all
+//! hosts also become suspect in turn.
+//!
 //! A suspect host is probed on the standard port and, while that gets no reply, on the fallback port too. It replies on
 //! the port that the probe used, so both ends reach the same conclusion. Hosts are identified by address, because one
 //! that left and rejoined is two nodes, one of which never replies again.
@@ -90,9 +93,8 @@ impl FallbackPorts {
     /// Marks the next few hosts as suspect. Whatever blocks one host may block others, and only a few are watched
     /// continuously.
     fn suspect_next_hosts(&mut self) {
-        let rest = self
-            .hosts
-            .range((self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let after_cursor = self.cursor.map_or(Bound::Unbounded, Bound::Excluded);
+        let rest = self.hosts.range((after_cursor, Bound::Unbounded));
         let next: Vec<IpAddr> = rest.take(FALLBACK_PEERS_PER_ROUND).copied().collect();
         self.cursor = next.last().copied();
         for host in next {

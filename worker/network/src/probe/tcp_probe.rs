@@ -86,16 +86,12 @@ async fn trial(local_ip: IpAddr, to: SocketAddr) -> Option<bool> {
 async fn ping_over_udp(local_ip: IpAddr, to: SocketAddr) -> io::Result<usize> {
     let socket = UdpSocket::bind((local_ip, 0)).await?;
     socket.connect(to).await?;
-    socket
-        .send(
-            &Frame {
-                kind: FrameKind::Ping,
-                token: 0,
-                sequence: 0,
-            }
-            .encode(),
-        )
-        .await?;
+    let ping = Frame {
+        kind: FrameKind::Ping,
+        token: 0,
+        sequence: 0,
+    };
+    socket.send(&ping.encode()).await?;
     socket.recv(&mut [0; frame::SIZE]).await
 }
 

@@ -118,7 +118,12 @@ impl Receiver<'_> {
 
 /// Returns whether the packet is from the peer's own address and to this host's.
 fn has_allowed_addresses(peer: &Peer, own_address: Ipv6Addr, packet: &[u8]) -> bool {
-    packet.len() > IPV6 && packet[8..24] == peer.address.octets() && packet[24..IPV6] == own_address.octets()
+    if packet.len() <= IPV6 {
+        return false;
+    }
+    let source = &packet[8..24];
+    let destination = &packet[24..IPV6];
+    source == peer.address.octets() && destination == own_address.octets()
 }
 
 /// Writes a frame. If the kernel's queue is full, the frame is dropped, as on any link.

@@ -19,7 +19,8 @@ pub(super) fn port_groups(
     for service in services {
         let mut by_protocol: BTreeMap<PortProtocol, BTreeMap<u16, u16>> = BTreeMap::new();
         for port in &service.ports {
-            if port.published == 0 || !seen.insert((port.protocol, port.published)) {
+            let is_duplicate = !seen.insert((port.protocol, port.published));
+            if port.published == 0 || is_duplicate {
                 return Err(NetworkError::Invalid {
                     field: "published port",
                     value: port.published.to_string(),

@@ -21,7 +21,8 @@ pub(super) fn ranges(keys: &[(Vec<u8>, bool)]) -> Option<Vec<RangeInclusive<u16>
 
 /// Returns the subnets of a set, or `None` if the keys are invalid or need more than [`SUBNETS_IN_SET_MAX`] subnets.
 pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Option<Vec<Cidr>> {
-    let bits: u8 = if family? == IpFamily::V4 { 32 } else { 128 };
+    let family = family?;
+    let bits: u8 = if family == IpFamily::V4 { 32 } else { 128 };
     let mut found = Vec::new();
     for range in intervals(keys, usize::from(bits / 8))? {
         let mut start = *range.start();
@@ -33,7 +34,7 @@ pub(super) fn subnets(keys: &[(Vec<u8>, bool)], family: Option<IpFamily>) -> Opt
             let host_bits = (0..=most_host_bits)
                 .rev()
                 .find(|host_bits| last_address(start, *host_bits) <= end)?;
-            let address = match family? {
+            let address = match family {
                 IpFamily::V4 => IpAddr::V4(Ipv4Addr::from(u32::try_from(start).ok()?)),
                 IpFamily::V6 => IpAddr::V6(Ipv6Addr::from(start)),
             };
@@ -66,12 +67,13 @@ fn last_address(start: u128, host_bits: u8) -> u128 {
 /// Converts keys to ranges. Each key is a single value, the start of a range, or the exclusive end of one. Returns
 /// `None` unless every key has `length` bytes.
 fn intervals(keys: &[(Vec<u8>, bool)], length: usize) -> Option<Vec<RangeInclusive<u128>>> {
-    let number = |key: &Vec<u8>| {
-        (key.len() == length).then(|| key.iter().fold(0, |number, byte| number << 8 | u128::from(*byte)))
-    };
     let mut bounds = Vec::new();
     for (key, is_end) in keys {
-        bounds.push((number(key)?, *is_end));
+        if key.len() != length {
+            return None;
+        }
+        let value = key.iter().fold(0_u128, |value, byte| value << 8 | u128::from(*byte));
+        bounds.push((value, *is_end));
     }
     bounds.sort();
     let is_interval_set = bounds.iter().any(|(_, is_end)| *is_end);

@@ -21,8 +21,7 @@ pub(super) fn parse_match(name: &str, info: &[u8]) -> Option<Matched> {
         "tcp" => tcp(info),
         "udp" => udp(info),
         "conntrack" => conntrack(info),
-        // xt_state_info.
-        "state" => Some(first_packet_is(u32::from_ne_bytes(info.get(..4)?.try_into().ok()?))),
+        "state" => state(info),
         _ => None,
     }
 }
@@ -76,7 +75,14 @@ fn ports(info: &[u8], at: usize) -> Option<RangeInclusive<u16>> {
 }
 
 fn number(info: &[u8], at: usize) -> Option<u16> {
-    Some(u16::from_ne_bytes(info.get(at..at + 2)?.try_into().ok()?))
+    let bytes = info.get(at..at + 2)?;
+    Some(u16::from_ne_bytes([bytes[0], bytes[1]]))
+}
+
+/// Parses `xt_state_info`, which is a mask of conntrack states.
+fn state(info: &[u8]) -> Option<Matched> {
+    let states = u32::from_ne_bytes(*info.first_chunk::<4>()?);
+    Some(first_packet_is(states))
 }
 
 /// Parses `xt_conntrack_mtinfo2` and `xt_conntrack_mtinfo3`. The match flags, inversion flags and state mask follow the
@@ -105,18 +111,21 @@ fn first_packet_is(states: u32) -> Matched {
 /// Parses `xt_multiport_v1`: the direction (1 means destination), the count, 15 ports, 15 range flags and the inversion
 /// flag.
 fn multiport(info: &[u8]) -> Option<Vec<RangeInclusive<u16>>> {
+    const PORTS_AT: usize = 2;
+    const RANGE_FLAGS_AT: usize = 32;
+    const INVERSION_AT: usize = 47;
     let direction = *info.first()?;
     let count = usize::from(*info.get(1)?);
-    let inverted = *info.get(47)?;
+    let inverted = *info.get(INVERSION_AT)?;
     if direction != 1 || inverted != 0 || count > 15 {
         return None;
     }
-    let port = |index: usize| number(info, 2 + 2 * index);
+    let port = |index: usize| number(info, PORTS_AT + 2 * index);
     let mut ranges = Vec::new();
     let mut index = 0;
     while index < count {
         let first = port(index)?;
-        let begins_range = *info.get(32 + index)? != 0;
+        let begins_range = *info.get(RANGE_FLAGS_AT + index)? != 0;
         let last = if begins_range { port(index + 1)? } else { first };
         ranges.push(first..=last);
         index += if begins_range { 2 } else { 1 };

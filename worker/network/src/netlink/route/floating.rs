@@ -1,7 +1,7 @@
-//! Adds, finds and removes floating addresses.
+//! Adds, finds and removes floating addresses, which are IP addresses that move between hosts.
 //!
-//! Such an address has no prefix route, so its metric is free to hold the daemon's tag. Unlike a file, that record
-//! cannot outlive the address or be lost in a crash.
+//! Such an address has no prefix route, so its metric is free to hold the [`Tag`] that identifies the daemon that added
+//! it. Unlike a file, that record cannot outlive the address or be lost in a crash.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -54,10 +54,8 @@ impl RouteChannel {
     /// Lists the addresses of all interfaces.
     pub(crate) fn owned_addresses(&mut self) -> io::Result<Vec<OwnedAddress>> {
         let mut found = Vec::new();
-        for message in self
-            .channel
-            .dump(RouteNetlinkMessage::GetAddress(AddressMessage::default()))?
-        {
+        let query = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+        for message in self.channel.dump(query)? {
             let RouteNetlinkMessage::NewAddress(message) = message else {
                 continue;
             };

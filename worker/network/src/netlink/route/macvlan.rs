@@ -14,6 +14,7 @@ use crate::plan::Step;
 use crate::{IpvlanFlag, IpvlanMode, LinkSharing, MacvlanMode};
 
 impl RouteChannel {
+    /// Builds the request for a `Subinterface` or `Vlan` step. The former needs `inside`, the container's namespace.
     pub(super) fn subinterface_request(
         &mut self,
         step: &Step,
@@ -33,21 +34,19 @@ fn shared_subinterface(
     parent: u32,
     namespace: Option<&OwnedFd>,
 ) -> io::Result<NetlinkRequest<RouteNetlinkMessage>> {
-    let (
-        Step::Subinterface {
-            sharing,
-            inside,
-            index,
-            mac,
-            mtu,
-            ..
-        },
-        Some(namespace),
-    ) = (step, namespace)
+    let namespace = namespace.ok_or(io::ErrorKind::InvalidInput)?;
+    let Step::Subinterface {
+        sharing,
+        inside: name,
+        index,
+        mac,
+        mtu,
+        ..
+    } = step
     else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
-    let mut message = link(inside, Some(kind(*sharing)));
+    let mut message = link(name, Some(kind(*sharing)));
     message.header.index = *index;
     message.attributes.extend([
         LinkAttribute::Link(parent),
