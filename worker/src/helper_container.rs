@@ -1,5 +1,5 @@
-//! Runs this program under another name in a container on the keeper, where it outlives the daemon. The proxy and the
-//! tunnel are such helpers.
+//! Runs a helper process: the HTTP proxy or the WireGuard tunnel. A helper is this program under another name. It runs
+//! in a container of the keeper (the container supervisor), so it outlives the daemon.
 //!
 //! The container has the host's network, this program and the host's libraries, and nothing else: no capabilities and no
 //! files of the host. It listens on a Unix socket, over which the daemon passes it descriptors and its configuration.

@@ -1,15 +1,16 @@
 //! Performs the steps of moves that the core decides on, and serves the peer service `move`.
 //!
+//! A move transfers its *subject* from a source node to a target node. The subject is a standalone container, or the
+//! volumes of a slot or group. The data is sent in *passes*, each with what has changed since the previous one. Before
+//! the final pass, the source *fences* the subject, which keeps it from running there. The target *stages* the data in
+//! a separate directory, and *publishes* it by turning it into the real container and volumes.
+//!
 //! The engine fences, stages and publishes, and keeps each move's record. This module carries the data between the two
 //! engines: the target connects to the source, fetches the image and asks for one pass after another. The connection
 //! stays open from the first pass to the last. If it breaks, the move fails.
 //!
 //! Invariants: the source serves only the target of a move that it has offered, once. A step that deletes or publishes
 //! files waits until the move's transfer has ended.
-//!
-//! A move's subject is a standalone container, or the volumes of a slot or group. A pass sends what has changed since
-//! the previous pass. The source fences the subject, which keeps it from running there, before the final pass. The
-//! target stages the data in a separate directory, and publishes it by turning it into the real container and volumes.
 
 mod lookup;
 mod messages;

@@ -1,8 +1,10 @@
 //! A stream whose reader may pause for any length of time, for example because a user's pager has stopped reading.
 //!
 //! The TCP user timeout of a [`Stream`] cannot tell a closed receive window from a vanished host, so it is turned off.
-//! The caller probes the other host instead. Shutting down the writing half sends only TLS's close_notify, and TCP's
-//! FIN means that the stream was dropped. Reading fails if the other end dropped the stream without shutting it down.
+//! Instead, the caller (the node that opened the stream) probes the other host with new TCP connections.
+//!
+//! Shutting down the writing half sends only TLS's close_notify, and TCP's FIN means that the stream was dropped.
+//! Reading fails if the other end dropped the stream without shutting it down.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -71,10 +71,10 @@ impl Directories {
             io::ErrorKind::InvalidFilename,
         ];
         for directory in &self.specs {
-            for path in ["spec", "json"]
+            let spec_files = ["spec", "json"]
                 .into_iter()
-                .flat_map(|extension| candidate_paths(directory, name, extension))
-            {
+                .flat_map(|extension| candidate_paths(directory, name, extension));
+            for path in spec_files {
                 match read(&path) {
                     Ok(text) => return parse_address(&path, &text).ok_or(PluginError::Spec(path)),
                     Err(error) if absent.contains(&error.kind()) => {}

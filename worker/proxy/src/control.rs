@@ -1,7 +1,9 @@
-//! The protocol between the daemon and its proxy, which are always the same program. The tunnel uses its [`Channel`] too.
+//! The control protocol between the daemon and the proxy process. Both always run the same executable. The daemon also
+//! uses [`Channel`] to control the WireGuard tunnel's process.
 //!
 //! A connection begins with one byte that carries descriptors. Then each request gets one reply. Messages have a
-//! tag byte and a length of four bytes before them. Between replies, the proxy may send a tag alone to ask for a sample.
+//! tag byte and a length of four bytes before them. Between replies, the proxy may send a tag alone, which asks the
+//! daemon to sample its load now.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice, IoSliceMut};

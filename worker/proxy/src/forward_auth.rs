@@ -42,8 +42,7 @@ impl AuthRequest {
             .table
             .rule_of(*service, auth.port, target.path())
             .ok_or(FAILED)?;
-        let mut headers = HeaderMap::new();
-        for (name, value) in [
+        let values = [
             (HOST, format!("{}:{}", auth.service, auth.port)),
             (FORWARDED_HOST, [matched.name, matched.port()].concat()),
             (HeaderName::from_static("x-forwarded-method"), method.to_string()),
@@ -51,7 +50,9 @@ impl AuthRequest {
                 HeaderName::from_static("x-forwarded-uri"),
                 matched.with_query(matched.normal),
             ),
-        ] {
+        ];
+        let mut headers = HeaderMap::new();
+        for (name, value) in values {
             headers.insert(name, HeaderValue::try_from(value).map_err(|_| StatusCode::BAD_REQUEST)?);
         }
         Ok(Self {

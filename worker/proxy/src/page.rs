@@ -21,6 +21,15 @@ const DEFAULT_PAGE: &str = r#"<!doctype html>
 <p>{{message}}</p>
 "#;
 
+/// `&` comes first, so that the other entities are not escaped again.
+const HTML_ENTITIES: [(char, &str); 5] = [
+    ('&', "&amp;"),
+    ('<', "&lt;"),
+    ('>', "&gt;"),
+    ('"', "&quot;"),
+    ('\'', "&#39;"),
+];
+
 /// A response that does not come from the route's tasks.
 pub(crate) enum Answer {
     /// An error whose page has yet to be rendered.
@@ -81,13 +90,7 @@ impl Pages<'_> {
 
     fn html(self, status: StatusCode, message: &str) -> Reply {
         let mut escaped = message.to_owned();
-        for (plain, entity) in [
-            ('&', "&amp;"),
-            ('<', "&lt;"),
-            ('>', "&gt;"),
-            ('"', "&quot;"),
-            ('\'', "&#39;"),
-        ] {
+        for (plain, entity) in HTML_ENTITIES {
             escaped = escaped.replace(plain, entity);
         }
         let page = self

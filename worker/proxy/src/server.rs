@@ -104,20 +104,10 @@ pub async fn serve(
             }
         }
     };
-    let close_idle_connections = async {
-        loop {
-            sleep(POOL_TIME).await;
-            for upstream in proxy.table.load().upstreams() {
-                for backend in upstream.backends.load().iter() {
-                    backend.close_idle(POOL_TIME);
-                }
-            }
-        }
-    };
     tokio::select! {
         _ = stop => {}
         _ = answer_daemon => {}
-        _ = close_idle_connections => {}
+        _ = close_idle_connections(&proxy) => {}
     }
     drop(control);
     server.accepting.shutdown().await;
@@ -127,6 +117,18 @@ pub async fn serve(
     proxy.log.close();
     drop(logging.join());
     Ok(())
+}
+
+/// Periodically closes the idle connections to tasks. Never returns.
+async fn close_idle_connections(proxy: &ProxyState) {
+    loop {
+        sleep(POOL_TIME).await;
+        for upstream in proxy.table.load().upstreams() {
+            for backend in upstream.backends.load().iter() {
+                backend.close_idle(POOL_TIME);
+            }
+        }
+    }
 }
 
 /// The wait after a failed `accept`, usually for a free descriptor.

@@ -70,7 +70,8 @@ impl Watched {
                 buffer.set_filled(already_filled);
             }
         }
-        buffer.put_slice(&self.unread.split_to(self.unread.len().min(buffer.remaining())));
+        let count = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(&self.unread.split_to(count));
         Poll::Ready(Ok(()))
     }
 

@@ -10,25 +10,13 @@ use shoal_worker_core::JoinedTasks;
 /// the core has chosen. The choice is recorded in another label, so that a restarted daemon finds it.
 pub(super) fn join(spec: &mut ContainerSpec, joined: &JoinedTasks) -> Result<(), LabelError> {
     let Namespaces { network, pid, ipc } = Namespaces::from_labels(&spec.labels)?;
-    // Returns the ID of the container that owns a namespace, or `None` for the host's namespace or a new one.
-    let container_of = |owner| match owner {
-        Some(Owner::Service(name)) => match joined.get(name) {
-            Some(task) => Ok(Some(container_id(*task))),
-            None => Err(LabelError::invalid(
-                NAMESPACES,
-                name,
-                "this node has no task of that service",
-            )),
-        },
-        Some(Owner::Host) | None => Ok(None),
-    };
-    if let Some(id) = container_of(network)? {
+    if let Some(id) = owning_container(network, joined)? {
         spec.network_mode = format!("container:{id}");
     }
-    if let Some(id) = container_of(ipc)? {
+    if let Some(id) = owning_container(ipc, joined)? {
         spec.ipc_mode = IpcMode::Container(id);
     }
-    spec.pid_container = container_of(pid)?;
+    spec.pid_container = owning_container(pid, joined)?;
     spec.host_namespaces.pid = pid == Some(Owner::Host);
     spec.host_namespaces.ipc = ipc == Some(Owner::Host);
     if !joined.is_empty() {
@@ -39,6 +27,22 @@ pub(super) fn join(spec: &mut ContainerSpec, joined: &JoinedTasks) -> Result<(),
         spec.labels.insert(JOINED_TASKS.to_owned(), entries.join(","));
     }
     Ok(())
+}
+
+/// Returns the ID of the container that owns a namespace, or `None` for the host's namespace or a new one.
+fn owning_container(owner: Option<Owner<'_>>, joined: &JoinedTasks) -> Result<Option<String>, LabelError> {
+    let service = match owner {
+        Some(Owner::Service(name)) => name,
+        Some(Owner::Host) | None => return Ok(None),
+    };
+    match joined.get(service) {
+        Some(task) => Ok(Some(container_id(*task))),
+        None => Err(LabelError::invalid(
+            NAMESPACES,
+            service,
+            "this node has no task of that service",
+        )),
+    }
 }
 
 /// Returns the tasks that [`join`] has recorded in a container's labels.

@@ -123,11 +123,15 @@ pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>
 
 /// Returns available memory as a percentage of the total. See proc_meminfo(5).
 fn available_memory_percent(text: &str) -> Option<u64> {
-    let amount = |name| {
-        text.lines()
-            .find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok())
+    let kibibytes = |name: &str| {
+        text.lines().find_map(|line| {
+            let value = line.strip_prefix(name)?.split_whitespace().next()?;
+            value.parse::<u64>().ok()
+        })
     };
-    (amount("MemAvailable:")? * 100).checked_div(amount("MemTotal:")?)
+    let available = kibibytes("MemAvailable:")?;
+    let total = kibibytes("MemTotal:")?;
+    (available * 100).checked_div(total)
 }
 
 /// Returns the percentage of time that some task stalled, averaged over the window.

@@ -1,8 +1,8 @@
 //! Copies a tree as it is at one instant, with as little work as possible while its writer is frozen.
 //!
-//! Live passes come first. During the freeze, the files that have changed since are cloned. If the file system cannot
-//! clone, their changed blocks are written to a spool file. Either is sent after the thaw, so a freeze never waits for
-//! the network.
+//! First, *live passes* send the tree while the writer still runs. During the freeze, the files that have changed since
+//! are cloned (reflinked). If the file system cannot clone, their changed blocks are written to a spool file. Either is
+//! sent after the thaw, so a freeze never waits for the network.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
@@ -99,7 +99,9 @@ impl Snapshotter {
             .collect();
 
         // If cloning fails, this snapshot and all later ones use the spool file.
-        self.can_clone = self.can_clone && self.clone_files(&scan).is_ok();
+        if self.can_clone {
+            self.can_clone = self.clone_files(&scan).is_ok();
+        }
         if self.can_clone {
             self.cloned = Some(scan);
         } else {

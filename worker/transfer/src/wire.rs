@@ -1,5 +1,8 @@
-//! The messages of a pass. Each is a 32-bit length and a MessagePack body. Their names are part of the protocol between
-//! nodes. Paths are bytes, because they need not be UTF-8.
+//! The messages with which a directory tree is copied. A *pass* is one round of them, from `Begin` to `End`, which
+//! sends what has changed since the previous round.
+//!
+//! Each message is a 32-bit length and a MessagePack body. Their names are part of the protocol between nodes. Paths
+//! are bytes, because they need not be UTF-8.
 
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
