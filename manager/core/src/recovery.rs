@@ -125,8 +125,8 @@ pub fn recover(restored: &Restored, recovery_node: &RecoveryNode, now: Timestamp
 ///
 /// # Errors
 /// Fails if the backup is unreadable or contains no swarm.
-pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp) -> Result<Recovery, RecoveryError> {
-    let store_snapshot = StoreSnapshot::decode(tables).map_err(RecoveryError::Snapshot)?;
+pub fn restore_backup(snapshot: &[u8], restore_node: &RestoreNode, now: Timestamp) -> Result<Recovery, RecoveryError> {
+    let store_snapshot = StoreSnapshot::decode(snapshot).map_err(RecoveryError::Snapshot)?;
     let tables = store_snapshot.into_tables();
     if tables.cluster().is_none() {
         return Err(RecoveryError::NoSwarm);
@@ -180,13 +180,15 @@ pub fn restore_backup(tables: &[u8], restore_node: &RestoreNode, now: Timestamp)
 /// Abandons the moves in progress. The lost part of the log may have committed or ended them, so neither copy is known
 /// to be dispensable.
 fn abandon_moves(pending_state: &mut PendingState) {
-    let in_progress = pending_state
+    let in_progress: Vec<Move> = pending_state
         .tables()
         .moves()
-        .filter(|object| !object.phase.is_outcome());
-    for object in in_progress.map(|object| Move::clone(object)).collect::<Vec<_>>() {
+        .filter(|object| !object.phase.is_outcome())
+        .map(|object| Move::clone(object))
+        .collect();
+    for object in in_progress {
         let error = "the swarm was recovered during the move; both nodes keep what they have".to_owned();
-        // The move's ID is random, so the IDs of the volume records that follow from it are too.
+        // The step may create volume records, which need random IDs. The move's own random ID serves as the seed.
         let bits = object.id.bits();
         let mut random = Random::new([bits as u64, (bits >> 64) as u64, pending_state.index(), 1]);
         let object = Box::new(Move {

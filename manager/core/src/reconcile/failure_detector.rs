@@ -25,10 +25,10 @@ pub fn decide(tables: &Tables, reports: &BTreeMap<NodeId, BTreeSet<NodeId>>) -> 
     // count, because every worker reports them.
     let is_credible = |peers: &BTreeSet<NodeId>| peers.intersection(&ready).count() * 2 <= peer_count || peer_count < 2;
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for (_, peers) in reports
-        .iter()
-        .filter(|(reporter, peers)| ready.contains(reporter) && is_credible(peers))
-    {
+    for (reporter, peers) in reports {
+        if !ready.contains(reporter) || !is_credible(peers) {
+            continue;
+        }
         for node in peers {
             *counts.entry(*node).or_default() += 1;
         }

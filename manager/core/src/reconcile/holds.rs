@@ -1,8 +1,9 @@
 //! Ends the hold of a service that waits for its dependencies, and removes the one-off jobs that nothing needs any
 //! more.
 //!
-//! A *held* service starts and replaces no tasks. A release ends the holds of the services that it has yet to update,
-//! and a one-off job is held until its client starts it.
+//! A *held* service starts and replaces no tasks. Two kinds of hold are ended elsewhere. If a *release* (the deployment
+//! of a stack) has yet to update the service, the release ends the hold. A one-off job is held until its client starts
+//! it.
 
 use shoal_proto::model::{Condition, EntryStage, ONE_OFF_OF, Service, Timestamp};
 
@@ -34,7 +35,8 @@ fn expiry(tables: &Tables, job: &Service) -> Option<Timestamp> {
     if job.is_held {
         return Some(job.meta.created_at + ONE_OFF_START_WAIT);
     }
-    let stage = release_stage(tables, job.spec.stack(), job.spec.labels.get(ONE_OFF_OF)?);
+    let parent_service = job.spec.labels.get(ONE_OFF_OF)?;
+    let stage = release_stage(tables, job.spec.stack(), parent_service);
     if matches!(stage, Some(EntryStage::Hook { .. }))
         || matches!(readiness(tables, job, Condition::Completed), Readiness::Pending(_))
     {

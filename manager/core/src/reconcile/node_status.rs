@@ -25,7 +25,7 @@ pub fn decide(
 ) -> Plan {
     let mut plan = Plan::default();
     let mut faults = reports.status_messages(tables, now);
-    let mut clocks = clocks.status_messages(tables);
+    let mut clock_skews = clocks.status_messages(tables);
     let subnets: Vec<(&Arc<Network>, Cidr)> = tables
         .networks()
         .flat_map(|network| network.subnets().map(move |subnet| (network, subnet)))
@@ -37,7 +37,7 @@ pub fn decide(
             migration::drain_status(tables, node, handing_over.contains(&node.id)),
             maintenance,
             faults.remove(&node.id),
-            clocks.remove(&node.id),
+            clock_skews.remove(&node.id),
             routes,
         ];
         let message = parts.into_iter().flatten().collect::<Vec<_>>().join("; ");

@@ -23,16 +23,17 @@ pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Tas
     };
     let is_unreachable = is_lost(tables, task) && node.spec.availability != Availability::Drain;
     // A host that is shutting down can still stop the task first, so the stricter rule for overlapping applies.
-    let allows_overlap = if node.status.is_shutting_down() {
+    let overlap_rule = if node.status.is_shutting_down() {
         may_start_first
     } else {
         may_overlap
     };
-    // The node stops such a task when its lease expires.
+    // A service with a home belongs to a group that runs on one node. If its task is leased, the node stops it when the
+    // lease expires.
     let has_group_lease = service.spec.has_home() && task.is_leased();
     task.status.state == TaskState::Running
         && is_unreachable
-        && (is_global || allows_overlap(service, &task.spec))
+        && (is_global || overlap_rule(service, &task.spec))
         && !has_group_lease
 }
 

@@ -43,22 +43,14 @@ impl Nodes {
                 .values()
                 .any(|attachment| attachment.address().is_none())
         };
-        mark(
-            &mut self.with_pending_attachments,
-            id,
-            node.as_ref().is_some_and(lacks_address),
-        );
-        mark(
-            &mut self.rebooted,
-            id,
-            node.as_ref()
-                .is_some_and(|node| node.spec.labels.contains_key(REBOOT_FROM)),
-        );
-        mark(
-            &mut self.unaddressed,
-            id,
-            node.is_some_and(|node| node.ingress_address.is_none()),
-        );
+        let has_pending_attachments = node.as_ref().is_some_and(lacks_address);
+        let has_rebooted = node
+            .as_ref()
+            .is_some_and(|node| node.spec.labels.contains_key(REBOOT_FROM));
+        let is_unaddressed = node.is_some_and(|node| node.ingress_address.is_none());
+        mark(&mut self.with_pending_attachments, id, has_pending_attachments);
+        mark(&mut self.rebooted, id, has_rebooted);
+        mark(&mut self.unaddressed, id, is_unaddressed);
         before
     }
 }

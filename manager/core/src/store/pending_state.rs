@@ -214,12 +214,10 @@ impl PendingState {
 
     /// Discards the open command and restores the state from before it.
     pub fn revert(&mut self) {
-        for change in self
-            .touched
-            .values()
-            .filter_map(|position| self.changes[*position].as_ref())
-        {
-            change.difference().undo(&mut self.tables);
+        for position in self.touched.values() {
+            if let Some(change) = &self.changes[*position] {
+                change.difference().undo(&mut self.tables);
+            }
         }
         self.new_changes.clear();
         self.clear_command();
@@ -251,7 +249,9 @@ impl PendingState {
             }
             Entry::Occupied(position) => {
                 let net = &mut self.changes[*position.into_mut()];
-                *net = net.as_ref().unwrap_or(&change).difference().until(&self.tables);
+                // The net change leads from the state before the earliest change to the current state.
+                let earliest = net.as_ref().unwrap_or(&change);
+                *net = earliest.difference().until(&self.tables);
             }
         }
         if let Some(author) = &self.author {

@@ -1,4 +1,7 @@
 //! Stack revisions by ID and by stack, and their entries by revision and service.
+//!
+//! A *revision* records one release (deployment) of a stack, and each of its *entries* is about one service. An
+//! *atomic* release is reverted as a whole if it fails.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Volume records by ID, by slot, by node and by name.
+//! Volume records by ID, by slot, by node and by name. A record says that a node has a copy of a local volume, and
+//! which service slot uses it, if any.
 
 use std::sync::Arc;
 

@@ -81,12 +81,12 @@ fn update_index<K: Ord + Clone>(
     before: Option<&Volume>,
     after: Option<&Volume>,
 ) {
-    let was = before.map(keys_of).unwrap_or_default();
-    let is = after.map(keys_of).unwrap_or_default();
-    for removed in was.difference(&is) {
+    let old_keys = before.map(keys_of).unwrap_or_default();
+    let new_keys = after.map(keys_of).unwrap_or_default();
+    for removed in old_keys.difference(&new_keys) {
         index.remove(&(removed.clone(), id));
     }
-    for added in is.difference(&was) {
+    for added in new_keys.difference(&old_keys) {
         index.insert((added.clone(), id), ());
     }
 }

@@ -12,7 +12,7 @@ use crate::store::mounts::has_anonymous_volume;
 
 /// Gives an `earlier` spec, to which a service returns, the volumes that have replaced its anonymous ones.
 pub(crate) fn keep_volumes(current: &ServiceSpec, earlier: &mut ServiceSpec) {
-    // The earlier spec already has such named volumes.
+    // `has_anonymous_volume` looks for named volumes with the label. A spec that already has one needs no change.
     if has_anonymous_volume(&earlier.task) {
         return;
     }

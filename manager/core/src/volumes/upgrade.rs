@@ -1,4 +1,4 @@
-//! Builds the first volume records of a swarm from its tasks.
+//! Builds the first volume records of a swarm from its tasks. A record says which node has a slot's local volume.
 //!
 //! Records need format version 6 on every manager. Until then they cannot be stored, and readers get the records that
 //! this module would build.
@@ -50,11 +50,10 @@ pub(super) fn records_from_slots_of<'a>(
 /// Returns a record for each volume of a slot, on the node of the last task that had it.
 pub(super) fn records_from_tasks(tables: &Tables, slot: SlotKey) -> Vec<Arc<VolumeRecord>> {
     let mut records: BTreeMap<String, VolumeRecord> = BTreeMap::new();
-    for task in tables
-        .slot_tasks(slot)
-        .into_iter()
-        .filter(|task| may_have_written(task))
-    {
+    for task in tables.slot_tasks(slot) {
+        if !may_have_written(task) {
+            continue;
+        }
         let Some(node) = task.node else { continue };
         for mount in local_mounts(&task.spec) {
             let node = moved_to(tables, task, &mount.name_on(tables, task, node)).unwrap_or(node);

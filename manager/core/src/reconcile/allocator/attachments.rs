@@ -13,11 +13,10 @@ pub fn decide_attachments(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan
     let mut plan = Plan::default();
     let mut pools = Pools::new(tables);
     for node in tables.nodes_with_pending_attachments() {
-        for (id, attachment) in node
-            .attachments
-            .iter()
-            .filter(|(_, attachment)| attachment.address().is_none())
-        {
+        for (id, attachment) in node.attachments.iter() {
+            if attachment.address().is_some() {
+                continue;
+            }
             let allocation =
                 allocate(tables, &attachment.spec, &mut pools, cursor).unwrap_or_else(AttachmentAllocation::Rejected);
             if allocation != attachment.allocation {

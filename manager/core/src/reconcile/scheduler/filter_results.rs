@@ -66,8 +66,14 @@ pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
         });
     }
     results.sort_by(|left, right| (&left.hostname, left.node).cmp(&(&right.hostname, right.node)));
+    if fits {
+        return FilterResults {
+            nodes: results,
+            rejection: None,
+            remedy: String::new(),
+        };
+    }
     let (rejection, remedy) = match required_data {
-        _ if fits => (None, String::new()),
         Some(data) => (Some(data.reason(tables, task)), data.remedy(tables, task)),
         None => (Some(summary.reason()), summary.remedy()),
     };
