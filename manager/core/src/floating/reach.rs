@@ -1,4 +1,7 @@
-//! Judges how an address reaches the swarm, and which precautions its holder therefore takes.
+//! Decides which precautions the node that holds a floating address takes, based on how traffic reaches the address.
+//!
+//! The precautions are the holder's *terms*: whether it first probes for another host that has the address, and whether
+//! the address expires if the holder's daemon stops.
 
 use std::net::IpAddr;
 
@@ -26,7 +29,8 @@ pub(super) fn hold_terms(
     if !can_store(tables, FormatVersion::V17) {
         return HoldTerms::NONE;
     }
-    // Without a successor, or a leader to choose it, a holder whose daemon has stopped is the only one that can serve.
+    // The address may expire only if another node can take it over in time, which needs a successor and a leader to
+    // choose it. Otherwise it is better left on the holder, which can serve without its daemon.
     let is_manager = tables.node(holder).is_some_and(|node| node.manager.is_some());
     let keeps_leader = !is_manager || tables.managers().count() >= FAULT_TOLERANT_MANAGERS;
     let has_successor = candidates.iter().any(|node| node.id != holder);

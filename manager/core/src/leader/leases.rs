@@ -39,14 +39,14 @@ impl LeaderState {
     /// at `written`, the previous leader's last write. That leader's clock may have been behind this one's, so the
     /// stored expiry could otherwise pass too early.
     pub(super) fn take_over_leases(&mut self, written: Timestamp) {
-        let absent_nodes = self
+        let absent_nodes: Vec<NodeId> = self
             .pending_state
             .tables()
             .nodes()
-            .filter(|node| node.status.leased_until > written);
-        let absent_nodes =
-            absent_nodes.filter(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected));
-        let absent_nodes: Vec<NodeId> = absent_nodes.map(|node| node.id).collect();
+            .filter(|node| node.status.leased_until > written)
+            .filter(|node| matches!(node.status.state, NodeState::Down | NodeState::Disconnected))
+            .map(|node| node.id)
+            .collect();
         for node in absent_nodes {
             let until = self.leases.until(node);
             self.pending_state.change(node, |node| node.status.leased_until = until);

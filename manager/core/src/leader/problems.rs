@@ -1,4 +1,7 @@
-//! Feeds the controller of problems with health reports and the analysis of node losses, and performs its steps.
+//! Drives the controller that detects the swarm's problems, and performs the steps that it plans.
+//!
+//! Besides the store, its inputs are the workers' health reports and the *survival* analysis, which simulates the loss
+//! of each node.
 
 use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState};
 
@@ -22,8 +25,8 @@ impl LeaderState {
         rejection
     }
 
-    /// Records the events that the last changes have completed and, once per tick, follows the labels of maintenance and
-    /// evaluates problems.
+    /// Records the events that the last changes have caused. Once per tick, it also reconciles the nodes' maintenance
+    /// labels and evaluates problems.
     pub(super) fn advance_problems(
         &mut self,
         raft: &mut RaftNode,
@@ -62,7 +65,7 @@ impl LeaderState {
         self.problems.survival_at = None;
         // Skip the analysis while a node is missing. That is reported as a problem of its own, and the node's return or
         // removal schedules another analysis.
-        if tables.nodes().any(|node| is_missed(node)) {
+        if tables.nodes().any(|node| is_missing(node)) {
             return;
         }
         let has_one_node = tables.nodes().nth(1).is_none();
@@ -76,6 +79,6 @@ impl LeaderState {
 }
 
 /// Returns whether the node should be ready and is not. A drained node may stay turned off.
-fn is_missed(node: &Node) -> bool {
+fn is_missing(node: &Node) -> bool {
     node.status.state != NodeState::Ready && node.spec.availability != Availability::Drain
 }

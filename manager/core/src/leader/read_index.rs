@@ -123,7 +123,8 @@ impl LeaderState {
             traffic: &self.traffic,
             now: self.now,
         };
-        let answer = |(id, pending)| {
+        let mut outputs = Vec::with_capacity(replies.len());
+        for (id, pending) in replies {
             let outcome = match pending {
                 // Problems and floating addresses are answered by their controllers, which `Reader` cannot see.
                 PendingRead::Read(ControlRequest::ListProblems { since }, actor) => self
@@ -142,13 +143,12 @@ impl LeaderState {
                     }),
                 PendingRead::Ready(answer) => Ok(answer),
             };
-            Output::Reply {
+            outputs.push(Output::Reply {
                 id,
                 outcome,
                 index: tables.index(),
-            }
-        };
-        let mut outputs: Vec<Output> = replies.into_iter().map(answer).collect();
+            });
+        }
         outputs.extend(renewals.into_iter().filter_map(|renewal| self.grant_renewal(renewal)));
         outputs
     }

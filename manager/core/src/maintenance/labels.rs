@@ -1,7 +1,10 @@
-//! Applies the rules of maintenance to the labels that users and earlier clients set on nodes.
+//! Validates and reconciles the maintenance labels of nodes.
 //!
-//! `shoal.maintenance` takes a node out of service. `shoal.reboot-from` is set just before a reboot, and marks the node as
-//! done for the rest of the run. A client from before format version 17 asks for no grant, and only sets these labels.
+//! A *run* is one rolling reboot or upgrade of the swarm's hosts. `shoal.maintenance` takes a node out of service.
+//! `shoal.reboot-from` is set just before a reboot, and marks the node as done for the rest of the run.
+//!
+//! A current client asks the leader for a *grant*, the permission to take one node down. An *earlier client*, from
+//! before format version 17, only sets these labels, so the leader derives its run from them.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -28,12 +31,12 @@ pub(crate) fn check_update(
     spec: &NodeSpec,
     now: Timestamp,
 ) -> Result<(), ControlError> {
-    let has_label = spec.labels.get(MAINTENANCE).is_some_and(|value| value == "true");
-    let begins_maintenance = has_label && !is_in_maintenance(node);
-    let boot = spec.labels.get(REBOOT_FROM);
-    let is_about_to_reboot = boot.is_some() && boot != node.spec.labels.get(REBOOT_FROM);
+    let wants_maintenance = spec.labels.get(MAINTENANCE).is_some_and(|value| value == "true");
+    let begins_maintenance = wants_maintenance && !is_in_maintenance(node);
+    let reboot_from = spec.labels.get(REBOOT_FROM);
+    let is_about_to_reboot = reboot_from.is_some() && reboot_from != node.spec.labels.get(REBOOT_FROM);
     if is_about_to_reboot
-        && !has_label
+        && !wants_maintenance
         && let Some(run) = tables.current_run()
     {
         let text = format!(

@@ -1,4 +1,8 @@
-//! The state of a run, and the nodes that are out of service for maintenance.
+//! Derives the state of a maintenance run, and which nodes are out of service.
+//!
+//! A *run* is one rolling reboot or upgrade of the swarm's hosts. Its client renews it periodically, and asks the
+//! leader for a *grant* before it takes a node down. An *earlier client*, from before format version 17, only sets node
+//! labels.
 
 use std::collections::BTreeSet;
 
@@ -67,8 +71,10 @@ pub(crate) fn members_during_maintenance(tables: &Tables, members: &MembersView,
     as_unreachable(tables, members, nodes_in_maintenance(tables, now))
 }
 
-/// Like [`members_during_maintenance`], but only for the grant of a running client. An earlier client decides by the
-/// analysis of failures, and must be able to resume its own work on a node that has only the label.
+/// Like [`members_during_maintenance`], but marks only the node that is granted to a running client.
+///
+/// The failure analysis uses this view. An earlier client consults that analysis, and could not resume its own work if
+/// the node that it has labelled counted as unreachable.
 pub(crate) fn members_during_run(tables: &Tables, members: &MembersView, now: Timestamp) -> MembersView {
     let running = tables
         .current_run()

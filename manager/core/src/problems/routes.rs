@@ -1,4 +1,4 @@
-//! The rules for a route and for the certificate of a host.
+//! Detects the problems of HTTP routes: failing requests, and certificates that are missing or not being renewed.
 
 use shoal_proto::model::{NodeState, ProblemSubject, Route, Rule, SubjectKind};
 

@@ -1,4 +1,7 @@
-//! Lists problems for one reader, with each effect folded into its cause if the reader may see that.
+//! Lists the problems that one user may see.
+//!
+//! A problem that another one causes is an *effect*. If the user may see the cause, the effect is *folded* into it: it
+//! appears only among the cause's affected subjects.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The rules for the memory and the CPU of a service or a standalone container.
+//! Detects the memory and CPU problems of a service or a standalone container.
 
 use shoal_proto::model::{HealthReport, NodeId, Rule, SubjectKind, Timestamp, Workload};
 use shoal_syntax::human::byte_size;
@@ -28,11 +28,17 @@ pub(super) struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Returns the command that sets a limit. Services and containers have different flags for it.
-    fn command(&self, resource: &str, container_flag: &str, value: &str) -> String {
+    fn memory_limit_command(&self) -> String {
         match self.workload {
-            Workload::Service(_) => format!("`shoal service update --limit-{resource} {value} {}`", self.name),
-            Workload::Container(_) => format!("`docker update --{container_flag} {value} {}`", self.name),
+            Workload::Service(_) => format!("`shoal service update --limit-memory SIZE {}`", self.name),
+            Workload::Container(_) => format!("`docker update --memory SIZE {}`", self.name),
+        }
+    }
+
+    fn cpu_limit_command(&self) -> String {
+        match self.workload {
+            Workload::Service(_) => format!("`shoal service update --limit-cpu CPUS {}`", self.name),
+            Workload::Container(_) => format!("`docker update --cpus CPUS {}`", self.name),
         }
     }
 
@@ -50,7 +56,7 @@ impl Target<'_> {
 
     /// Adds the finding that the workload ran out of memory.
     pub(super) fn add_kills<'c>(&self, check: &'c mut Check<'_>, kill: OomKill) -> &'c mut Finding {
-        let command = self.command("memory", "memory", "SIZE");
+        let command = self.memory_limit_command();
         let (reason, fix) = match kill.limit {
             0 => (
                 "its host ran out of memory".to_owned(),
@@ -86,7 +92,7 @@ impl Target<'_> {
             let title = format!("{} is near its memory limit", self.label);
             let fix = format!(
                 "Look for a leak, or raise the limit with {}.",
-                self.command("memory", "memory", "SIZE")
+                self.memory_limit_command()
             );
             let cause = format!("A container uses {percent}% of it.");
             let finding = check.add(Rule::MemoryNearLimit, &title, &cause, &fix);
@@ -94,7 +100,7 @@ impl Target<'_> {
         }
         if let Some(percent) = highest_percent(|report| &report.throttled) {
             let cause = format!("A container reaches its CPU limit in {percent}% of the scheduler's periods.");
-            let fix = format!("Raise the limit with {}.", self.command("cpu", "cpus", "CPUS"));
+            let fix = format!("Raise the limit with {}.", self.cpu_limit_command());
             check.add(
                 Rule::CpuThrottled,
                 &format!("{} is throttled", self.label),
