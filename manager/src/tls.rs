@@ -257,12 +257,15 @@ fn uri(address: &str) -> Result<Uri, AddressError> {
 /// Splits host:port. An IPv6 host loses its brackets.
 fn parse(address: &str) -> Result<(String, u16), AddressError> {
     let uri = uri(address)?;
-    let host = uri
-        .host()
-        .unwrap_or_default()
-        .trim_start_matches('[')
-        .trim_end_matches(']');
-    Ok((host.to_owned(), uri.port_u16().unwrap_or_default()))
+    Ok((
+        host_without_brackets(&uri).to_owned(),
+        uri.port_u16().unwrap_or_default(),
+    ))
+}
+
+fn host_without_brackets(uri: &Uri) -> &str {
+    let host = uri.host().unwrap_or_default();
+    host.trim_start_matches('[').trim_end_matches(']')
 }
 
 impl fmt::Debug for ManagerConnector {
@@ -272,14 +275,9 @@ impl fmt::Debug for ManagerConnector {
 }
 
 async fn connect(tls: TlsConnector, uri: Uri) -> io::Result<TokioIo<TlsStream<TcpStream>>> {
-    let host = uri
-        .host()
-        .unwrap_or_default()
-        .trim_start_matches('[')
-        .trim_end_matches(']');
-    Ok(TokioIo::new(
-        open(&tls, host, uri.port_u16().unwrap_or_default()).await?,
-    ))
+    let port = uri.port_u16().unwrap_or_default();
+    let stream = open(&tls, host_without_brackets(&uri), port).await?;
+    Ok(TokioIo::new(stream))
 }
 
 async fn open(tls: &TlsConnector, host: &str, port: u16) -> io::Result<TlsStream<TcpStream>> {

@@ -1,4 +1,5 @@
-//! The messages that other tasks send to the driver, and the channels that carry them.
+//! The messages that other tasks send to the driver, and the channels that carry them. The *driver* is the thread that
+//! runs the control plane's state machine and performs its outputs.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,8 +19,9 @@ const HAS_HARD_STATE: u8 = 2;
 
 impl Record {
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let flag = |present: bool, bit: u8| if present { bit } else { 0 };
-        out.put_u8(flag(self.reset.is_some(), HAS_RESET) | flag(self.hard_state.is_some(), HAS_HARD_STATE));
+        let reset_flag = if self.reset.is_some() { HAS_RESET } else { 0 };
+        let hard_state_flag = if self.hard_state.is_some() { HAS_HARD_STATE } else { 0 };
+        out.put_u8(reset_flag | hard_state_flag);
         if let Some(index) = self.reset {
             out.put_u64_le(index);
         }
@@ -39,10 +40,11 @@ impl Record {
     /// Decodes a record, or returns `None` if it is malformed. Records are authenticated, so that can only result from
     /// a bug.
     pub(super) fn read(mut bytes: Bytes) -> Option<Self> {
-        let flags = bytes
-            .try_get_u8()
-            .ok()
-            .filter(|flags| flags & !(HAS_RESET | HAS_HARD_STATE) == 0)?;
+        let flags = bytes.try_get_u8().ok()?;
+        let unknown_flags = flags & !(HAS_RESET | HAS_HARD_STATE);
+        if unknown_flags != 0 {
+            return None;
+        }
         let mut record = Self::default();
         if flags & HAS_RESET != 0 {
             record.reset = Some(bytes.try_get_u64_le().ok()?);

@@ -12,10 +12,10 @@ use crate::store::Tables;
 
 /// Checks the addresses that an update adds.
 pub(super) fn check_new_addresses(tables: &Tables, stored: &Labels, labels: &Labels) -> Result<(), ControlError> {
-    let listed = |labels| FloatingSettings::from_labels(labels).unwrap_or_default().addresses;
-    let known = listed(stored);
+    let existing = FloatingSettings::from_labels(stored).unwrap_or_default().addresses;
+    let requested = FloatingSettings::from_labels(labels).unwrap_or_default().addresses;
     let mut problems = Problems::default();
-    for address in listed(labels).into_iter().filter(|address| !known.contains(address)) {
+    for address in requested.into_iter().filter(|address| !existing.contains(address)) {
         if let Some(usage) = usage(tables, address) {
             problems.add(format!(
                 "floating address {address} is {usage}: choose an unused address"

@@ -100,17 +100,18 @@ fn check_target_conflicts(container: &ContainerSpec, problems: &mut Problems) {
                 "secret and config".to_owned()
             };
             problems.add(format!(
-"{kinds} references '{}' and '{name}' have a conflicting target: '{path}'; give each a target of its own",
-other.name
-));
+                "{kinds} references '{}' and '{name}' have a conflicting target: '{path}'; give each a target of \
+                 its own",
+                other.name
+            ));
         }
-        problems.add_if(
-            container
-                .mounts
-                .iter()
-                .any(|mount| normalize_path(&mount.target) == path),
-            || format!("{kind} reference '{name}' and a mount have a conflicting target: '{path}'; move one of them"),
-        );
+        let is_mount_target = container
+            .mounts
+            .iter()
+            .any(|mount| normalize_path(&mount.target) == path);
+        problems.add_if(is_mount_target, || {
+            format!("{kind} reference '{name}' and a mount have a conflicting target: '{path}'; move one of them")
+        });
         taken.insert(path, reference);
     }
 }

@@ -14,7 +14,7 @@ use crate::store::Tables;
 /// Why a message is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// The leader's news of stored records.
+    /// The leader announces events, and problems that have started or ended.
     News,
     /// This manager has no leader.
     Outage,
@@ -158,6 +158,7 @@ impl Message {
         let mut shown = 0;
         for item in &self.items {
             let Problem { since, cause, fix, .. } = &item.problem;
+            // An item has three parts: its head, its details and its fix. Only the first item is shortened to fit.
             let head = escape(&format!("{}\nBegan: {}", item.headline(), utc(*since)));
             let details = escape(&(line("Cause", cause) + &line("Affected", &item.affected)));
             let fix_label = if item.resolution().is_some() {
@@ -170,7 +171,8 @@ impl Message {
             if shown > 0 && details.len() >= details_room {
                 break;
             }
-            text += &shorten(head + &shorten(details, details_room) + &fix, room);
+            let details = shorten(details, details_room);
+            text += &shorten(head + &details + &fix, room);
             text += "\n\n";
             shown += 1;
         }

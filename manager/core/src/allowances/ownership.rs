@@ -1,7 +1,8 @@
 //! Decides which stack owns the name of a volume or of a removed service.
 //!
 //! Other objects name their stack in a label. For these two, the owner comes from the volume records, which last as
-//! long as the data. The prefix `STACK_` only says which unused names a stack may take.
+//! long as the data. The prefix `STACK_` only says which unused names a stack may take. To use any other name, a stack
+//! needs an *allowance*: an exception that an administrator grants.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use shoal_proto::model::{VolumeRecord, VolumeUser};
 
 use crate::store::Tables;
 
-/// Returns the stack of a volume's user, which is empty if it has none, or `None` if that was never recorded.
+/// Returns the stack of the service that uses a volume: `Some("")` if the service is in no stack, and `None` if it has
+/// been removed and its stack was never recorded.
 pub(crate) fn stack_of_user<'a>(tables: &'a Tables, user: &'a VolumeUser) -> Option<&'a str> {
     match tables.service(user.service) {
         Some(service) => Some(service.spec.stack().unwrap_or_default()),

@@ -51,11 +51,9 @@ pub(crate) fn environment(secret: &SecretOrConfigSpec, location: &str) -> Result
 
 fn parse(data: &[u8], location: &str) -> Result<BTreeMap<String, Sensitive>, String> {
     let variables = variables::parse(data, ALLOWED, "keep only RESTIC_PASSWORD and the storage's credentials")?;
-    for (_, names) in REQUIRED.iter().filter(|(prefix, _)| location.starts_with(prefix)) {
-        if !names
-            .iter()
-            .any(|name| variables.get(*name).is_some_and(|value| !value.0.is_empty()))
-        {
+    let is_set = |name: &str| variables.get(name).is_some_and(|value| !value.0.is_empty());
+    for (prefix, names) in REQUIRED {
+        if location.starts_with(prefix) && !names.iter().copied().any(is_set) {
             return Err(format!("it must set {}", names.join(" or ")));
         }
     }

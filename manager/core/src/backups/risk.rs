@@ -9,7 +9,8 @@ use crate::names::{node_name, utc};
 use crate::store::Tables;
 use crate::volumes::backed_up::{backup_records_of, has_tree, is_up};
 
-/// Returns the time of the newest copy that would survive these nodes, and a description of the writes that would not.
+/// Returns the time of the newest copy that would remain without the `lost` nodes, and a description of the writes that
+/// it lacks.
 pub(crate) fn recovery(tables: &Tables, volume: &VolumeRecord, lost: &BTreeSet<NodeId>) -> Option<(Timestamp, String)> {
     let covers = |point: &RecoveryPoint| has_tree(&point.trees, &volume.name);
     let survives = |node: NodeId| !lost.contains(&node) && is_up(tables, node);

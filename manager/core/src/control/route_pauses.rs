@@ -14,7 +14,7 @@ pub(super) fn set(
 ) -> Result<ControlReply, ControlError> {
     let tables = pending_state.tables();
     let service = tables.host_services(&host).next().map(|(service, ..)| service);
-    let is_stored = tables.paused_hosts().contains_key(&host);
+    let is_paused = tables.paused_hosts().contains_key(&host);
     match (pause, service) {
         (Some(pause), Some(service)) => {
             let paused = PausedHost {
@@ -27,7 +27,7 @@ pub(super) fn set(
             });
         }
         // A pause can outlast the routes of its host.
-        (None, _) if is_stored => pending_state.change_cluster(|cluster| {
+        (None, _) if is_paused => pending_state.change_cluster(|cluster| {
             cluster.routes.pauses.remove(&host);
         }),
         (None, Some(_)) => {}

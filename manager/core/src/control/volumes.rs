@@ -80,11 +80,14 @@ pub(super) fn report(pending_state: &mut PendingState, id: VolumeId, outcome: Vo
             }
         }
         VolumeOutcome::Failed(reason) => volume.error = truncate_middle(reason),
-        VolumeOutcome::Rejected(reason) if volume.may_exist || !volume.removed => {
-            volume.error = truncate_middle(reason)
+        VolumeOutcome::Rejected(reason) => {
+            if volume.removed && !volume.may_exist {
+                // The plugin never created the volume, so it has nothing to delete.
+                return pending_state.remove(ObjectKey::Volume(id));
+            }
+            volume.error = truncate_middle(reason);
         }
-        // A rejection gets here only for a removed volume that the plugin never created.
-        VolumeOutcome::Deleted | VolumeOutcome::Rejected(_) => return pending_state.remove(ObjectKey::Volume(id)),
+        VolumeOutcome::Deleted => return pending_state.remove(ObjectKey::Volume(id)),
     }
     pending_state.put(volume);
 }

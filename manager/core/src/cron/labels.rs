@@ -35,13 +35,12 @@ impl Schedule {
         if let Err(problem) = schedule.read_zone(labels, SCHEDULE_TIMEZONE) {
             problems.push(problem);
         }
-        let concurrency = value_or_report(label::trimmed(labels, SCHEDULE_CONCURRENCY, concurrency), &mut problems);
-        schedule.concurrency = concurrency.unwrap_or_default();
-        schedule.start_deadline =
-            value_or_report(label::trimmed(labels, SCHEDULE_MISSED, deadline), &mut problems).flatten();
-        let count = |text: &str| text.parse().ok().filter(|count| (1..=RUNS_KEPT_MAX).contains(count));
-        schedule.history =
-            value_or_report(label::trimmed(labels, SCHEDULE_HISTORY, count), &mut problems).unwrap_or(RUNS_KEPT);
+        let concurrency = label::trimmed(labels, SCHEDULE_CONCURRENCY, parse_concurrency);
+        schedule.concurrency = value_or_report(concurrency, &mut problems).unwrap_or_default();
+        let deadline = label::trimmed(labels, SCHEDULE_MISSED, parse_deadline);
+        schedule.start_deadline = value_or_report(deadline, &mut problems).flatten();
+        let history = label::trimmed(labels, SCHEDULE_HISTORY, parse_history);
+        schedule.history = value_or_report(history, &mut problems).unwrap_or(RUNS_KEPT);
         if problems.is_empty() {
             Ok(Some(schedule))
         } else {
@@ -105,7 +104,11 @@ fn value_or_report<T>(value: Result<Option<T>, LabelError>, problems: &mut Vec<L
     }
 }
 
-fn concurrency(text: &str) -> Option<Concurrency> {
+fn parse_history(text: &str) -> Option<usize> {
+    text.parse().ok().filter(|count| (1..=RUNS_KEPT_MAX).contains(count))
+}
+
+fn parse_concurrency(text: &str) -> Option<Concurrency> {
     match text {
         "forbid" => Some(Concurrency::Forbid),
         "allow" => Some(Concurrency::Allow),
@@ -116,7 +119,7 @@ fn concurrency(text: &str) -> Option<Concurrency> {
 
 /// Parses [`Schedule::start_deadline`]. Returns `None` for an invalid text, and `Some(None)` for `run`, which lets a
 /// missed run start however late it is.
-fn deadline(text: &str) -> Option<Option<Duration>> {
+fn parse_deadline(text: &str) -> Option<Option<Duration>> {
     match text {
         "run" => Some(None),
         "skip" => Some(Some(RUN_IN_TIME)),

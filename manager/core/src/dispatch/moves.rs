@@ -1,4 +1,4 @@
-//! Builds the moves in a worker's assignments.
+//! Builds the moves in a worker's assignments. A *move* transfers volumes from a source node to a target node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,10 +28,10 @@ fn move_assignment(tables: &Tables, object: &Move, node: NodeId) -> MoveAssignme
     // While the target receives the data, it also gets the assignments of the tasks that will move to it, so that it
     // can fetch their images: the newest task of the moved slot, and one task of each other member of its group.
     let is_receiving = node == target && phase == MovePhase::Copying;
-    let slot = if is_receiving { object.subject.slot() } else { None };
-    let task = slot.and_then(|(service, slot)| tables.slot_tasks((service, Slot::Number(slot))).pop());
+    let mut task = None;
     let mut other_tasks = Vec::new();
-    if let Some((moved_service, _)) = slot {
+    if is_receiving && let Some((moved_service, slot)) = object.subject.slot() {
+        task = tables.slot_tasks((moved_service, Slot::Number(slot))).pop();
         let members = object
             .subject
             .members()

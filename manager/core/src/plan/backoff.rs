@@ -27,9 +27,9 @@ pub(crate) fn failures(tables: &Tables, service: &Service, slot: Slot, run: Opti
             .status
             .ran_from
             .unwrap_or(previous.meta.created_at + delay(previous));
-        let ran_long =
+        let ran_long_enough =
             previous.status.exit.is_some() && previous.status.timestamp.since(started) >= COMPOSE_BACKOFF_RESET_AFTER;
-        return if ran_long {
+        return if ran_long_enough {
             0
         } else {
             previous.failures.saturating_add(1)

@@ -30,29 +30,33 @@ pub fn certificate_status(
 ) -> Option<CertificateStatus> {
     let source = certificate_source(tables, host)?;
     let uses_acme = matches!(source, CertificateSource::Acme(_));
-    let name = if uses_acme {
+    let certified = if uses_acme {
         certified_name(tables, host)
     } else {
         host.to_owned()
     };
-    let stored = tables.certificate_of(&CertificateSubject::Host(name.clone()));
+    let stored = tables.certificate_of(&CertificateSubject::Host(certified.clone()));
     let mut not_after = served_certificate(tables, host).map(|issued| issued.not_after);
     let mut next_attempt = stored.map(|stored| stored.renew_at.max(stored.retry_at).max(now));
     let mut problem = stored.map(|stored| stored.error.clone()).unwrap_or_default();
-    if name != host && !problem.is_empty() {
-        problem = format!("it uses the certificate of {name}: {problem}");
+    if certified != host && !problem.is_empty() {
+        problem = format!("it uses the certificate of {certified}: {problem}");
     }
-    let source = match source {
+    let source_name = match &source {
         CertificateSource::SwarmCa => "swarm",
+        CertificateSource::Acme(_) => "acme",
+        CertificateSource::Secret(_) => "secret",
+    };
+    // What is known about the source overrides the state of the stored certificate.
+    match source {
+        CertificateSource::SwarmCa => {}
         CertificateSource::Acme(None) => {
             problem = "ACME is off: turn it on with `shoal swarm update --acme-email ADDRESS`".to_owned();
             next_attempt = None;
-            "acme"
         }
         CertificateSource::Acme(Some(_)) if host.starts_with('*') && !has_provider(tables, host) => {
             problem = no_provider(host);
             next_attempt = None;
-            "acme"
         }
         CertificateSource::Acme(Some(acme)) => {
             if let Some(account) = tables
@@ -62,7 +66,6 @@ pub fn certificate_status(
                 problem = format!("failed to create an account at {}: {}", account.issuer, account.error);
                 next_attempt = Some(account.retry_at);
             }
-            "acme"
         }
         CertificateSource::Secret(secret) => {
             let secret = secret?;
@@ -77,9 +80,8 @@ pub fn certificate_status(
             };
             not_after = expiry.ok();
             next_attempt = None;
-            "secret"
         }
-    };
+    }
     let state = match not_after {
         None if problem.is_empty() => "pending",
         None => "failed",
@@ -88,7 +90,7 @@ pub fn certificate_status(
         Some(_) => "valid",
     };
     Some(CertificateStatus {
-        source,
+        source: source_name,
         state,
         not_after,
         next_attempt,
