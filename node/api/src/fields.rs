@@ -76,12 +76,12 @@ fn check(path: &str, handling: Handling, value: &Value, messages: &mut Vec<Strin
             }
             return;
         }
-        (Handling::AppliedOnly(values) | Handling::RefusedExcept(values), _)
-            if !values.iter().any(|listed| value == listed) =>
-        {
+        (Handling::AppliedOnly(values) | Handling::RefusedExcept(values), _) => {
+            if values.iter().any(|accepted| value == accepted) {
+                return;
+            }
             format!("Shoal supports only {}", values.join(", "))
         }
-        _ => return,
     };
     let text = match value.as_str() {
         Some(unquoted) => printable(unquoted),

@@ -64,13 +64,21 @@ fn describe(tables: &Tables, request: &ControlRequest) -> Option<(String, Vec<St
             }
             &stored.name
         }
-        ControlRequest::RemoveNode { reference, .. } => &tables.node(reference.parse().ok()?)?.description.hostname,
-        ControlRequest::RemoveService { reference } | ControlRequest::RunTask { reference, .. } => {
-            &tables.service(reference.parse().ok()?)?.spec.name
+        ControlRequest::RemoveNode { reference, .. } => {
+            let id = reference.parse().ok()?;
+            &tables.node(id)?.description.hostname
         }
-        ControlRequest::RemoveNetwork { reference } => &tables.network(reference.parse().ok()?)?.spec.name,
+        ControlRequest::RemoveService { reference } | ControlRequest::RunTask { reference, .. } => {
+            let id = reference.parse().ok()?;
+            &tables.service(id)?.spec.name
+        }
+        ControlRequest::RemoveNetwork { reference } => {
+            let id = reference.parse().ok()?;
+            &tables.network(id)?.spec.name
+        }
         ControlRequest::RemoveSecretOrConfig { reference, .. } => {
-            &tables.secret_or_config(reference.parse().ok()?)?.spec.name
+            let id = reference.parse().ok()?;
+            &tables.secret_or_config(id)?.spec.name
         }
         _ => return None,
     };

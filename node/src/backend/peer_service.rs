@@ -33,22 +33,20 @@ pub(super) type Refusal = Option<String>;
 pub(crate) async fn serve_nodes(daemon: Arc<Daemon>, stop: CancellationToken) {
     // The handlers outlive the daemon, so they must not hold the backend. They only queue the streams for this
     // function.
-    let (queue, of_managers) = mpsc::channel(FORWARDED_STREAMS_MAX);
+    let (queue, manager_streams) = mpsc::channel(FORWARDED_STREAMS_MAX);
     let callers = Callers::Managers;
     daemon.nodes.peers.serve(SERVICE, Arc::new(Enqueue { queue, callers }));
-    let (queue, of_workers) = mpsc::channel(FORWARDED_STREAMS_MAX);
+    let (queue, worker_streams) = mpsc::channel(FORWARDED_STREAMS_MAX);
     let callers = Callers::NodesWithSocket(daemon.nodes.swarm.watch());
     daemon
         .nodes
         .peers
         .serve(DISCOVERY, Arc::new(Enqueue { queue, callers }));
+    let server_for_managers = || PeerServer::new(daemon.api(), stop.clone());
+    let server_for_workers = || PeerServer::for_workers(daemon.api(), stop.clone());
     tokio::join!(
-        serve_all(|| PeerServer::new(daemon.api(), stop.clone()), of_managers, &stop),
-        serve_all(
-            || PeerServer::for_workers(daemon.api(), stop.clone()),
-            of_workers,
-            &stop
-        )
+        serve_all(server_for_managers, manager_streams, &stop),
+        serve_all(server_for_workers, worker_streams, &stop)
     );
 }
 
@@ -101,6 +99,7 @@ enum Callers {
     NodesWithSocket(watch::Receiver<Arc<SwarmView>>),
 }
 
+/// Checks that `node` has a task with the read-only socket. In the errors, "it" is the serving node.
 async fn require_socket(view: &watch::Receiver<Arc<SwarmView>>, node: NodeId) -> Result<(), &'static str> {
     let manager = view.borrow().manager.clone().ok_or("it is not a manager")?;
     let tables = manager.tables().await.ok_or("it is stopping")?;

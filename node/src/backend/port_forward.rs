@@ -38,12 +38,13 @@ pub(super) async fn connect(engine: &Engine, container: &str, port: u16) -> Resu
 /// Connects to the first address that accepts, in the network namespace of process `pid`. If none does, returns the
 /// first address's error.
 async fn connect_in_namespace(pid: i32, addresses: Vec<IpAddr>, port: u16) -> io::Result<TcpStream> {
-    let (sender, sockets) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     // A thread that enters the namespace stays there, so a new one is used. The sockets keep that namespace when other
     // threads use them.
     std::thread::Builder::new().spawn(move || drop(sender.send(create_sockets(pid, &addresses))))?;
+    let sockets = receiver.await.map_err(io::Error::other)??;
     let mut first_error = None;
-    for (address, socket) in sockets.await.map_err(io::Error::other)?? {
+    for (address, socket) in sockets {
         match socket.connect(SocketAddr::new(address, port)).await {
             Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
             Err(error) => first_error = first_error.or(Some(error)),
@@ -55,15 +56,15 @@ async fn connect_in_namespace(pid: i32, addresses: Vec<IpAddr>, port: u16) -> io
 /// Enters the namespace of process `pid`, and creates a socket for each address whose family the kernel supports.
 fn create_sockets(pid: i32, addresses: &[IpAddr]) -> io::Result<Vec<(IpAddr, TcpSocket)>> {
     setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
-    let socket = |address: &IpAddr| {
-        if address.is_ipv4() {
-            TcpSocket::new_v4()
-        } else {
-            TcpSocket::new_v6()
+    let mut sockets = Vec::new();
+    for address in addresses {
+        let created = match address {
+            IpAddr::V4(_) => TcpSocket::new_v4(),
+            IpAddr::V6(_) => TcpSocket::new_v6(),
+        };
+        if let Ok(socket) = created {
+            sockets.push((*address, socket));
         }
-    };
-    Ok(addresses
-        .iter()
-        .filter_map(|address| Some((*address, socket(address).ok()?)))
-        .collect())
+    }
+    Ok(sockets)
 }

@@ -84,10 +84,11 @@ impl Visitor<'_> {
             parallelism, monitor, ..
         } = UpdateConfig::default();
         let monitor = nanoseconds(monitor);
-        for (name, config) in [
+        let configs = [
             ("UpdateConfig", &mut spec.update_config),
             ("RollbackConfig", &mut spec.rollback_config),
-        ] {
+        ];
+        for (name, config) in configs {
             let default = types::UpdateConfig {
                 parallelism,
                 monitor,

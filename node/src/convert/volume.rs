@@ -122,24 +122,24 @@ pub fn cluster_volume(volume: Volume) -> types::Volume {
 /// Returns the volume that each of a task's cluster mounts uses.
 #[must_use]
 pub fn task_volumes(task: &Task, volumes: &[Volume]) -> Vec<types::VolumeAttachment> {
-    let mounts = task.spec.container.mounts.iter().enumerate();
-    let attachments = mounts.filter_map(|(index, mount)| {
+    let mut attachments = Vec::new();
+    for (index, mount) in task.spec.container.mounts.iter().enumerate() {
         let MountKind::Cluster { source } = &mount.kind else {
-            return None;
+            continue;
         };
-        let volume = volumes.iter().find(|volume| {
-            volume
-                .users
-                .get(&task.id)
-                .is_some_and(|user| user.mounts.contains(&index))
-        })?;
-        Some(types::VolumeAttachment {
-            id: volume.id.to_string(),
-            source: source.clone(),
-            target: mount.target.clone(),
-        })
-    });
-    attachments.collect()
+        let backs_mount = |volume: &&Volume| {
+            let user = volume.users.get(&task.id);
+            user.is_some_and(|user| user.mounts.contains(&index))
+        };
+        if let Some(volume) = volumes.iter().find(backs_mount) {
+            attachments.push(types::VolumeAttachment {
+                id: volume.id.to_string(),
+                source: source.clone(),
+                target: mount.target.clone(),
+            });
+        }
+    }
+    attachments
 }
 
 pub(super) fn api_csi_info((plugin_name, node): (String, CsiNode)) -> types::NodeCsiInfo {

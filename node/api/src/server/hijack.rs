@@ -80,6 +80,7 @@ impl Hijack {
         let framed = Extension(Framed(session.framed));
         let header_wait = self.header_wait;
         let Some(upgrade) = self.upgrade else {
+            // Without an upgrade, the session gets no input, and writes to a pipe that feeds the response's body.
             let (to_client, output) = tokio::io::duplex(EXEC_CHUNK_BYTES);
             app.spawn(session.run(app.clone(), Box::pin(tokio::io::empty()), Box::pin(to_client), None));
             let body = async move {
@@ -114,7 +115,9 @@ impl Hijack {
     /// writing halves, either fails or disconnects, or the daemon stops.
     pub(super) fn tunnel(self, app: &App, server: Box<dyn UpgradedConnection>) -> Response {
         let copy = async move {
-            let (from_client, to_client) = split(TokioIo::new(self.upgrade?.await.ok()?));
+            let upgrade = self.upgrade?;
+            let client = upgrade.await.ok()?;
+            let (from_client, to_client) = split(TokioIo::new(client));
             let (from_server, to_server) = split(server);
             let is_half_closed = AtomicBool::new(false);
             let copied = tokio::try_join!(

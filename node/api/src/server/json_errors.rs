@@ -32,11 +32,13 @@ pub(super) fn describe(error: &DecodeError, document: &[u8]) -> String {
 /// Translates a syntax error of `serde_json` to Go's wording, such as `invalid character 'x' after object key`. Returns
 /// `None` if there is no known equivalent.
 fn invalid_character(error: &serde_json::Error, document: &[u8]) -> Option<String> {
-    let line = document
-        .split(|byte| *byte == b'\n')
-        .nth(error.line().checked_sub(1)?)?;
-    let character = *line.get(error.column().checked_sub(1)?)?;
-    let context = match (error.to_string().split(" at line ").next()?, character) {
+    let line_index = error.line().checked_sub(1)?;
+    let column_index = error.column().checked_sub(1)?;
+    let line = document.split(|byte| *byte == b'\n').nth(line_index)?;
+    let character = *line.get(column_index)?;
+    let message = error.to_string();
+    let problem = message.split(" at line ").next()?;
+    let context = match (problem, character) {
         ("key must be a string", _) | ("trailing comma", b'}') => " looking for beginning of object key string",
         ("expected value" | "trailing comma", _) => " looking for beginning of value",
         ("expected `:`", _) => " after object key",

@@ -132,8 +132,12 @@ pub(super) async fn wait(app: &App, call: &Call) -> HandlerResult {
     let shutdown = app.shutdown.clone();
     // For `docker run`, the response also waits until the container's output has reached the attached client. Other
     // clients may read the output only after their wait, and `docker wait` must not depend on any reader.
-    let is_run = condition != WaitCondition::NotRunning && is_cli(call.request.headers());
-    let delivery = if is_run { Some(app.deliveries.outcome(id)) } else { None };
+    let is_docker_run = condition != WaitCondition::NotRunning && is_cli(call.request.headers());
+    let delivery = if is_docker_run {
+        Some(app.deliveries.outcome(id))
+    } else {
+        None
+    };
     let app = app.clone();
     let id = id.to_owned();
     let document = async move {
@@ -182,14 +186,8 @@ fn is_cli(headers: &HeaderMap) -> bool {
 
 /// Returns why the container failed to start, if it did and still exists.
 async fn start_error(app: &App, id: &str) -> Option<ContainerWaitError> {
-    let message = app
-        .backend
-        .containers
-        .inspect_container(id, false)
-        .await
-        .ok()?
-        .state
-        .error;
+    let container = app.backend.containers.inspect_container(id, false).await.ok()?;
+    let message = container.state.error;
     (!message.is_empty()).then_some(ContainerWaitError { message })
 }
 

@@ -104,8 +104,12 @@ pub(super) async fn progress(
     shutdown: &CancellationToken,
 ) -> HandlerResult {
     let first = messages.next().await.transpose()?;
-    let chunks = until_shutdown(stream::iter(first.map(Ok)).chain(messages).boxed(), shutdown)
-        .map(|message| progress_line(&message.unwrap_or_else(|error| ProgressMessage::failure(error.message))));
+    let all_messages = stream::iter(first.map(Ok)).chain(messages).boxed();
+    let chunks = until_shutdown(all_messages, shutdown).map(|result| {
+        // The status has been sent by now, so an error becomes the last message.
+        let message = result.unwrap_or_else(|error| ProgressMessage::failure(error.message));
+        progress_line(&message)
+    });
     Ok(([(header::CONTENT_TYPE, APPLICATION_JSON)], body(chunks.boxed())).into_response())
 }
 

@@ -1,5 +1,4 @@
-//! Removes from a node's own objects and events what the caller may not see. The leader does that for the swarm's
-//! objects.
+//! Filters a node's own objects and events by the caller's rights. The leader filters the swarm's objects.
 
 use shoal_syntax::access::{HIDDEN, Right, hide_values};
 
@@ -62,12 +61,11 @@ pub(super) fn container(container: &mut ContainerInspect) {
 
 /// Hides the network's containers unless the caller may see all. Returns whether the network is visible at all.
 pub(super) fn network(caller: &Caller, network: &mut NetworkResource) -> bool {
-    if !caller.rights.has(Right::View, None) {
+    let views_whole_swarm = caller.rights.has(Right::View, None);
+    if !views_whole_swarm {
         network.containers.clear();
     }
-    network.scope == "swarm"
-        || ["host", "none", "bridge"].contains(&network.name.as_str())
-        || caller.rights.has(Right::View, None)
+    network.scope == "swarm" || ["host", "none", "bridge"].contains(&network.name.as_str()) || views_whole_swarm
 }
 
 /// For callers other than administrators, drops the warnings and the local volumes that they may not view, and hides

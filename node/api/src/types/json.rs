@@ -85,12 +85,16 @@ impl Document {
     /// Records `error` and removes the field that caused it, so that decoding can be tried again. Fails with the
     /// document's first error if the field cannot be removed, or too many have been skipped.
     fn skip(&mut self, error: ValueError) -> Result<(), DecodeError> {
-        let is_removed = self.skipped.len() < self.skipped_max && remove_field(&mut self.value, &error.path).is_some();
+        let removed = if self.skipped.len() < self.skipped_max {
+            remove_field(&mut self.value, &error.path)
+        } else {
+            None
+        };
         self.skipped.push(DecodeError::Field {
             path: display_path(&error.path),
             source: error.source,
         });
-        if is_removed {
+        if removed.is_some() {
             Ok(())
         } else {
             Err(self.skipped.swap_remove(0))
