@@ -18,31 +18,38 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// Returns the destinations at which a node's host may accept the `caller`, the likeliest first. The node's label
-    /// `shoal.ssh` may have another person's login or SSH alias, so the node's address is tried too.
+    /// Returns the destinations to try for a node's host, the likeliest first. `caller` is the SSH login with which the
+    /// user has reached the swarm, if any.
+    ///
+    /// The node's label `shoal.ssh` may have another person's user name or SSH alias. So besides the label as it is,
+    /// the result has the label's host and the node's IP address, both with the caller's user name.
     #[must_use]
     pub fn candidates(node: &Node, caller: Option<&SshHost>) -> Vec<Self> {
-        let labelled: Option<Self> = node.spec.labels.get(SSH).and_then(|label| label.parse().ok());
-        let mut by_address: Option<Self> = node.status.addr.parse().ok();
-        if let Some(by_address) = &mut by_address {
-            let known = labelled.as_ref().map(|labelled| &labelled.host);
-            by_address.host.port = known.or(caller).and_then(|host| host.port);
+        let caller_user = caller.and_then(|host| host.user.as_ref());
+        let from_label: Option<Self> = node.spec.labels.get(SSH).and_then(|label| label.parse().ok());
+        let mut from_address: Option<Self> = node.status.addr.parse().ok();
+        if let Some(destination) = &mut from_address {
+            destination.host.port = match &from_label {
+                Some(label) => label.host.port,
+                None => caller.and_then(|host| host.port),
+            };
         }
-        let mut as_caller: Vec<Self> = labelled.iter().cloned().chain(by_address).collect();
-        for destination in &mut as_caller {
-            destination.host.user = caller.and_then(|host| host.user.clone());
+        let mut candidates: Vec<Self> = from_label.iter().cloned().chain(from_address).collect();
+        for destination in &mut candidates {
+            destination.host.user = caller_user.cloned();
         }
-        // Without a user of the caller's, the label is the better guess.
-        let position = if caller.is_some_and(|host| host.user.is_some()) {
-            as_caller.len()
-        } else {
-            0
-        };
-        if let Some(labelled) = labelled.filter(|labelled| !as_caller.contains(labelled)) {
-            as_caller.insert(position, labelled);
+        if let Some(label) = from_label
+            && !candidates.contains(&label)
+        {
+            if caller_user.is_some() {
+                candidates.push(label);
+            } else {
+                // The caller has named no user, so the label's user is the best guess.
+                candidates.insert(0, label);
+            }
         }
-        as_caller.dedup();
-        as_caller
+        candidates.dedup();
+        candidates
     }
 
     /// Returns the address of the host's daemon. It names the socket, so that `docker` does not reach a dockerd there.

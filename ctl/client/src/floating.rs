@@ -1,4 +1,7 @@
 //! Reads the floating addresses, and checks those that a command has just added.
+//!
+//! A floating address is a virtual IP address that one node at a time, its *holder*, serves. The holder first probes
+//! the network for another machine that uses the address.
 
 use std::net::IpAddr;
 use std::time::Instant;
@@ -42,7 +45,8 @@ pub async fn check_added(client: &Client, added: &[IpAddr]) -> Result<(), Error>
                 ),
             });
         }
-        // With a command, nothing is probed.
+        // If the swarm moves its addresses with a user's command, the holders do not probe, so there is no need to
+        // wait.
         if status.command.is_some() || started.elapsed() >= FLOATING_PROBE_TIME {
             for entry in status.addresses.iter().filter(|entry| !entry.warning.is_empty()) {
                 note(&format!(

@@ -1,4 +1,4 @@
-//! Completes image references, pulls images, and pins those of services to their digests.
+//! Expands short image references, pulls images, and pins a service's image to its digest.
 
 use shoal_api::types::{DistributionInspect, OciPlatform, Platform, ServiceSpec};
 use shoal_console::error::Error;

@@ -25,9 +25,9 @@ pub const DOCKER: &str = "docker --host unix:///var/run/docker.sock";
 
 const DIAL_STDIO: &str = include_str!("../scripts/dial-stdio.sh");
 
-/// What a script prints first, and what the daemon's first response begins with. All output before that comes from the
-/// user's login scripts.
+/// The line that a script prints first. Any output before it comes from the user's login scripts, and is dropped.
 const SCRIPT_START: &str = "shoal-output\n";
+/// The start of the daemon's first response. On an API connection, it marks the end of the login scripts' output.
 const RESPONSE_START: &str = "HTTP/1.";
 
 /// The standard input and output of an `ssh` process. Dropping the stream kills the process.
@@ -35,6 +35,7 @@ pub struct SshStream {
     /// `None` after a shutdown.
     stdin: Option<ChildStdin>,
     stdout: ChildStdout,
+    /// Skips what the user's login scripts print to `stdout`.
     login_text: LoginText,
     /// Awaited at the end of `stdout`, so that a failure of `ssh` becomes a read error.
     exit: Option<BoxFuture<'static, io::Result<()>>>,

@@ -7,7 +7,7 @@
 //! the result against the [`schema`]. It is then decoded into the types of [`file`](mod@file) and [`container_file`],
 //! which [`service`], [`container`] and [`mounts`] convert to specs. [`convert`](mod@convert) runs these steps in
 //! order. [`paths`] makes relative paths absolute. For `shoal up`, [`meaning`] and [`one_host`] first rewrite the
-//! document.
+//! document. A stack that is read that way, by Compose's rules, is called a *project*.
 
 mod binds;
 mod build;
@@ -223,7 +223,7 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
     if context.dialect != Dialect::Project {
         return convert(document, context, &BTreeSet::new());
     }
-    let built = if context.builds {
+    let prebuilt_services = if context.builds {
         BTreeSet::new()
     } else {
         build::name_built_images(&mut document, context.stack)
@@ -231,8 +231,10 @@ pub fn read(mut document: Value, context: StackContext<'_>) -> Result<Stack, Sta
     paths::make_devices_absolute(&mut document, context.base);
     let findings = meaning::rewrite(&mut document)?;
     let mut stack = convert(document, context, &findings.without_restart)?;
-    for service in stack.services.iter_mut().filter(|service| built.contains(&service.key)) {
-        service.pull = Pull::Built;
+    for service in &mut stack.services {
+        if prebuilt_services.contains(&service.key) {
+            service.pull = Pull::Built;
+        }
     }
     Ok(Stack {
         warnings: findings.warnings,

@@ -1,6 +1,9 @@
 //! Turns `network_mode`, `pid` and `ipc` into the container label `shoal.namespaces`.
 //!
 //! Each of these keys can name another service, the *owner*, whose namespace the service joins.
+//!
+//! The parent module has already taken these keys out of the services, along with `container_name` and `depends_on`.
+//! The argument `late_keys` holds them, as `late_keys[SERVICE][KEY]`.
 
 use serde_json::{Map, Value};
 use shoal_syntax::label::NAMESPACES;
@@ -10,8 +13,8 @@ use crate::error::StackError;
 use crate::schema::STANDALONE;
 use crate::service_name;
 
-/// Returns the owner that the service `name` has under `key`, as `service:NAME` or `container:NAME`. Fails if the owner
-/// is not an active service.
+/// Returns the owner that the service `name` names under `key`, or `None` if the value is neither `service:NAME` nor
+/// `container:NAME`. Fails if the owner is not an active service.
 pub(super) fn owner(late_keys: &Map<String, Value>, name: &str, key: &str) -> Result<Option<String>, StackError> {
     let value = late_keys[name][key].as_str().unwrap_or_default();
     let missing = |fix: &str| {
