@@ -63,7 +63,8 @@ pub struct Promotion {
 }
 
 impl Promotion {
-    /// Returns `None` if the swarm has three managers, or too few ready nodes for that.
+    /// Chooses the oldest ready workers that would bring the swarm to three managers. Returns `None` if it already has
+    /// that many, or has too few ready workers.
     ///
     /// # Errors
     /// Fails if the nodes cannot be listed.
@@ -72,11 +73,14 @@ impl Promotion {
             .await?
             .into_iter()
             .partition(|node| node.spec.role == NodeRole::Manager);
-        let lacking = TOLERANT_MANAGERS.saturating_sub(managers.len());
+        let missing_managers = TOLERANT_MANAGERS.saturating_sub(managers.len());
         workers.retain(|node| node.status.state == NodeState::Ready);
         workers.sort_by_key(|node| node.created_at);
-        workers.truncate(lacking);
-        Ok((lacking > 0 && workers.len() == lacking).then_some(Self { nodes: workers }))
+        if missing_managers == 0 || workers.len() < missing_managers {
+            return Ok(None);
+        }
+        workers.truncate(missing_managers);
+        Ok(Some(Self { nodes: workers }))
     }
 
     #[must_use]
@@ -87,15 +91,15 @@ impl Promotion {
             .collect()
     }
 
-    /// Promotes the nodes, and waits until they vote.
+    /// Promotes the nodes, and waits until each is a reachable manager.
     ///
     /// # Errors
-    /// Fails at the first that does not.
+    /// Fails at the first node that does not become one.
     pub async fn apply(self, client: &Client) -> Result<(), Error> {
         for Node { id, description, .. } in &self.nodes {
             set_node(client, id, |spec| spec.role = NodeRole::Manager).await?;
-            let votes = async || Ok(is_reachable_manager(&inspect_node(client, id).await?));
-            runner::wait_until(&format!("{} is a manager", description.hostname), votes).await?;
+            let is_promoted = async || Ok(is_reachable_manager(&inspect_node(client, id).await?));
+            runner::wait_until(&format!("{} is a manager", description.hostname), is_promoted).await?;
         }
         Ok(())
     }

@@ -47,10 +47,10 @@ pub async fn discover(config: &ConfigDir, name: &str, entry: &Destination) -> Re
     )?;
     let mut managers = vec![first.destination.daemon()];
     let nodes = list_nodes(&first.client).await?;
-    for node in nodes
+    let other_managers = nodes
         .iter()
-        .filter(|node| node.manager_status.is_some() && node.id != first.swarm.node_id)
-    {
+        .filter(|node| node.manager_status.is_some() && node.id != first.swarm.node_id);
+    for node in other_managers {
         match explorer.reach_node(node, entry).await {
             Ok(manager) => managers.push(manager.destination.daemon()),
             Err(error) => note(&format!(
@@ -64,6 +64,7 @@ pub async fn discover(config: &ConfigDir, name: &str, entry: &Destination) -> Re
     Ok(context)
 }
 
+/// Connects to the daemons of a swarm's hosts over SSH.
 struct Explorer<'a> {
     ssh: Ssh,
     config: &'a ConfigDir,
@@ -103,16 +104,17 @@ impl Explorer<'_> {
         })
     }
 
+    /// Connects to a node at the first of its destinations that works. Only the `caller`'s user name is tried.
     async fn reach_node(&self, node: &Node, caller: &Destination) -> Result<Reached, Error> {
         let mut last_error = Error::NotFound {
             kind: "address of node",
             name: node.description.hostname.clone(),
         };
         let candidates = Destination::candidates(node, Some(&caller.host));
-        for candidate in candidates
-            .iter()
-            .filter(|candidate| candidate.host.user == caller.host.user)
-        {
+        for candidate in &candidates {
+            if candidate.host.user != caller.host.user {
+                continue;
+            }
             match self.reach(candidate, Some(&node.id)).await {
                 Ok(reached) => return Ok(reached),
                 Err(error) => last_error = error,
@@ -127,11 +129,11 @@ impl Explorer<'_> {
         let connect = || Client::connect(Endpoint::over_ssh(destination, self.config.clone()));
         let client = match connect().await {
             Ok(client) => client,
-            Err(error) if !is_socket_denied(&error) => return Err(error),
-            Err(_) => {
+            Err(error) if is_socket_denied(&error) => {
                 self.grant_access(destination, node_id).await?;
                 connect().await?
             }
+            Err(error) => return Err(error),
         };
         let info: SystemInfo = client.get("/info", "identify the host").fetch().await?;
         check_node(destination, &info, node_id)?;
@@ -142,6 +144,7 @@ impl Explorer<'_> {
         })
     }
 
+    /// Adds the caller to the host's group `docker`, after checking that the host is the expected node.
     async fn grant_access(&self, destination: &Destination, node_id: Option<&str>) -> Result<(), Error> {
         let connection = self.ssh.connect(destination).await?;
         let (_, info) = connection.ask_daemon().await?;
@@ -157,11 +160,12 @@ impl Explorer<'_> {
     }
 }
 
-/// Returns whether the login has worked, and the relay has named the daemon's socket in its failure.
+/// Returns whether the SSH login has worked, but the remote `system dial-stdio` could not open the daemon's socket.
 fn is_socket_denied(error: &Error) -> bool {
     matches!(error, Error::Handshake { reason, .. } if reason.contains("failed to connect to unix://"))
 }
 
+/// Fails if a `node_id` is expected, and the daemon that has sent `info` is another node.
 fn check_node(destination: &Destination, info: &SystemInfo, node_id: Option<&str>) -> Result<(), Error> {
     if node_id.is_none_or(|id| id == info.swarm.node_id) {
         return Ok(());

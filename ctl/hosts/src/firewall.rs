@@ -100,7 +100,7 @@ pub(crate) struct NetworkSettings {
     pub(crate) is_encrypted: bool,
     /// The address pool for overlay networks. It contains the ingress network, from which the offload probes come.
     pub(crate) pool: String,
-    /// Visitors may reach the default ports of routes.
+    /// Anyone may reach ports 80 and 443, on which the swarm's proxy serves HTTP routes by default.
     pub(crate) admits_visitors: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Installs a package on the hosts whose daemons do not start, before `shoal swarm upgrade` turns to the others.
 //!
-//! Such a node is already down, so its repair costs the swarm nothing and needs no grant. It must also work without a
-//! manager, because the only one may be the broken one.
+//! Such a node is already down, so its repair does not need the leader's permission for downtime. A repair must also
+//! work without a manager, because the swarm's only manager may be the broken host.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -53,8 +53,8 @@ impl Repair {
         })
     }
 
-    /// Looks for such hosts among the absent nodes, and uploads the package to them. Without a `client`, it looks among
-    /// the managers that the endpoint names. It installs nothing.
+    /// Finds the hosts to repair, and uploads the package to them without installing it. It checks the nodes that the
+    /// swarm cannot reach or, without a `client`, the managers that the endpoint names.
     ///
     /// # Errors
     /// Fails if the package does not fit one of them.
@@ -65,7 +65,7 @@ impl Repair {
         locator: &Locator,
     ) -> Result<Self, Error> {
         let ssh = Ssh::new(&endpoint.config)?;
-        // Each login comes with the release that its node has last reported, if that is known.
+        // Each login comes with the release that its node has last reported, which is empty if it is unknown.
         let mut logins: Vec<(Result<Connection, Error>, String)> = Vec::new();
         if let Some(client) = client {
             let nodes = list_nodes(client).await?;
@@ -81,10 +81,11 @@ impl Repair {
             }
         }
         let mut hosts = Vec::new();
-        // The upgrade itself reports the hosts that cannot be reached.
         for (login, release) in logins {
+            // The upgrade itself reports the hosts that cannot be reached.
             let Ok(connection) = login else { continue };
-            if connection.ask_daemon().await.is_ok() || !connection.has_shoal().await {
+            let daemon_answers = connection.ask_daemon().await.is_ok();
+            if daemon_answers || !connection.has_shoal().await {
                 continue;
             }
             let upload = Upload::send(&Packages::find(packages)?, &connection).await?;

@@ -1,6 +1,9 @@
 //! `shoal swarm upgrade`: backs the swarm up, and installs a release on one host at a time.
 //!
 //! A host is current if its installed programs are those of the package, byte for byte, and its daemon runs them.
+//!
+//! A [`Rollout`] gives each host a [`Turn`]. For its turn, the host holds a *grant*: the leader's permission to be
+//! down.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -86,10 +89,10 @@ impl Upgrade {
         self.rollout.problems.is_empty() && self.uploads.is_empty() && self.rollout.maintenance.resumed().is_none()
     }
 
-    /// Checks that the swarm can spare each daemon.
+    /// Checks that the swarm can tolerate the restart of each daemon, and returns the plan to show to the user.
     ///
     /// # Errors
-    /// Fails with all that stands in the way.
+    /// Fails with every problem that prevents the upgrade.
     pub async fn plan(&mut self) -> Result<RolloutPlan, Error> {
         let is_locked = !self.rollout.unlock_key.is_empty();
         let encryption = if is_locked {
@@ -122,13 +125,13 @@ impl Upgrade {
             .create(&directory)
             .map_err(Error::file("create", &directory))?;
         save_backup(&client, backup, rollout.unlock_key.clone()).await?;
-        let act = async |turn: &mut Turn<'_>| match uploads.remove(&turn.host().node.id) {
+        let upgrade_host = async |turn: &mut Turn<'_>| match uploads.remove(&turn.host().node.id) {
             Some(upload) => install(turn, upload).await,
             None => turn.await_node().await,
         };
         let steps = async {
             rollout.begin(0).await?;
-            rollout.run(act).await
+            rollout.run(upgrade_host).await
         };
         let outcome = steps.await;
         rollout.end(outcome).await
@@ -208,13 +211,13 @@ async fn install(turn: &mut Turn<'_>, upload: Upload) -> Result<(), Error> {
     }
     check_is_newer(&upload.package, &info.server_version, host.name())?;
     let package = upload.package.name.clone();
-    // The other half of the time is for the way back.
+    // The new daemon gets half of the timeout to start. The other half is for restoring the earlier programs.
     let upgrade = upload.upgrade(&host.connection, &info.docker_root_dir, turn.rollout.timeout / 2);
     let upgraded = match tokio::time::timeout(turn.rollout.timeout + ROLLBACK_TIME, upgrade).await {
         Ok(outcome) => outcome?,
         Err(elapsed) => return Err(host.connection.failure("install the package")(elapsed.into())),
     };
-    let (state, log) = match upgraded {
+    let (consequence, log) = match upgraded {
         Upgraded::Running => return check_installation(turn).await,
         Upgraded::Restored { log } => {
             turn.await_node().await?;
@@ -226,11 +229,11 @@ async fn install(turn: &mut Turn<'_>, upload: Upload) -> Result<(), Error> {
         ),
     };
     let message = format!(
-        "the daemon of {package} did not start on {}, {state}: {log}",
+        "the daemon of {package} did not start on {}, {consequence}: {log}",
         turn.host().name()
     );
-    // The installation has ended, so another upgrade need not wait for it. A down node counts as down without a grant,
-    // and may have taken the quorum with it.
+    // Release the grant, so that another upgrade need not wait for it. That is safe even if the node is down, because
+    // the leader still counts it as down. The release may fail or hang if the swarm has lost its quorum with this node.
     let _ignored = tokio::time::timeout(RUN_FAREWELL, turn.release()).await;
     Err(Error::Task {
         message,

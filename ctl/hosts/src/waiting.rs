@@ -27,8 +27,8 @@ impl Progress {
     }
 }
 
-/// Polls for at most `limit`, until every poll has found the goal reached for the time `hold`. `goal` completes "waiting
-/// until". A poll that fails is tried again.
+/// Polls until the goal has stayed reached for the time `hold`. Fails if a poll finds an obstacle after `limit` has
+/// passed. A failed poll counts as an obstacle. `goal` completes "waiting until ..." in messages.
 pub(crate) async fn wait_until_stable(
     goal: &str,
     limit: Duration,

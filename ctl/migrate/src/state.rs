@@ -1,5 +1,7 @@
 //! Stores the state of a migration in Shoal's swarm, and keeps two runs from acting at once.
 //!
+//! A *group* is a set of services, standalone containers and volumes that move from Docker to Shoal together.
+//!
 //! Each group has a config, with its [`Record`] as JSON in a label, because a config's labels can change and its data
 //! cannot. The [`Lock`] is a file lock on every host, which ends with the SSH session that holds it.
 

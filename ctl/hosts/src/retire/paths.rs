@@ -1,8 +1,11 @@
-//! Finds the paths of a host in which services have left data.
+//! Finds the bind-mounted paths in which services have left data on a host that is being retired.
 //!
-//! No move copies such a path, and it may belong to a service that is global or scaled to zero. So the paths of every
-//! service's current and previous definition are collected, and the host is asked which of them it has. Of a removed
-//! service, the managers remember the paths only if it had a home.
+//! Moving a task copies its volumes, but not such a path, which may also belong to a service that is global or scaled
+//! to zero. So this collects the paths from every service's current and previous spec, and asks the host which have
+//! files.
+//!
+//! The paths of a removed service are known only if it had a *home*: a node to which the managers tie a service because
+//! its data is there.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +21,7 @@ use crate::spare::writes_to_host;
 
 const FIND_DATA: &str = include_str!("../../scripts/find-data.sh");
 
-/// The paths that agents mount to watch or manage their host. They have its own files, and not a service's data.
+/// The paths that monitoring and management services mount. They hold the host's files, and not a service's data.
 const HOST_PATHS: [&str; 8] = [
     "/",
     "/etc",
@@ -29,9 +32,10 @@ const HOST_PATHS: [&str; 8] = [
     "/var/lib/docker/containers",
     "/var/lib/shoal",
 ];
+/// Like [`HOST_PATHS`], but everything below these belongs to the host too.
 const HOST_TREES: [&str; 6] = ["/dev", "/lib", "/proc", "/run", "/sys", "/var/run"];
 
-/// By path, a service that can or could write to it.
+/// Maps a host path to the name of a service that has, or once had, write access to it.
 pub(super) type WrittenPaths = BTreeMap<String, String>;
 
 /// Lists the paths that services can write to on any node, and those that the managers remember on this one.
@@ -60,7 +64,7 @@ fn written_paths(node: &Node, services: &[Service], homes: &[Home]) -> WrittenPa
 }
 
 fn belongs_to_host(path: &Path) -> bool {
-    HOST_PATHS.iter().any(|own| path == Path::new(own)) || HOST_TREES.iter().any(|tree| path.starts_with(tree))
+    HOST_PATHS.iter().any(|exact| path == Path::new(exact)) || HOST_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
 /// Keeps the paths that have files on the host.
@@ -74,20 +78,19 @@ pub(super) async fn with_data(connection: &Connection, mut paths: WrittenPaths) 
     Ok(paths)
 }
 
-/// Refuses each path that the user has not given up by name.
+/// Returns an error for each path that the user has not named with `--abandon`.
 pub(super) fn problems(host: &str, paths: &WrittenPaths, abandoned: &[String]) -> Vec<Error> {
-    let is_abandoned = |path: &String| abandoned.iter().any(|named| Path::new(named) == Path::new(path));
-    let refuse = |(path, service): (&String, &String)| {
-        Error::usage(
-            format!("{host} has files in {path}, to which service {service} writes"),
-            format!("save what you need, and add --abandon {path}"),
-        )
-    };
-    paths
-        .iter()
-        .filter(|(path, _)| !is_abandoned(path))
-        .map(refuse)
-        .collect()
+    let mut errors = Vec::new();
+    for (path, service) in paths {
+        let is_abandoned = abandoned.iter().any(|named| Path::new(named) == Path::new(path));
+        if !is_abandoned {
+            errors.push(Error::usage(
+                format!("{host} has files in {path}, to which service {service} writes"),
+                format!("save what you need, and add --abandon {path}"),
+            ));
+        }
+    }
+    errors
 }
 
 #[cfg(test)]

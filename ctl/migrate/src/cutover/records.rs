@@ -1,10 +1,10 @@
-//! Brings the stored records up to date with the groups that Docker has now. Does no I/O.
+//! Brings the migration's stored records up to date with what Docker has now. Does no I/O.
 //!
-//! A group that is still in Docker is described anew by every run. A group that has *left* Docker keeps its record,
-//! because Docker no longer has the tasks that showed where its data is.
+//! There is one record for each *group*: services and standalone containers, its *members*, that move to Shoal together
+//! with their volumes. The volumes that no member uses form a group without members.
 //!
-//! A group consists of services and standalone containers, its *members*, and their volumes. The volumes that no member
-//! uses form a group without members.
+//! Each run of the command rebuilds the record of a group that is still in Docker. A group that has left Docker keeps
+//! its record, because Docker no longer has the tasks that showed where its data is.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Stops and starts a group's services in either system. Every function can be repeated.
+//! Stops and starts the services that migrate together as a group, in Docker or in Shoal. Every function is idempotent.
 //!
 //! Shoal stops a service with a label. `specs` has the edits that do so in Docker, and `placement` keeps the slots on
 //! the hosts that have their data.
@@ -65,7 +65,7 @@ pub(super) async fn start_in_shoal(
     Ok(())
 }
 
-/// Does nothing if Docker no longer has the service.
+/// Creates a service in Shoal from its spec in Docker. Does nothing if Docker no longer has the service.
 async fn create_in_shoal(
     shoal: &Client,
     recorded: &GroupService,
