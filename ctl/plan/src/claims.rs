@@ -1,9 +1,11 @@
-//! Says which project directory each of a stack's paths belongs to.
+//! Records which project directory owns each of a stack's paths, so that two directories that deploy under the same
+//! stack name do not share their `./data` by accident.
 //!
-//! The managers store one [`Claim`] for each directory from which the stack has been released, also after `down`. Most
-//! stacks have one. [`crate::marks`] tells whether a checkout is that directory.
+//! The managers store one [`Claim`] for each directory from which the stack has been deployed, and keep it after
+//! `down`. Most stacks have one. The *checkout* is the project directory of the current command. It finds its own claim
+//! by the claim's [`Marks`], which are identifying traits of a directory, such as its place in a Git repository.
 //!
-//! Invariant: a directory gets data that it has not claimed only with `--use-checkout`.
+//! Invariant: without `--use-checkout`, a directory gets only the data that it has claimed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,7 +22,7 @@ use crate::marks::{Checkout, Likeness, Marks};
 pub struct Claim {
     /// Empty for the paths that their directory has abandoned, so that no checkout matches.
     pub(crate) marks: Marks,
-    /// As its files spell them, such as `./data`.
+    /// The claimed paths as the Compose files spell them, such as `./data`.
     pub(crate) paths: BTreeSet<PathBuf>,
     /// Those of the paths that services can write to.
     pub(crate) written: BTreeSet<PathBuf>,
@@ -36,7 +38,7 @@ impl Claim {
             .filter(move |claimed| overlap(&normalize(&base.join(claimed)), path))
     }
 
-    /// Returns the written paths whose data is in a copy, and not in a node's directory.
+    /// Returns the written paths whose data has been copied to a volume, and is not bind-mounted from a node.
     pub(crate) fn written_copies(&self) -> impl Iterator<Item = &PathBuf> {
         self.written.iter().filter(|path| !self.bound.contains_key(*path))
     }
@@ -58,6 +60,7 @@ pub(crate) struct Claims<'a> {
 }
 
 impl<'a> Claims<'a> {
+    /// Takes the claim that best matches the checkout as its own, if the match is close enough for the command.
     pub(crate) fn new(all: &'a [Claim], checkout: Checkout<'a>, meaning: Meaning) -> Self {
         let needed = match meaning {
             Meaning::Swarm => Likeness::Similar,
@@ -91,28 +94,32 @@ impl<'a> Claims<'a> {
 
     /// Returns whether this checkout has claimed the path, or a directory above it.
     pub(crate) fn is_own(self, path: &Path) -> bool {
-        let mut own_paths = self.own.iter().flat_map(|index| &self.all[*index].paths);
+        let Some(claim) = self.own() else { return false };
+        let mut own_paths = claim.paths.iter();
         own_paths.any(|claimed| path.starts_with(normalize(&self.checkout.path.join(claimed))))
     }
 
-    /// Finds another directory that spells a path of its own like this local one.
+    /// Finds the claim of another directory that uses the same relative name as this local path, such as `./data`, for
+    /// different data. Returns `None` if this checkout has claimed the path itself.
     pub(crate) fn namesake(self, path: &Path) -> Option<&'a Claim> {
-        let here = self.checkout.path;
-        let is_namesake = |claim: &&Claim| {
-            // Two directories side by side mean the same by `../data`.
-            let there = self.checkout.locate(&claim.marks, &[]).filter(|there| there != here);
-            let is_shared = |claimed: &Path| {
-                let own_meaning = normalize(&here.join(claimed));
-                there
-                    .as_ref()
-                    .is_some_and(|there| normalize(&there.join(claimed)) == own_meaning)
-            };
-            claim.overlapping(here, path).any(|claimed| !is_shared(claimed))
-        };
         if self.is_own(path) {
-            None
-        } else {
-            self.others().find(is_namesake)
+            return None;
         }
+        self.others().find(|claim| self.is_namesake(claim, path))
+    }
+
+    fn is_namesake(self, claim: &Claim, path: &Path) -> bool {
+        let here = self.checkout.path;
+        let other_directory = self.checkout.locate(&claim.marks, &[]).filter(|there| there != here);
+        for claimed in claim.overlapping(here, path) {
+            // The same name can also be the same data: `../data` is one path for two sibling directories.
+            let is_same_path = other_directory
+                .as_ref()
+                .is_some_and(|there| normalize(&there.join(claimed)) == normalize(&here.join(claimed)));
+            if !is_same_path {
+                return true;
+            }
+        }
+        false
     }
 }

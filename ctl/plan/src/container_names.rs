@@ -16,15 +16,13 @@ pub(crate) const CONTAINER_NAME_LABEL: &str = "shoal-container-name";
 
 /// Returns the `container_name` that the files give a service, if the command enforces it.
 fn wanted_name<'a>(input: Input<'a>, spec: &ServiceSpec) -> Option<&'a String> {
-    let is_template = input.intent.one_off.as_ref() == Some(&spec.name);
-    if input.intent.meaning != Meaning::Compose || is_template || !input.is_selected(&spec.name) {
+    let is_for_one_off_task = input.intent.one_off.as_ref() == Some(&spec.name);
+    if input.intent.meaning != Meaning::Compose || is_for_one_off_task || !input.is_selected(&spec.name) {
         return None;
     }
     let mut services = input.stack.services.iter();
-    services
-        .find(|written| written.spec.name == spec.name)?
-        .container_name
-        .as_ref()
+    let service = services.find(|service| service.spec.name == spec.name)?;
+    service.container_name.as_ref()
 }
 
 /// Returns the container name that the service gets from this release, unless it has that name already.
@@ -37,10 +35,11 @@ pub(crate) fn new_name<'a>(input: Input<'a>, spec: &ServiceSpec) -> Option<&'a S
 
 /// Returns whether a service has this container name.
 pub(crate) fn has_name(spec: &ServiceSpec, name: &String) -> bool {
-    if let Some(own) = spec.labels.get(CONTAINER_NAME_LABEL) {
-        return own == name;
+    if let Some(labelled_name) = spec.labels.get(CONTAINER_NAME_LABEL) {
+        return labelled_name == name;
     }
-    // A service of `shoal up` has it only as an alias. Its name in the file is one too, and does not count.
+    // A service deployed by `shoal up` lacks the label, and has its container name only as a network alias. The
+    // service's key in the Compose file is an alias too, and does not count.
     let is_alias = spec
         .task_template
         .networks

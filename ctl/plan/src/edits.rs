@@ -1,13 +1,18 @@
-//! Compares a checkout with the swarm's copy of its paths, and with the record of what was sent last.
+//! Syncs a project's local files with the volume that replaces their bind mounts, by a three-way comparison of:
 //!
-//! A file is *edited* if it differs from the record, and *changed by a service* if the copy's does. An edit is applied
-//! only to a file that no service has changed. Invariant: apart from [`Comparison::replace`], nothing here overwrites or
-//! deletes what a service has created or changed, unless this checkout has fetched it and then edited it.
+//! - the *checkout*: the project's directory on this machine;
+//! - the *copy*: the volume in the swarm, to which services may write;
+//! - the *record*: a [`SentRecord`] in that volume. For each file, it has the version that was last *sent*, and an
+//!   *own* version for each checkout that has fetched the file.
 //!
-//! The *copy* is the volume that stands in for the checkout's paths, and the *record* is a [`SentRecord`] in it. For
-//! each file, the record has the *sent* version, and an *own* version for each checkout that has fetched the file. A
-//! checkout's *base* is its own version if it has one, and otherwise the sent one. A `path` in these modules is a path
-//! in the volume, and `found` is the copy's present state of it.
+//! A checkout's *base* for a file is its own version if it has one, and otherwise the sent one. A file is *edited* if
+//! the checkout differs from the base, and *changed by a service* if the copy does. An edit is applied only to a file
+//! that no service has changed.
+//!
+//! Invariant: apart from [`Comparison::replace`], nothing here overwrites or deletes what a service has created or
+//! changed, unless this checkout has fetched it and then edited it.
+//!
+//! In these modules, `path` is a path in the volume, and `found` is its present state in the copy.
 
 mod changes;
 mod conflicts;

@@ -1,4 +1,4 @@
-//! Finds a directory's place in its Git repository. It reads Git's files, because a pipeline's image may lack the program.
+//! Finds a directory's place in its Git repository. It reads Git's files, because a CI image may lack `git`.
 
 use std::path::{Path, PathBuf};
 
@@ -39,8 +39,8 @@ pub(crate) fn position(disk: &dyn Disk, directory: &Path) -> Option<GitPosition>
     let root = working_tree(disk, directory)?;
     let git_directory = common_directory(disk, root);
     let config = disk.read_text(&git_directory.join("config")).unwrap_or_default();
-    let own_location = git_directory.to_string_lossy();
-    let (owner, repository) = owner_and_name(origin_url(&config).unwrap_or(&own_location));
+    let local_location = git_directory.to_string_lossy();
+    let (owner, repository) = owner_and_name(origin_url(&config).unwrap_or(&local_location));
     Some(GitPosition {
         repository: repository.to_owned(),
         owner,
@@ -82,16 +82,17 @@ fn owner_and_name(location: &str) -> (PathBuf, &str) {
         .trim_end_matches(".git")
         .trim_end_matches('/');
     let name = location.rsplit(['/', ':']).next().unwrap_or_default();
-    let path_on_server = match location.split_once("://") {
+    let server_and_path = match location.split_once("://") {
         Some(("file", _)) => None,
         Some((_, address)) => address.split_once('/'),
         None => location.split_once(':'),
     };
-    let owner = path_on_server
+    let owner = server_and_path
         .and_then(|(_, path)| path.strip_suffix(name))
         .unwrap_or_default();
     let parts: Vec<&str> = owner.split('/').filter(|part| !part.is_empty()).collect();
-    // Azure DevOps and Bitbucket have a fixed part in only one of a repository's two addresses.
+    // A repository's SSH and HTTPS URLs must give the same owner. So drop the segments that only one of them has: `v3`
+    // and `_git` on Azure DevOps, and `scm` on Bitbucket.
     let parts = match parts[..] {
         ["v3", organization, project] | [organization, project, "_git"] => vec![organization, project],
         ["scm", project] if location.contains("://") => vec![project],

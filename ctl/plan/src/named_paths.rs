@@ -1,4 +1,5 @@
-//! Decides whether `down --project-files` may delete a copy: only if the given files name all of its data.
+//! Decides whether `down --project-files` may delete a *copy*, a volume that replaces bind mounts of the project's
+//! files. It may only if the command's Compose files mount every path in the volume that services could write to.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +17,7 @@ pub struct NamedPaths {
     pub directory: Directory,
     /// The sources of the mounts, with their symlinks resolved.
     pub paths: Vec<PathBuf>,
-    /// The claims of the stack.
+    /// Which project directory owns each of the stack's paths.
     pub claims: Vec<Claim>,
 }
 
@@ -31,21 +32,22 @@ impl NamedPaths {
         let Some(copy) = candidates.find(|copy| copy.name == volume) else {
             return false;
         };
-        // The same services are too weak a sign for a deletion.
+        // With `stack: None`, this directory cannot match a claim just by having the same services. That would be too
+        // little evidence for deleting data.
         let checkout = Checkout {
             path: &self.directory.path,
             disk,
             stack: None,
         };
         let claims = Claims::new(&self.claims, checkout, Meaning::Compose);
-        let is_own = |local: &Path| {
+        let may_delete = |local: &Path| {
             let is_named = self.paths.iter().any(|named| local.starts_with(named));
             is_named && claims.namesake(local).is_none()
         };
         let Some(record) = record else {
-            return is_own(&copy.root);
+            return may_delete(&copy.root);
         };
         let mut written = record.paths.iter().filter(|(_, mounted)| mounted.is_written);
-        written.all(|(inner, _)| is_own(&copy.local_path(inner)))
+        written.all(|(inner, _)| may_delete(&copy.local_path(inner)))
     }
 }

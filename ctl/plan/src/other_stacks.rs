@@ -1,4 +1,5 @@
-//! Notices when a local path that a stack is about to copy already has a copy in another stack.
+//! Notices when a local path that a stack is about to copy already has a copy in another stack. A *copy* is a volume
+//! that is filled from local files, and replaces their bind mounts.
 //!
 //! That happens after a project is renamed, and when one project mounts another's data. In Compose, both would see the
 //! same directory. Here, the local one lacks what the other stack's services have written.

@@ -1,7 +1,10 @@
 //! Defines the record of which files were last sent to a *copy*, the volume that stands in for a checkout's paths. The
 //! record is a file in that volume, so it moves and is backed up with the data.
 //!
-//! Its JSON form is stored data: later releases must read it.
+//! A *checkout* is a project's directory on one machine. Several checkouts may send files to the same copy, and fetch
+//! the files that services have written there.
+//!
+//! The record's JSON form is stored data: later releases must read it.
 
 use std::collections::BTreeMap;
 
@@ -113,7 +116,8 @@ impl SentRecord {
     pub(crate) fn add_fetcher(&mut self, checkout: &str) {
         self.fetchers.retain(|known| known != checkout);
         self.fetchers.push(checkout.to_owned());
-        let kept = &self.fetchers[self.fetchers.len().saturating_sub(FETCHING_CHECKOUTS_MAX)..];
+        let first_kept = self.fetchers.len().saturating_sub(FETCHING_CHECKOUTS_MAX);
+        let kept = &self.fetchers[first_kept..];
         for file in self.files.values_mut() {
             file.own.retain(|owner, _| kept.contains(owner));
         }

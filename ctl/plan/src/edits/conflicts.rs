@@ -1,7 +1,9 @@
 //! Decides whether sending a checkout's edit could destroy data in the copy, and words the refusal if it could.
 //!
-//! The record has a file's *sent* version, and an *own* version for each checkout that has fetched it. A checkout's
-//! *base* is its own version, or else the sent one.
+//! The *checkout* is the project's local directory, and the *copy* is the volume that replaces its bind mounts.
+//!
+//! The copy's record has a file's *sent* version, and an *own* version for each checkout that has fetched it. A
+//! checkout's *base* is its own version, or else the sent one.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +17,8 @@ impl Comparison<'_> {
     /// Returns whether the checkout's change of a path must not be sent, usually because a service has changed the path
     /// too, and in another way.
     ///
-    /// `found` is the copy's state of the path. `undone` is the result of [`Self::changes_before_recovery`].
+    /// `found` is the copy's state of the path. `undone` has the paths whose local changes a restore or a
+    /// failover may have undone: see [`Self::changes_before_recovery`].
     pub(super) fn is_conflict(
         &self,
         path: &String,

@@ -1,4 +1,6 @@
 //! Finds the parts of a stack's copies that `shoal compose fetch PATH` and `shoal compose replace PATH` work on.
+//!
+//! A *copy* is a volume that replaces bind mounts of the project's files. Its *root* is the local path that it mirrors.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -13,6 +13,7 @@ use crate::spec::{container, subpath, target_path};
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Settings {
     mounts: BTreeSet<String>,
+    /// The secrets and configs, each with its target file.
     files: BTreeSet<String>,
     networks: BTreeSet<String>,
     /// Counts the networks that are yet to be created too.
@@ -116,6 +117,8 @@ pub(super) fn process_settings(spec: &ServiceSpec) -> Value {
     ])
 }
 
+/// Returns a comparable string for each mount that matters.
+///
 /// A task gets new anonymous volumes, so one matters only if it hides a part of another mount, or makes a path writable.
 fn describe_mounts(mounts: &[Mount], has_read_only_root: bool) -> BTreeSet<String> {
     let mut described = BTreeSet::new();
@@ -127,13 +130,15 @@ fn describe_mounts(mounts: &[Mount], has_read_only_root: bool) -> BTreeSet<Strin
                 "{:?} {} {subpath} {target:?} {}",
                 mount.kind, mount.source, mount.read_only
             ));
-        } else if has_read_only_root
-            || mounts
-                .iter()
-                .any(|outer| !is_anonymous(outer) && is_below(mount, outer))
-        {
+        } else if has_read_only_root || hides_part_of_another(mount, mounts) {
             described.insert(format!("anonymous {target:?}"));
         }
     }
     described
+}
+
+fn hides_part_of_another(mount: &Mount, mounts: &[Mount]) -> bool {
+    mounts
+        .iter()
+        .any(|outer| !is_anonymous(outer) && is_below(mount, outer))
 }

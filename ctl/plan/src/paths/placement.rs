@@ -1,4 +1,7 @@
 //! Tells whether the services that mount a path can run on one node. The managers make the final choice.
+//!
+//! A service's *home* is the node that has its data. A *copy* is a volume that replaces bind mounts of the project's
+//! files.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +36,8 @@ impl<'a> Placement<'a> {
         // The constraints are not evaluated here, so two different lists are assumed to need different nodes.
         let can_meet = !needs_several_nodes && self.homes().len() <= 1 && constraints.len() <= 1;
         let fit_one_node = can_meet || self.swarm.nodes.len() == 1;
-        self.swarm.is_current() && fit_one_node
+        let nodes_can_edit_copies = self.swarm.is_current();
+        nodes_can_edit_copies && fit_one_node
     }
 
     /// Returns whether these services can also run where a volume is, and with the services that use it: the deployed
