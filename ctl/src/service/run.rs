@@ -104,23 +104,24 @@ async fn wait_for_container(client: &Client, job: &str) -> Result<String, Error>
     loop {
         let tasks: Vec<Task> = client.get("/tasks", ACTION).filters(&filters).fetch().await?;
         if let Some(Task { status, .. }) = tasks.into_iter().max_by_key(|task| task.created_at) {
-            match (status.state, status.container_status) {
-                (TaskState::Ready, Some(container)) => return Ok(container.container_id),
-                // The task has ended before its start. Report that as a refused start, so that the exit code is that of
-                // a `run` whose container cannot start.
-                (state, _) if state > TaskState::Running => {
-                    return Err(Error::Api {
-                        action: START,
-                        status: 400,
-                        code: None,
-                        message: status.err,
-                    });
-                }
-                _ if !status.err.is_empty() && status.err != reported_error => {
-                    reported_error = status.err;
-                    note(&format!("The task is waiting: {reported_error}"));
-                }
-                _ => {}
+            if status.state == TaskState::Ready
+                && let Some(container) = status.container_status
+            {
+                return Ok(container.container_id);
+            }
+            // A task that has ended before its start is reported as a refused start, so that the exit code is that of
+            // a `run` whose container cannot start.
+            if status.state > TaskState::Running {
+                return Err(Error::Api {
+                    action: START,
+                    status: 400,
+                    code: None,
+                    message: status.err,
+                });
+            }
+            if !status.err.is_empty() && status.err != reported_error {
+                reported_error = status.err;
+                note(&format!("The task is waiting: {reported_error}"));
             }
         }
         sleep(POLL_INTERVAL / 4).await;

@@ -126,11 +126,9 @@ fn task_row(task: &TaskStats, node: Samples<'_>, no_trunc: bool) -> Row {
 fn cpu_percent(task: &TaskStats, Samples { now, before }: Samples<'_>) -> Option<String> {
     let before = before?;
     let earlier = before.tasks.iter().find(|earlier| earlier.task_id == task.task_id)?;
-    let used = task.cpu_usage.saturating_sub(earlier.cpu_usage);
-    Some(percent(
-        used.saturating_mul(now.cpus.into()),
-        now.cpu_total.saturating_sub(before.cpu_total),
-    ))
+    let task_time = task.cpu_usage.saturating_sub(earlier.cpu_usage);
+    let time_of_all_cpus = now.cpu_total.saturating_sub(before.cpu_total);
+    Some(percent(task_time.saturating_mul(now.cpus.into()), time_of_all_cpus))
 }
 
 const COLUMNS: [Column; 10] = [

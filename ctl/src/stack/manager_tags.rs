@@ -1,4 +1,4 @@
-//! Keeps the manager's tags on the versions of the images that a project has deployed.
+//! Keeps each tag in the manager's image store pointing at the digest that a project has deployed.
 //!
 //! Asking a registry for an image's digest does not pull the image, and nodes pull by digest. Without this module, an
 //! earlier pull would keep its tag, and a later command that asks no registry would return to that version.
@@ -10,7 +10,7 @@ use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
 
-/// Returns the manager's image. A user who may not build cannot read it.
+/// Inspects an image on the manager. Returns `None` if it is missing, or if the user's roles do not allow reading it.
 pub(super) async fn inspect(client: &Client, name: &str) -> Result<Option<ImageInspect>, Error> {
     match client
         .get(format!("/images/{name}/json"), "inspect the image")
@@ -27,8 +27,8 @@ pub(super) fn is_version(image: &ImageInspect, digest: &str) -> bool {
     digest == image.id || image.repo_digests.iter().any(|known| known.ends_with(digest))
 }
 
-/// Moves the tag `name` to a registry's version, if the manager has it on another one. An image that is in no registry
-/// keeps its tag.
+/// Moves the tag `name` to `digest`, if the manager has that tag on another pulled version. An image that is in no
+/// registry keeps its tag.
 pub(super) async fn update(client: &Client, name: &str, digest: &str) -> Result<(), Error> {
     // The release does not depend on the manager's image, so it goes on if that cannot be read.
     let Ok(Some(earlier)) = inspect(client, name).await else {

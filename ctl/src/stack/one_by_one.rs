@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_api::types::{ReleaseRequest, ReleaseService, Secret, ServiceCreateResponse, UpperIdResponse};
+use shoal_api::types::{ReleaseRequest, Secret, ServiceCreateResponse, UpperIdResponse};
 use shoal_client::services::{Credentials, UpdateOptions, send};
 use shoal_client::{Client, registry_auth};
 use shoal_console::error::Error;
@@ -14,6 +14,7 @@ use super::remove::remove_services;
 use super::request::find_existing;
 use crate::secret_config::Kind;
 
+/// Creates or updates each object of the request. `known` has the stack's objects that are already deployed.
 pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &StackObjects) -> Result<(), Error> {
     if request.prune {
         // Prune first, to free the ports of removed services.
@@ -31,12 +32,9 @@ pub(super) async fn deploy(client: &Client, request: ReleaseRequest, known: &Sta
     }
     let secret_ids = apply(client, Kind::Secret, &request).await?;
     let config_ids = apply(client, Kind::Config, &request).await?;
-    for ReleaseService {
-        mut spec,
-        registry_auth: auth,
-        ..
-    } in request.services
-    {
+    for service in request.services {
+        let mut spec = service.spec;
+        let auth = service.registry_auth;
         if spec.labels.remove(DEPENDS_ON).is_some() {
             note(&format!(
                 "Ignoring depends_on of {}: the stack is sent one service at a time",
@@ -88,16 +86,16 @@ pub(super) fn announce(name: &str, known: &StackObjects) -> Result<(), Error> {
 /// Creates the secrets or configs that are missing, and updates those that exist; the managers find out whether the
 /// data has changed. Returns the IDs by name, including those of external objects.
 async fn apply(client: &Client, kind: Kind, request: &ReleaseRequest) -> Result<BTreeMap<String, String>, Error> {
-    let known = find_existing(client, kind, request).await?;
-    let mut identifiers: BTreeMap<String, String> = known
+    let existing = find_existing(client, kind, request).await?;
+    let mut identifiers: BTreeMap<String, String> = existing
         .iter()
-        .map(|known| (known.spec.name.clone(), known.id.clone()))
+        .map(|object| (object.spec.name.clone(), object.id.clone()))
         .collect();
     for spec in kind.choose(&request.secrets, &request.configs) {
-        if let Some(known) = known.iter().find(|known| known.spec.name == spec.name) {
-            let path = format!("{}/{}/update", kind.path(), known.id);
+        if let Some(deployed) = existing.iter().find(|object| object.spec.name == spec.name) {
+            let path = format!("{}/{}/update", kind.path(), deployed.id);
             let call = client.post(path, kind.choose("update the secret", "update the config"));
-            call.query("version", known.version.index.to_string())
+            call.query("version", deployed.version.index.to_string())
                 .json(spec)
                 .done()
                 .await?;

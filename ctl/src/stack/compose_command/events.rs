@@ -71,18 +71,26 @@ fn attribute<'a>(event: &'a EventMessage, key: &str) -> &'a str {
 
 /// Translates a task's event into the action of a container's event. Returns `None` if containers have no such event.
 fn action(event: &EventMessage) -> Option<&'static str> {
+    match event.action.as_str() {
+        "create" => Some("create"),
+        "remove" => Some("destroy"),
+        _ => action_of_state_change(event),
+    }
+}
+
+fn action_of_state_change(event: &EventMessage) -> Option<&'static str> {
     let is_up = |state: &str| matches!(state, "starting" | "running");
     let old_state = attribute(event, "state.old");
     let new_state = attribute(event, "state.new");
     let has_started = is_up(new_state) && !is_up(old_state);
     let was_stopped = new_state == "shutdown" && is_up(old_state);
     let has_exited = matches!(new_state, "complete" | "failed");
-    match event.action.as_str() {
-        "create" => Some("create"),
-        "remove" => Some("destroy"),
-        _ if has_started => Some("start"),
-        _ if has_exited || was_stopped => Some("die"),
-        _ => None,
+    if has_started {
+        Some("start")
+    } else if has_exited || was_stopped {
+        Some("die")
+    } else {
+        None
     }
 }
 

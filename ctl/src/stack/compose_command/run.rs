@@ -81,12 +81,13 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
         added_mounts: args.volume,
         ..files
     };
-    let mut stack = files.load(&name, Dialect::Project, true)?;
+    let builds_images = true;
+    let mut stack = files.load(&name, Dialect::Project, builds_images)?;
     // This fails if the files have no such service, so `add_template` below finds it.
     select::named(&stack, keys)?;
     let service = service_name(&stack.name, &keys[0]);
-    let suffix = format!("{:08x}", RandomState::new().hash_one(0) as u32);
-    let template = one_off::add_template(&mut stack, &service, &suffix).unwrap_or_default();
+    let random_suffix = format!("{:08x}", RandomState::new().hash_one(0) as u32);
+    let template = one_off::add_template(&mut stack, &service, &random_suffix).unwrap_or_default();
     let mut selected = Names::from_iter([template.clone()]);
     if !args.no_deps {
         select::add_dependencies(&stack, &mut selected);

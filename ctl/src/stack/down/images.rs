@@ -22,39 +22,46 @@ pub(super) enum Images {
 }
 
 impl Images {
-    /// Returns the names of the images to remove, except those that a remaining service of the stack uses.
+    /// Returns the names of the images to remove, except those that a remaining service of the stack uses. `outline`
+    /// has the merged Compose files, if there are any, and `named` the services that the command names.
     pub(super) fn of(self, outline: Option<&Outline>, named: &Names, removal: &Removal) -> BTreeSet<String> {
         let stack = &removal.down.stack;
-        let default_name = |service: &str| format!("{stack}-{}", select::key(stack, service)).to_lowercase();
         let mut images = BTreeSet::new();
-        let mut add_if_in_scope = |service: &str, image: String| {
-            if self == Self::All || image == default_name(service) {
-                images.insert(image);
-            }
-        };
         // The files name the images even of services that are not deployed. Without files, only the labels of the
         // removed services do.
         if let Some(outline) = outline {
             for service in &outline.selected(named) {
-                let written = texts(&outline.service(service)["image"]).pop();
-                add_if_in_scope(service, written.unwrap_or_else(|| default_name(service)));
+                let image_in_file = texts(&outline.service(service)["image"]).pop();
+                let image = image_in_file.unwrap_or_else(|| default_name(stack, service));
+                if self.includes(&image, stack, service) {
+                    images.insert(image);
+                }
             }
         } else {
             for spec in removal.removed.iter().map(|service| &service.spec) {
-                if let Some(image) = spec.labels.get(IMAGE_LABEL) {
-                    add_if_in_scope(&spec.name, image.clone());
+                if let Some(image) = spec.labels.get(IMAGE_LABEL)
+                    && self.includes(image, stack, &spec.name)
+                {
+                    images.insert(image.clone());
                 }
             }
         }
-        for image in removal
-            .remaining
-            .iter()
-            .filter_map(|service| service.spec.labels.get(IMAGE_LABEL))
-        {
-            images.remove(image);
+        for service in &removal.remaining {
+            if let Some(image) = service.spec.labels.get(IMAGE_LABEL) {
+                images.remove(image);
+            }
         }
         images
     }
+
+    /// Returns whether this value of `--rmi` covers a service's image.
+    fn includes(self, image: &str, stack: &str, service: &str) -> bool {
+        self == Self::All || image == default_name(stack, service)
+    }
+}
+
+fn default_name(stack: &str, service: &str) -> String {
+    format!("{stack}-{}", select::key(stack, service)).to_lowercase()
 }
 
 pub(super) async fn remove(client: &Client, images: &BTreeSet<String>) -> Result<(), Error> {
