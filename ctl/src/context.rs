@@ -164,6 +164,7 @@ fn create(args: CreateArgs, selection: &Selection) -> Result<(), Error> {
         None => StoredContext::default(),
     };
     context.name = args.name;
+    // Always set the description, so that a copied context does not inherit that of its source.
     let settings = SettingFlags {
         description: Some(args.settings.description.unwrap_or_default()),
         ..args.settings
@@ -172,6 +173,7 @@ fn create(args: CreateArgs, selection: &Selection) -> Result<(), Error> {
     add(&selection.config_dir(), &context, "created")
 }
 
+/// Stores a context whose name must be unused. `action` is the verb for the message, such as "created".
 fn add(config: &ConfigDir, context: &StoredContext, action: &str) -> Result<(), Error> {
     if config.has_context(&context.name) {
         let hint = "choose another name, or remove it with `shoal context rm`";
@@ -248,6 +250,7 @@ fn remove(selection: &Selection, name: &str, force: bool) -> Result<(), Error> {
         ));
     }
     if !force {
+        // This fails if the context does not exist.
         config.load_context(name)?;
         if selection.context_name()? == name {
             return Err(Error::usage(

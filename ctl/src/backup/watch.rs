@@ -65,9 +65,9 @@ async fn watch(
     let is_live = follow.screen.is_live();
     while !waiting.is_empty() {
         follow.pause().await?;
-        let listed = follow.fetch(|| fetch_status(client, Some(path))).await?;
+        let current_slots = follow.fetch(|| fetch_status(client, Some(path))).await?;
         for initial in std::mem::take(&mut waiting) {
-            let current = listed.iter().find(|slot| slot.subject == initial.subject);
+            let current = current_slots.iter().find(|slot| slot.subject == initial.subject);
             if let Some(running) = current.and_then(|slot| slot.running.get(activity)) {
                 follow
                     .screen

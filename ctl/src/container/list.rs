@@ -118,23 +118,19 @@ fn row(container: &ContainerSummary, no_trunc: bool, now: OffsetDateTime) -> Row
         human::size(container.size_rw, 3),
         human::size(container.size_root_fs, 3)
     );
+    let id = if no_trunc {
+        &container.id
+    } else {
+        human::short_id(&container.id)
+    };
+    let image_name = if container.image.is_empty() {
+        "<no image>"
+    } else {
+        image(&container.image)
+    };
     Row::default()
-        .with(
-            "ID",
-            if no_trunc {
-                &container.id
-            } else {
-                human::short_id(&container.id)
-            },
-        )
-        .with(
-            "Image",
-            if container.image.is_empty() {
-                "<no image>"
-            } else {
-                image(&container.image)
-            },
-        )
+        .with("ID", id)
+        .with("Image", image_name)
         .with("Command", format!("\"{command}\""))
         .with("RunningFor", format!("{} ago", human::age_unix(container.created, now)))
         .with("CreatedAt", human::timestamp_unix(container.created))

@@ -35,21 +35,22 @@ pub(super) fn published(text: &str) -> Result<Ports, PortsError> {
         return Err(PortsError::Address(address.to_owned()));
     }
     let targets = range("container", target)?;
-    let host_ports: Vec<String> = match host {
+    let host_ports: Vec<String> = if matches!(host, "" | "0") {
         // The daemon chooses any free host port for each container port.
-        "" | "0" => vec![host.to_owned(); targets.len()],
-        _ => match range("host", host)? {
+        vec![host.to_owned(); targets.len()]
+    } else {
+        let host_range = range("host", host)?;
+        if targets.len() == 1 {
             // A single container port may have a range of host ports, from which the daemon chooses a free one.
-            _ if targets.len() == 1 => vec![host.to_owned()],
-            ports if ports.len() == targets.len() => ports.map(|port| port.to_string()).collect(),
-            _ => {
-                return Err(PublishError::Ranges {
-                    published: host.to_owned(),
-                    target: target.to_owned(),
-                }
-                .into());
-            }
-        },
+            vec![host.to_owned()]
+        } else if host_range.len() == targets.len() {
+            host_range.map(|port| port.to_string()).collect()
+        } else {
+            return Err(PortsError::Port(PublishError::Ranges {
+                published: host.to_owned(),
+                target: target.to_owned(),
+            }));
+        }
     };
     let mut bindings = Vec::new();
     for (port, host_port) in targets.zip(host_ports) {

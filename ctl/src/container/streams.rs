@@ -67,13 +67,17 @@ impl Streams {
         let mut buffer = vec![0; CHUNK];
         loop {
             let read = read_hijacked(&mut output, &mut buffer).await;
-            match read.map_err(|source| Error::Body {
+            let count = read.map_err(|source| Error::Body {
                 action,
                 source: source.into(),
-            })? {
-                0 => return frames.finish().map_err(|source| Error::Frames { action, source }),
-                count if self.tty => print_bytes(&buffer[..count])?,
-                count => frames.push(&buffer[..count]),
+            })?;
+            if count == 0 {
+                return frames.finish().map_err(|source| Error::Frames { action, source });
+            }
+            if self.tty {
+                print_bytes(&buffer[..count])?;
+            } else {
+                frames.push(&buffer[..count]);
             }
             while let Some((channel, bytes)) = frames.next_frame().map_err(|source| Error::Frames { action, source })? {
                 channel.print(&bytes, action)?;

@@ -36,13 +36,14 @@ impl FromStr for SpreadFlag {
     type Err = PlacementError;
 
     fn from_str(text: &str) -> Result<Self, PlacementError> {
-        match text.split_once('=') {
-            Some(("spread", descriptor)) if !descriptor.contains('=') => Ok(Self(descriptor.to_owned())),
-            Some((strategy, descriptor)) if !descriptor.contains('=') => {
-                Err(PlacementError::Strategy(strategy.to_owned()))
-            }
-            _ => Err(PlacementError::Form),
+        let (strategy, descriptor) = text.split_once('=').ok_or(PlacementError::Form)?;
+        if descriptor.contains('=') {
+            return Err(PlacementError::Form);
         }
+        if strategy != "spread" {
+            return Err(PlacementError::Strategy(strategy.to_owned()));
+        }
+        Ok(Self(descriptor.to_owned()))
     }
 }
 

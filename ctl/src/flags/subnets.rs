@@ -78,6 +78,7 @@ impl SubnetFlags {
     }
 }
 
+/// Finds the subnet that contains `part`, which is an address or a range. `kind` says what it is in the error.
 fn containing_subnet<'a>(
     configs: &'a mut [IpamConfig],
     kind: &'static str,

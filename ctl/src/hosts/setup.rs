@@ -100,16 +100,11 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
         managers,
         floating_addresses: floating_address,
     };
-    let mut creation = Creation::gather(
-        &ssh,
-        selection,
-        swarm,
-        &SetupOptions {
-            addresses: advertise_addr,
-            ..setup.into()
-        },
-    )
-    .await?;
+    let options = SetupOptions {
+        addresses: advertise_addr,
+        ..setup.into()
+    };
+    let mut creation = Creation::gather(&ssh, selection, swarm, &options).await?;
     if let Some(plan) = creation.setup.describe() {
         print(&format!(
             "{plan}The context {context:?} becomes the current one, for `docker` too.\n"
@@ -131,18 +126,11 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
         destinations,
     } = args.join;
     let ssh = Ssh::new(&client.endpoint().config)?;
-    let mut addition = Addition::gather(
-        &ssh,
-        client,
-        &destinations,
-        args.role,
-        &SetupOptions {
-            addresses: advertise_addr,
-            ..setup.into()
-        },
-        args.locate.into(),
-    )
-    .await?;
+    let options = SetupOptions {
+        addresses: advertise_addr,
+        ..setup.into()
+    };
+    let mut addition = Addition::gather(&ssh, client, &destinations, args.role, &options, args.locate.into()).await?;
     if let Some(plan) = addition.setup.describe() {
         print(&plan)?;
     }
@@ -157,7 +145,7 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
     Ok(EXIT_SUCCESS)
 }
 
-/// Offers three managers to a swarm that has grown to three nodes. Without a question, it only prints the command.
+/// Offers three managers to a swarm that has grown to three nodes. If `asks` is false, it only prints the command.
 async fn offer_managers(client: &Client, asks: bool) -> Result<(), Error> {
     let Some(promotion) = Promotion::find(client).await? else {
         return Ok(());

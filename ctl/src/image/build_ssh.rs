@@ -45,6 +45,11 @@ impl Agent {
                 _process: None,
             });
         }
+        Self::start_with_keys(paths)
+    }
+
+    /// Starts a new `ssh-agent`, and loads the comma-separated key files into it.
+    fn start_with_keys(paths: &str) -> Result<Self, Error> {
         let failed = |source| Error::Local {
             action: "run ssh-agent for the key files of --ssh".into(),
             source,

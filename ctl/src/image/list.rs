@@ -84,12 +84,10 @@ fn rows(image: &ImageSummary, no_trunc: bool, now: OffsetDateTime) -> Vec<Row> {
             .with("Size", human::size(image.size, 3))
     };
     let mut rows = Vec::new();
-    for (repository, tag) in image
-        .repo_tags
-        .iter()
-        .filter_map(|reference| reference.rsplit_once(':'))
-    {
-        rows.push(row(repository, tag, digest_in(image, repository)));
+    for reference in &image.repo_tags {
+        if let Some((repository, tag)) = reference.rsplit_once(':') {
+            rows.push(row(repository, tag, digest_in(image, repository)));
+        }
     }
     if rows.is_empty() {
         let first = image

@@ -95,31 +95,6 @@ async fn list(args: NetworkListArgs, client: &Client) -> Result<u8, Error> {
 
 fn listing(mut networks: Vec<NetworkResource>, no_trunc: bool) -> Listing {
     networks.sort_by(|left, right| natural(&left.name, &right.name));
-    let flag = |value: bool| if value { "true" } else { "false" };
-    let row = |network: &NetworkResource| {
-        let labels: Vec<String> = network
-            .labels
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
-        Row::default()
-            .with(
-                "ID",
-                if no_trunc {
-                    &network.id
-                } else {
-                    human::short_id(&network.id)
-                },
-            )
-            .with("Name", &network.name)
-            .with("Driver", &network.driver)
-            .with("Scope", &network.scope)
-            .with("IPv4", flag(network.enable_ipv4))
-            .with("IPv6", flag(network.enable_ipv6))
-            .with("Internal", flag(network.internal))
-            .with("Labels", labels.join(","))
-            .with("CreatedAt", human::timestamp(network.created.0))
-    };
     Listing {
         table: vec![
             ("ID", "NETWORK ID"),
@@ -135,8 +110,31 @@ fn listing(mut networks: Vec<NetworkResource>, no_trunc: bool) -> Listing {
             ("CreatedAt", "CREATED AT"),
         ],
         identifier: "ID",
-        rows: networks.iter().map(row).collect(),
+        rows: networks.iter().map(|network| row(network, no_trunc)).collect(),
     }
+}
+
+fn row(network: &NetworkResource, no_trunc: bool) -> Row {
+    let id = if no_trunc {
+        &network.id
+    } else {
+        human::short_id(&network.id)
+    };
+    let labels: Vec<String> = network
+        .labels
+        .iter()
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    Row::default()
+        .with("ID", id)
+        .with("Name", &network.name)
+        .with("Driver", &network.driver)
+        .with("Scope", &network.scope)
+        .with("IPv4", network.enable_ipv4.to_string())
+        .with("IPv6", network.enable_ipv6.to_string())
+        .with("Internal", network.internal.to_string())
+        .with("Labels", labels.join(","))
+        .with("CreatedAt", human::timestamp(network.created.0))
 }
 
 #[cfg(test)]

@@ -76,34 +76,38 @@ pub(super) async fn create(args: CreateArgs, client: &Client) -> Result<(), Erro
     let rootfs = rootfs
         .canonicalize()
         .map_err(|source| Error::ReadFile { path: rootfs, source })?;
-    let pack = move |out: &mut dyn Write| {
-        let mut packer = Packer::new(out);
-        packer.add_tree(&config, Path::new("config.json"), &Matcher::default())?;
-        packer.add_tree(&rootfs, Path::new("rootfs"), &Matcher::default())?;
-        packer.finish()
-    };
-    let write = move |out: &mut dyn Write| {
-        if !compress {
-            return pack(out);
+    let write_archive = move |out: &mut dyn Write| {
+        if compress {
+            pack_compressed(out, &config, &rootfs)
+        } else {
+            pack(out, &config, &rootfs)
         }
-        let mut encoder = GzEncoder::new(out, Compression::fast());
-        pack(&mut encoder)?;
-        encoder
-            .finish()
-            .and_then(|out| out.flush())
-            .map_err(|source| Error::Local {
-                action: "send the archive".into(),
-                source,
-            })
     };
-    upload(
-        client
-            .post("/plugins/create", "create the plugin")
-            .query("name", &plugin),
-        write,
-    )
-    .await?;
+    let call = client
+        .post("/plugins/create", "create the plugin")
+        .query("name", &plugin);
+    upload(call, write_archive).await?;
     print_line(&plugin)
+}
+
+/// Writes a plugin's tar archive.
+fn pack(out: &mut dyn Write, config: &Path, rootfs: &Path) -> Result<(), Error> {
+    let mut packer = Packer::new(out);
+    packer.add_tree(config, Path::new("config.json"), &Matcher::default())?;
+    packer.add_tree(rootfs, Path::new("rootfs"), &Matcher::default())?;
+    packer.finish()
+}
+
+fn pack_compressed(out: &mut dyn Write, config: &Path, rootfs: &Path) -> Result<(), Error> {
+    let mut encoder = GzEncoder::new(out, Compression::fast());
+    pack(&mut encoder, config, rootfs)?;
+    encoder
+        .finish()
+        .and_then(|out| out.flush())
+        .map_err(|source| Error::Local {
+            action: "send the archive".into(),
+            source,
+        })
 }
 
 pub(super) async fn install(args: InstallArgs, client: &Client) -> Result<(), Error> {

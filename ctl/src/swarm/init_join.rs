@@ -87,10 +87,11 @@ pub(crate) async fn init(args: InitArgs, client: &Client) -> Result<(), Error> {
     };
     if args.safe_defaults {
         let address = &request.advertise_addr;
-        let known = address
+        // The flag may be `IP`, `IP:PORT`, an interface or empty. Only the first two give an IP address here.
+        let advertised_ip = address
             .parse()
             .or_else(|_| address.parse::<SocketAddr>().map(|address| address.ip()));
-        SafeSettings::for_address(known.ok()).apply(&mut request.spec);
+        SafeSettings::for_address(advertised_ip.ok()).apply(&mut request.spec);
     }
     args.settings.apply(&mut request.spec);
     request.spec.encryption_config.auto_lock_managers = args.autolock;

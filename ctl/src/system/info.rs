@@ -87,20 +87,18 @@ fn write_info(out: &mut String, info: &SystemInfo) -> fmt::Result {
     for label in &info.labels {
         writeln!(out, "  {label}")?;
     }
-    let insecure: Vec<&String> = info
+    let mut insecure: Vec<&String> = info
         .registry_config
         .index_configs
         .iter()
         .filter(|(_, index)| !index.secure)
         .map(|(name, _)| name)
         .collect();
-    if !insecure.is_empty() || !info.registry_config.insecure_registry_cidrs.is_empty() {
+    insecure.extend(&info.registry_config.insecure_registry_cidrs);
+    if !insecure.is_empty() {
         writeln!(out, " Insecure Registries:")?;
     }
-    for registry in insecure
-        .into_iter()
-        .chain(&info.registry_config.insecure_registry_cidrs)
-    {
+    for registry in insecure {
         writeln!(out, "  {registry}")?;
     }
     Ok(())

@@ -44,11 +44,12 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
     Error::all(failures).map(|()| EXIT_SUCCESS)
 }
 
+/// Returns the first object with this name or ID. `wanted` is the value of `--type`.
 async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value, Error> {
-    for kind in KINDS
-        .iter()
-        .filter(|kind| wanted.is_none_or(|wanted| wanted == kind.name))
-    {
+    for kind in &KINDS {
+        if wanted.is_some_and(|wanted| wanted != kind.name) {
+            continue;
+        }
         let path = format!("{}{name}{}", kind.prefix, kind.suffix);
         match client.get(path, "inspect the object").fetch::<Value>().await {
             // A response with `ServiceID` means that the name is that of a task on another node. Without `--type`, that

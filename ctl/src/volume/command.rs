@@ -101,8 +101,8 @@ impl VolumeCommand {
     }
 }
 
-/// Drops the managers' record of the volume `name` on a node. With `is_home`, `name` is a service, and its group's home
-/// is dropped instead.
+/// Drops the managers' record of the volume `name` on a node. With `is_home`, `name` is a service, and this drops its
+/// *home* instead: the record that ties the service, and those that share its data, to that node.
 async fn forget(client: &Client, is_home: bool, name: &str, node: &str) -> Result<(), Error> {
     let node = resolve(client, node).await?;
     let call = if is_home {

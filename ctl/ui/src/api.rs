@@ -264,11 +264,11 @@ pub(crate) async fn survive(State(app): State<Arc<App>>) -> Result<Response, Fai
     let mut cached = app.survival.lock().await;
     let revision = app.hub.model().revision();
     let started = Instant::now();
-    if let Some(last) = &*cached {
-        let is_resting = started < last.rest_until;
-        let is_current = last.revision == revision && last.finished.elapsed() < SURVIVE_AGE_MAX;
-        if is_resting || is_current {
-            return Ok(json(last.json.clone()));
+    if let Some(analysis) = &*cached {
+        let is_rate_limited = started < analysis.rest_until;
+        let is_current = analysis.revision == revision && analysis.finished.elapsed() < SURVIVE_AGE_MAX;
+        if is_rate_limited || is_current {
+            return Ok(json(analysis.json.clone()));
         }
     }
     let result = app

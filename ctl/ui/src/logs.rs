@@ -30,6 +30,7 @@ pub(crate) enum Entry {
 
 #[derive(Serialize)]
 pub(crate) struct Line {
+    /// In milliseconds since the Unix epoch.
     pub(crate) time: i64,
     task: String,
     /// The task's name without its ID. The daemon sends it only together with the logs of removed tasks.

@@ -43,12 +43,14 @@ pub fn updated(current: (&[String], &[String]), add: &[String], drop: &[String])
     }
     to_drop.retain(|name| !to_add.contains(name));
     for name in to_drop.iter().filter(|name| *name != RESET) {
-        if !added.remove(name) {
+        let was_added = added.remove(name);
+        if !was_added {
             dropped.insert(name.clone());
         }
     }
     for name in to_add.iter().filter(|name| *name != RESET) {
-        if !dropped.remove(name) {
+        let was_dropped = dropped.remove(name);
+        if !was_dropped {
             added.insert(name.clone());
         }
     }

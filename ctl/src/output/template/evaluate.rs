@@ -104,8 +104,8 @@ impl Environment for Renderer<'_> {
 
     fn write_value(&mut self, value: &Value) -> Result<(), TemplateError> {
         let text = show::plain(value);
-        self.text
-            .push_str(&if self.on_terminal { escape::text(&text) } else { text });
+        let shown = if self.on_terminal { escape::text(&text) } else { text };
+        self.text.push_str(&shown);
         Ok(())
     }
 
