@@ -128,12 +128,14 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     }
     require_root()?;
     doctor::check_kernel().map_err(DaemonError::Kernel)?;
+
     let activation = Activation::new(activated)?;
     let mut settings = loaded.clone();
     settings.api.hosts = activation.resolve(&loaded.api.hosts)?;
     let settings = Arc::new(settings);
     log_warnings(&settings);
     let access = api_access(&settings)?;
+
     let roots = Roots::lock(&settings.data_root, &settings.exec_root)?;
     let _pidfile = Pidfile::create(&settings.pidfile)?;
     raise_descriptor_limit();
@@ -142,6 +144,7 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     panics::abort_outside_requests();
     let runtime = panics::main_runtime().map_err(failed("start the async runtime's threads"))?;
     let requests = panics::request_runtime().map_err(failed("start the async runtime's threads"))?;
+
     // Listen first, so that a conflict with another daemon stops this one before it opens a store or starts a keeper
     // (the container supervisor), and so that the socket paths exist before a container that mounts one starts.
     docker_socket::update(&settings.api.hosts);
@@ -152,6 +155,7 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     } = requests.block_on(activation.listen(&settings, &access))?;
     roots.open_reserve();
     roots.claim()?;
+
     let api = Api {
         listeners,
         mountable,
@@ -160,6 +164,7 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     };
     let reloader = Reloader { loaded, matches, level };
     let outcome = runtime.block_on(serve(Arc::clone(&settings), roots.engine_id(), api, reloader));
+
     let deadline = Instant::now() + DRAIN_TIMEOUT;
     for runtime in [runtime, requests] {
         runtime.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
@@ -195,23 +200,26 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         routes: host_routes(),
         ..facts.description(&settings.labels)
     };
-    let config = worker_config(&settings, description.clone());
-    let peers = config.peers.clone();
-    let plugins = LoadedPlugins::open(&settings.data_root, &settings.exec_root, config.plugins.clone())?;
-    let (runner, worker, worker_events) = Worker::start(config).await?;
+
+    let worker_config = worker_config(&settings, description.clone());
+    let peers = worker_config.peers.clone();
+    let plugins = LoadedPlugins::open(&settings.data_root, &settings.exec_root, worker_config.plugins.clone())?;
+    let (runner, worker, worker_events) = Worker::start(worker_config).await?;
     let managed_plugins = plugins.start(worker.containers().keeper().clone());
-    let runner = shoal_spawn::spawn(runner.run());
+    let worker_task = shoal_spawn::spawn(runner.run());
     worker.containers().set_api_sockets(mountable).await;
-    let config = SwarmNodeConfig {
+
+    let node_config = SwarmNodeConfig {
         directory: settings.data_root.join("swarm"),
         advertise_default: settings.advertise_default.clone(),
         description,
         peers: peers.clone(),
     };
-    let (node, swarm) = SwarmNode::new(config, worker.clone(), worker_events);
-    let node = shoal_spawn::spawn(node.run());
+    let (node, swarm) = SwarmNode::new(node_config, worker.clone(), worker_events);
+    let node_task = shoal_spawn::spawn(node.run());
     let (event_publisher, events) = SwarmEvents::new(swarm.clone(), &settings.data_root, &settings.exec_root);
-    let event_publisher = shoal_spawn::spawn(event_publisher.run());
+    let events_task = shoal_spawn::spawn(event_publisher.run());
+
     let components = Components {
         swarm: swarm.clone(),
         worker: worker.clone(),
@@ -224,12 +232,13 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     // The image watch and the CSI controller use the backend as a client would, so they run as a caller of their own.
     let own_caller = Arc::new(Caller::host("(shoal)"));
     let image_watch = own_caller.clone().scope(Arc::clone(&backend).watch_images());
-    let images = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(image_watch));
+    let images_task = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(image_watch));
     let csi_plugins = CsiPlugins::new(settings.csi_plugins.clone(), worker.plugins().clone());
     let volume_control = own_caller.scope(Arc::clone(&backend).control_volumes(csi_plugins));
-    let volumes = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(volume_control));
+    let volumes_task = shoal_spawn::spawn(stopping.clone().run_until_cancelled_owned(volume_control));
     let image_store = worker.images().clone();
     shoal_manager::set_outgoing_proxy(move |url| image_store.proxy_for(url));
+
     let clients = serve_clients(
         listeners,
         backend.api(),
@@ -237,7 +246,7 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         notifier.clone(),
         stopping.clone(),
     );
-    let api = requests.spawn(boxed(clients));
+    let api_task = requests.spawn(boxed(clients));
     requests.spawn(boxed(serve_nodes(Arc::clone(&backend), stopping.clone())));
     spawn_until_stopping(&requests, &stopping, serve_users(Arc::clone(&backend)));
     spawn_until_stopping(&requests, &stopping, routes::maintain_certificates(swarm.clone()));
@@ -249,10 +258,12 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         backend.image_checks(),
     );
     spawn_until_stopping(&requests, &stopping, metrics);
+
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
         reloader.reload(&worker);
     }
+
     tracing::info!("shoald is stopping; containers keep running");
     notifier.send(&NotifyState::Stopping);
     stopping.cancel();
@@ -263,14 +274,14 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         backend.cancel_builds().await;
         drop(backend);
         swarm.stop().await;
-        drop(node.await);
+        drop(node_task.await);
         drop(swarm);
-        drop(event_publisher.await);
-        drop(images.await);
-        drop(volumes.await);
-        drop(api.await);
+        drop(events_task.await);
+        drop(images_task.await);
+        drop(volumes_task.await);
+        drop(api_task.await);
         drop(worker);
-        drop(runner.await);
+        drop(worker_task.await);
     };
     if tokio::time::timeout(DRAIN_TIMEOUT, drain).await.is_err() {
         tracing::warn!("some components did not stop before the shutdown deadline");

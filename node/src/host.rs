@@ -118,6 +118,7 @@ fn release_field(os_release: &str, prefix: &str) -> Option<String> {
     Some(line.trim_matches(['"', '\'']).to_owned())
 }
 
+/// Returns the total memory in bytes from the text of `/proc/meminfo`, or zero if it is missing.
 fn memory(meminfo: &str) -> u64 {
     let line = meminfo
         .lines()

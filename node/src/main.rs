@@ -14,6 +14,7 @@ fn main() -> ExitCode {
         return exit_code(outcome);
     }
     let matches = settings::command().get_matches();
+    // These subcommands run without the daemon's settings and logging.
     match matches.subcommand() {
         Some((settings::SIMULATE, _)) => return exit_code(simulation::run()),
         Some((settings::ADMIT, _)) => return exit_code(admit::run()),
@@ -35,8 +36,14 @@ fn main() -> ExitCode {
         Ok(level) => level,
         Err(error) => return report_error(&error),
     };
+    if settings.validate_only {
+        if let Err(error) = daemon::validate(&settings) {
+            return report_error(&error);
+        }
+        eprintln!("configuration OK");
+        return ExitCode::SUCCESS;
+    }
     match matches.subcommand_name() {
-        _ if settings.validate_only => exit_code(daemon::validate(&settings).map(|()| eprintln!("configuration OK"))),
         Some(settings::DOCTOR) => doctor::doctor(&settings),
         Some(settings::CLEANUP) => match daemon::require_root() {
             Ok(()) => cleanup::cleanup(&settings),

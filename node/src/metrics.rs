@@ -130,24 +130,14 @@ impl server::Source for Sources {
         let mut registry = Registry::default();
         // Read this node's own state last, because leadership may have changed while the other sources were read.
         registry.register_collector(Box::new(self.local_node(ports, disks).await));
-        if let Some(LeaderSeries {
-            services,
-            nodes,
-            problems,
-        }) = leader
-        {
-            registry.register_collector(Box::new(problems));
-            registry.register_collector(Box::new(services));
-            registry.register_collector(Box::new(nodes));
-            if let Some(StoredSeries {
-                left_behind,
-                routes,
-                backups,
-            }) = stored.map(Arc::unwrap_or_clone)
-            {
-                registry.register_collector(Box::new(left_behind));
-                registry.register_collector(Box::new(routes));
-                registry.register_collector(Box::new(backups));
+        if let Some(leader) = leader {
+            registry.register_collector(Box::new(leader.problems));
+            registry.register_collector(Box::new(leader.services));
+            registry.register_collector(Box::new(leader.nodes));
+            if let Some(stored) = stored.map(Arc::unwrap_or_clone) {
+                registry.register_collector(Box::new(stored.left_behind));
+                registry.register_collector(Box::new(stored.routes));
+                registry.register_collector(Box::new(stored.backups));
             }
         }
         if let Some(proxy) = proxy {
@@ -199,15 +189,17 @@ impl Sources {
         Some(ProxySeries(reply.ok().and_then(Result::ok)))
     }
 
+    /// Returns the series from the store if this node runs a manager.
     async fn stored(&self) -> Option<Arc<StoredSeries>> {
         let manager = self.swarm.view().manager.clone()?;
         let take_snapshot = async {
             let tables = manager.tables().await?;
             let sees_all = Rights::of(UserRole::Viewer, WHOLE_SWARM);
-            // The empty host and path select all routes.
+            let any_host = "";
+            let any_path = "";
             Some(StoredSeries {
                 left_behind: LeftBehindSeries::new(tables.volume_records().map(|record| &**record)),
-                routes: RouteSeries(convert::route_list(&tables, &sees_all, "", "").routes),
+                routes: RouteSeries(convert::route_list(&tables, &sees_all, any_host, any_path).routes),
                 backups: BackupSeries::new(&tables, crate::swarm::now()),
             })
         };

@@ -45,19 +45,7 @@ impl Pidfile {
                 path: path.to_owned(),
             });
         }
-        let attempt = || {
-            if let Some(parent) = path.parent() {
-                fs::create_dir_all(parent)?;
-            }
-            let mut file = fs::OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o644)
-                .open(path)?;
-            write!(file, "{own_pid}")
-        };
-        attempt().map_err(|source| PidfileError::Io {
+        write_pid(path, own_pid).map_err(|source| PidfileError::Io {
             path: path.to_owned(),
             source,
         })?;
@@ -71,6 +59,19 @@ impl Drop for Pidfile {
             tracing::warn!(path = %self.path.display(), %error, "failed to remove the pidfile");
         }
     }
+}
+
+fn write_pid(path: &Path, pid: u32) -> io::Result<()> {
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    let mut file = fs::OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o644)
+        .open(path)?;
+    write!(file, "{pid}")
 }
 
 /// Returns whether `pid` is a live shoald. The PID may have been reused by another program, or may belong to a zombie.

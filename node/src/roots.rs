@@ -166,16 +166,18 @@ fn lock(flag: &'static str, root: &Path) -> Result<Flock<File>, RootError> {
 
 fn check_version(root: &Path) -> Result<(), RootError> {
     let path = root.join(VERSION_FILE);
-    match read(&path)?.map(|text| text.parse()) {
-        None | Some(Ok(1..=FORMAT_VERSION)) => Ok(()),
-        Some(Ok(0) | Err(_)) => Err(RootError::Damaged {
+    let Some(text) = read(&path)? else { return Ok(()) };
+    match text.parse::<u32>() {
+        Ok(1..=FORMAT_VERSION) => Ok(()),
+        Ok(0) | Err(_) => Err(RootError::Damaged {
             path,
             expected: "the format version, such as 2",
         }),
-        Some(Ok(found)) => Err(RootError::Newer { path, found }),
+        Ok(found) => Err(RootError::Newer { path, found }),
     }
 }
 
+/// Reads the engine ID, or generates one that [`Roots::claim`] then stores.
 fn engine_id(data_root: &Path) -> Result<String, RootError> {
     let path = data_root.join(ENGINE_ID_FILE);
     // An empty file counts as missing: format version 1 did not sync this file, so a power failure could leave it

@@ -65,6 +65,7 @@ pub(super) struct Roots {
 #[derive(Debug)]
 pub(super) struct EventFiles {
     directory: PathBuf,
+    /// The size at which each kind of file is rotated.
     file_bytes: [u64; 3],
     /// A file is opened at its first write. After a failed write it is opened again, because opening a file terminates
     /// a partly written last line.
@@ -91,6 +92,7 @@ impl EventFiles {
             remove(&roots.volatile);
             durable
         } else {
+            // Discard the partial copy, and keep using the old files.
             remove(&roots.durable);
             volatile
         }
@@ -143,9 +145,11 @@ impl EventFiles {
 
     /// Returns a few records from the end of each file.
     pub(super) fn last_records(&self) -> io::Result<Vec<Record>> {
+        // If no record is wanted, the search stops a little before the end of the file.
         records_since(self.histories()?, |_| false)
     }
 
+    /// Writes the events that the Raft log entry `index` caused, each to the file of its kind.
     pub(super) fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
         let mut batches: [Vec<Record>; 3] = Default::default();
         for event in events {

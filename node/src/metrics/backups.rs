@@ -7,7 +7,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use shoal_manager::{Tables, backups};
 use shoal_proto::model::{Activity, Timestamp};
 
-use super::family::Family;
+use super::family::{Family, unix_seconds};
 
 const RECOVERY_POINT: Family = Family::new(
     "shoal_data_copy_timestamp_seconds",
@@ -21,12 +21,20 @@ const PROBLEM: Family = Family::new(
 #[derive(Debug, Clone)]
 pub(super) struct BackupSeries(Vec<Sample>);
 
+/// The state of one backup or standby copy.
 #[derive(Debug, Clone)]
 struct Sample {
     subject: String,
     kind: String,
+    /// The time up to which the copy has all writes. `None` if there is no copy yet.
     time: Option<Timestamp>,
     has_problem: bool,
+}
+
+impl Sample {
+    fn labels(&self) -> [(&str, &str); 2] {
+        [("subject", self.subject.as_str()), ("kind", self.kind.as_str())]
+    }
 }
 
 impl BackupSeries {
@@ -53,17 +61,15 @@ impl BackupSeries {
 
 impl Collector for BackupSeries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let labelled = || {
-            self.0
-                .iter()
-                .map(|sample| ([("subject", sample.subject.as_str()), ("kind", &sample.kind)], sample))
-        };
-        let times = labelled().filter_map(|(labels, sample)| {
-            let seconds = sample.time?.0 / 1_000_000_000;
-            Some((labels, seconds))
+        let times = self.0.iter().filter_map(|sample| {
+            let time = sample.time?;
+            Some((sample.labels(), unix_seconds(time)))
         });
         RECOVERY_POINT.gauge(&mut encoder, times)?;
-        let problems = labelled().map(|(labels, sample)| (labels, i64::from(sample.has_problem)));
+        let problems = self
+            .0
+            .iter()
+            .map(|sample| (sample.labels(), i64::from(sample.has_problem)));
         PROBLEM.gauge(&mut encoder, problems)
     }
 }

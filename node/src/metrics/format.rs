@@ -40,17 +40,22 @@ impl Format {
 
 /// Returns the highest `q` that the header gives to a media type, or zero if it does not name the type.
 fn quality(accept: &str, media_type: &str) -> f32 {
-    let of_entry = |entry: &str| {
-        let mut parts = entry.split(';').map(str::trim);
-        if !parts.next()?.eq_ignore_ascii_case(media_type) {
-            return None;
-        }
-        match parts.find_map(|part| part.strip_prefix("q=")) {
-            Some(quality) => quality.parse().ok(),
-            None => Some(1.0),
-        }
-    };
-    accept.split(',').filter_map(of_entry).fold(0.0, f32::max)
+    accept
+        .split(',')
+        .filter_map(|entry| entry_quality(entry, media_type))
+        .fold(0.0, f32::max)
+}
+
+/// Returns the `q` of one entry, such as `text/plain;q=0.5`. Returns `None` for another type or a malformed `q`.
+fn entry_quality(entry: &str, media_type: &str) -> Option<f32> {
+    let mut parts = entry.split(';').map(str::trim);
+    if !parts.next()?.eq_ignore_ascii_case(media_type) {
+        return None;
+    }
+    match parts.find_map(|part| part.strip_prefix("q=")) {
+        Some(quality) => quality.parse().ok(),
+        None => Some(1.0),
+    }
 }
 
 #[cfg(test)]

@@ -100,12 +100,14 @@ impl Collector for LocalNodeSeries {
         BUILD.gauge(out, [([("version", env!("CARGO_PKG_VERSION"))], 1)])?;
         INFO.gauge(out, [([("node", &self.hostname), ("node_id", &self.id)], 1)])?;
         MANAGER.gauge(out, [(NO_LABELS, u64::from(self.raft.is_some()))])?;
-        // `expiry` has the times in this order, or none if the files could not be read.
-        let certificates = ["node", "root_ca"].into_iter().zip(self.expiry.into_iter().flatten());
-        EXPIRY.gauge(
-            out,
-            certificates.map(|(name, time)| ([("certificate", name)], unix_seconds(time))),
-        )?;
+        if let Some([node, root_ca]) = self.expiry {
+            let expiries = [
+                ([("certificate", "node")], unix_seconds(node)),
+                ([("certificate", "root_ca")], unix_seconds(root_ca)),
+            ];
+            EXPIRY.gauge(out, expiries)?;
+        }
+
         let disks = || {
             self.disks
                 .iter()
@@ -117,13 +119,16 @@ impl Collector for LocalNodeSeries {
         if let Some(raft) = &self.raft {
             raft.encode(out)?;
         }
+
         let ports = || {
             self.ports.iter().map(|traffic| {
                 let names = [
                     ("service", traffic.service.as_str()),
                     ("protocol", protocol_name(traffic.protocol)),
                 ];
-                ((names, [("port", traffic.port)]), traffic)
+                // The port is a number, so it needs an array of its own.
+                let labels = (names, [("port", traffic.port)]);
+                (labels, traffic)
             })
         };
         CONNECTIONS.counter(out, ports().map(|(labels, traffic)| (labels, traffic.connections)))?;

@@ -1,4 +1,4 @@
-//! Keeps the result of the node-loss analysis, which is too slow to run during a scrape.
+//! Caches the node-loss analysis, which simulates the failure of each node and is too slow to run during a scrape.
 //!
 //! A scrape returns the last result and, if that is stale, starts one new analysis in the background. It runs on a
 //! snapshot and on its own thread, so it neither delays the leader nor uses one of the leader's dry runs.
@@ -119,7 +119,9 @@ fn analyze(snapshot: &LeaderSnapshot) -> Analysis {
     let result = snapshot
         .analyze_node_loss(now())
         .map(|survival| NodeLoss::new(&survival, services));
-    let stale_at = started + ANALYSIS_AGE_MIN.max(started.elapsed() * ANALYSIS_AGE_FACTOR);
+    // The slower the analysis, the less often it is repeated.
+    let max_age = ANALYSIS_AGE_MIN.max(started.elapsed() * ANALYSIS_AGE_FACTOR);
+    let stale_at = started + max_age;
     Analysis {
         result: Arc::new(result.unwrap_or_default()),
         input: input(snapshot),

@@ -49,10 +49,9 @@ impl Collector for ProxySeries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         PROXY_UP.gauge(&mut encoder, [(NO_LABELS, i64::from(self.0.is_some()))])?;
         let Some(reply) = &self.0 else { return Ok(()) };
-        for (label, counters, requests, duration) in [
-            ("route", &reply.routes, REQUESTS, DURATION),
-            ("task", &reply.tasks, TASK_REQUESTS, TASK_DURATION),
-        ] {
+        let by_route = ("route", &reply.routes, REQUESTS, DURATION);
+        let by_task = ("task", &reply.tasks, TASK_REQUESTS, TASK_DURATION);
+        for (label, counters, requests_family, duration_family) in [by_route, by_task] {
             let mut counts = Vec::new();
             let mut times = Vec::new();
             for traffic in counters {
@@ -65,8 +64,8 @@ impl Collector for ProxySeries {
                 let buckets = bucket_bounds().zip(traffic.latencies).collect();
                 times.push(([service, name], (total_seconds, buckets)));
             }
-            requests.counter(&mut encoder, counts)?;
-            duration.histogram(&mut encoder, times)?;
+            requests_family.counter(&mut encoder, counts)?;
+            duration_family.histogram(&mut encoder, times)?;
         }
         Ok(())
     }
@@ -90,9 +89,10 @@ impl Collector for RouteSeries {
                 certificates.insert([("host", route.host.as_str())], certificate);
             }
         }
-        let expiries = certificates
-            .iter()
-            .filter_map(|(labels, certificate)| Some((*labels, certificate.not_after?.0.unix_timestamp())));
+        let expiries = certificates.iter().filter_map(|(labels, certificate)| {
+            let not_after = certificate.not_after?;
+            Some((*labels, not_after.0.unix_timestamp()))
+        });
         EXPIRY.gauge(&mut encoder, expiries)?;
         let problems = certificates
             .iter()

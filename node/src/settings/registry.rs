@@ -7,7 +7,7 @@ use shoal_image::{DEFAULT_CERTIFICATE_DIRECTORIES, DEFAULT_COLLECTION_THRESHOLD,
 use super::error::SettingsError;
 use super::value::Values;
 
-/// Copies one flag's values into the settings.
+/// Copies one flag's values into the settings. If a proxy flag is repeated, its last value counts.
 type Setter = fn(&mut RegistrySettings, Vec<String>);
 
 const SETTERS: [(&str, Setter); 5] = [

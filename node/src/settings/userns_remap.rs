@@ -20,20 +20,20 @@ fn resolve(value: &str) -> Result<IdMappings, String> {
         Some((user, group)) => (user, Some(group)),
         None => (value, None),
     };
-    let user = if user == "default" {
+    let user_names = if user == "default" {
         vec![DEFAULT_USER.to_owned()]
     } else {
         find_user(user)?
     };
-    let group = group.map(find_group).transpose()?;
+    let group_names = group.map(find_group).transpose()?;
     // The group's ranges are preferred. If it has none, the user's ranges in /etc/subgid apply.
-    let gid_owners = match &group {
-        Some(group) => vec![group.as_slice(), user.as_slice()],
-        None => vec![user.as_slice()],
+    let gid_owners = match &group_names {
+        Some(group_names) => vec![group_names.as_slice(), user_names.as_slice()],
+        None => vec![user_names.as_slice()],
     };
-    let user_name = &user[0];
+    let user_name = &user_names[0];
     Ok(IdMappings {
-        uids: read_ranges("/etc/subuid", &[user.as_slice()], user_name)?,
+        uids: read_ranges("/etc/subuid", &[user_names.as_slice()], user_name)?,
         gids: read_ranges("/etc/subgid", &gid_owners, user_name)?,
     })
 }
@@ -71,6 +71,7 @@ fn find_user(text: &str) -> Result<Vec<String>, String> {
     Ok(vec![user.name, user.uid.to_string()])
 }
 
+/// Looks up a group by name or ID. Returns only its name, as a list for [`read_ranges`].
 fn find_group(text: &str) -> Result<Vec<String>, String> {
     let found = match text.parse() {
         Ok(gid) => Group::from_gid(Gid::from_raw(gid)),

@@ -1,5 +1,7 @@
-//! Makes a member reachable for streams from other nodes. Its listen address belongs to the manager's listener while
-//! the node runs a manager, and otherwise to a listener of its own.
+//! Accepts peer streams, the direct connections over which other nodes fetch images and data from this one.
+//!
+//! They arrive at the node's swarm listen address. On a worker, this module binds that address. On a manager, the
+//! manager's listener has bound it, and passes the streams on.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -53,7 +55,8 @@ impl PeerPort {
             }
             self.has_failed = self.listener.is_none();
         }
-        self.advertise(state, self.listener.as_ref().map(|(_, listener)| listener.address()));
+        let bound = self.listener.as_ref().map(|(_, listener)| listener.address());
+        self.advertise(state, bound);
     }
 
     /// Frees the port for a manager.

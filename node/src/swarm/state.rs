@@ -160,26 +160,22 @@ impl StateFile {
     /// On failure, the previous state remains on disk.
     pub fn store(&self, state: &SwarmState) -> Result<(), StateError> {
         let path = self.path();
-        let fresh = path.with_extension("new");
-        let attempt = || {
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&self.directory)?;
-            shoal_fs::sync_parent(&self.directory)?;
-            write_atomic(
-                &fresh,
-                &path,
-                &serde_json::to_vec_pretty(state)?,
-                0o600,
-                Durability::Synced,
-            )
-        };
-        attempt().map_err(|source| StateError::Io {
+        self.write(&path, state).map_err(|source| StateError::Io {
             action: "write",
-            path: path.clone(),
+            path,
             source,
         })
+    }
+
+    fn write(&self, path: &Path, state: &SwarmState) -> io::Result<()> {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.directory)?;
+        shoal_fs::sync_parent(&self.directory)?;
+        let temporary = path.with_extension("new");
+        let json = serde_json::to_vec_pretty(state)?;
+        write_atomic(&temporary, path, &json, 0o600, Durability::Synced)
     }
 
     /// Removes the swarm directory. After a crash, the node has either all of its swarm state or none.
