@@ -1,4 +1,7 @@
 //! Users, the allowances of stacks, and who makes a request. docs/internals/access.md describes the checks.
+//!
+//! A *deployer* is a user whose role lets them deploy a stack. They may use a resource outside that stack, such as a
+//! host path or a port, only if an administrator has given the stack an *allowance* for it.
 
 use std::net::IpAddr;
 
@@ -55,7 +58,7 @@ pub enum ActorKind {
     User(UserKey),
 }
 
-/// A change of users or allowances. Each can be repeated.
+/// A change of users or allowances. Each is safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessRequest {
     /// Stores the CA for users, unless there is one.

@@ -1,4 +1,6 @@
 //! The autoscaling labels of a service, and the number of replicas that the leader has chosen.
+//!
+//! A service whose minimum is 0 can *sleep*: it scales to zero while it gets no requests.
 
 use std::time::Duration;
 
@@ -70,7 +72,8 @@ impl AutoscaleSettings {
         } else {
             None
         };
-        if settings.cpu.is_none() && settings.requests.is_none() && min < max {
+        let has_target = settings.cpu.is_some() || settings.requests.is_some();
+        if !has_target && min < max {
             if !can_sleep {
                 let problem = format!("{min}-{max} needs a target: add {AUTOSCALE_CPU} or {AUTOSCALE_REQUESTS}");
                 return Err(LabelError::new(AUTOSCALE, &problem));

@@ -1,8 +1,8 @@
-//! What the container label `shoal.compose.container` means for a task: it has the life cycle of a container of Docker
-//! Compose.
+//! Makes a task with the container label `shoal.compose.container` behave like a Docker Compose container.
 //!
-//! A task runs once, whereas such a container is stopped and started many times. The tasks of a slot that have the same
-//! value of the label therefore continue one container: they have its host name, and one after the other its files.
+//! A task runs once, whereas a Compose container is stopped and started many times. To imitate that, successive tasks
+//! of a slot *continue* one container if they have the same value of the label. They all get the same host name, and
+//! each inherits the files of the one before it.
 
 use shoal_syntax::label::{COMPOSE_CONTAINER, ONE_OFF_OF, SCHEDULE};
 
@@ -41,7 +41,7 @@ impl Task {
         is_same_slot && self.compose_container().is_some() && self.compose_container() == other.compose_container()
     }
 
-    /// Returns an ID in the form of a container's that is the same for all tasks that continue one container.
+    /// Returns an ID that all tasks that continue one container share. It has the format of a container ID.
     #[must_use]
     pub fn compose_container_id(&self) -> Option<String> {
         let value = self.compose_container()?;

@@ -1,8 +1,8 @@
-//! The work on a slot's data that the leader gives to nodes, and their reports on it.
+//! Data jobs: the backups, restores and other work on a service slot's data that the leader assigns to nodes.
 //!
 //! A job works on *trees*: the volumes and host directories that hold the slot's data. A restore or a failover first
 //! builds a *copy* of them that no container can see, and then *publishes* it in place of the trees. Backups are kept
-//! in a restic *repository*.
+//! in a restic *repository*. A *standby copy* is a copy on another node that is kept up to date for a failover.
 //!
 //! Every job can be repeated. A node performs it while it is assigned, and stores nothing about it.
 
@@ -74,7 +74,7 @@ pub enum DataWork {
     Verify,
     /// Send a snapshot. The copy's node gets the job too, and accepts the snapshot only while it has the job.
     Sync { to: StagedCopy },
-    /// Check that the node still has the original data of the standby copy. Otherwise the standby copy is the last one.
+    /// Check that the node still has the original data. If it does not, the standby copy is the only one left.
     Confirm { of: StagedCopy },
     /// Write the last backup up to `at` into a new copy, and prepare that.
     Restore { copy: DataJobId, at: Option<Timestamp> },

@@ -64,10 +64,8 @@ fn parse_base36(text: &str) -> Result<u128, IdError> {
             };
             number = number * 36 + u64::from(digit);
         }
-        let shifted = value
-            .checked_mul(PART)
-            .and_then(|shifted| shifted.checked_add(u128::from(number)));
-        value = shifted.ok_or_else(invalid)?;
+        let shifted = value.checked_mul(PART).ok_or_else(invalid)?;
+        value = shifted.checked_add(u128::from(number)).ok_or_else(invalid)?;
         rest = others;
     }
     Ok(value)

@@ -2,6 +2,8 @@
 //!
 //! The managers store a [`Move`] and advance its phase. Each of its two nodes receives it in a [`MoveAssignment`] and
 //! answers with a [`MoveReport`]. docs/internals/moves.md describes the protocol.
+//!
+//! A *group* is a set of services that must run on the same node, and therefore move together.
 
 use std::collections::BTreeMap;
 use std::fmt;

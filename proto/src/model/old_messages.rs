@@ -1,4 +1,4 @@
-//! Reads the reasons of statuses that were written before format version 12, which have only their messages.
+//! Derives the typed reason of a task or update status from its message. Before format version 12, none was stored.
 //!
 //! The phrases are those of the released versions. They stay as they are when today's messages are reworded.
 
@@ -20,11 +20,15 @@ pub(super) fn task_reason(status: &TaskStatus) -> Option<TaskReason> {
     if status.message == "stopped to move its volumes" {
         return Some(TaskReason::Moved);
     }
-    match status.error.as_str() {
-        "" => None,
-        "assigned node no longer meets constraints" => Some(TaskReason::Evicted),
-        _ if status.state == TaskState::New => Some(TaskReason::Address),
-        error if status.state == TaskState::Pending => Some(placement_reason(error)),
+    if status.error.is_empty() {
+        return None;
+    }
+    if status.error == "assigned node no longer meets constraints" {
+        return Some(TaskReason::Evicted);
+    }
+    match status.state {
+        TaskState::New => Some(TaskReason::Address),
+        TaskState::Pending => Some(placement_reason(&status.error)),
         _ => None,
     }
 }

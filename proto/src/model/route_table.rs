@@ -136,17 +136,20 @@ impl RouteTable {
         }
     }
 
+    /// Returns the changes that turn this table into `newer`.
     #[must_use]
     pub fn difference(&self, newer: &Self) -> RouteDiff {
-        let changed = newer.0.iter().filter(|(key, record)| self.0.get(key) != Some(record));
-        let removed = self
-            .0
-            .keys()
-            .filter(|key| !newer.0.contains_key(key))
-            .map(|key| (key.clone(), None));
-        changed
-            .map(|(key, record)| (key.clone(), Some(record.clone())))
-            .chain(removed)
-            .collect()
+        let mut diff = RouteDiff::new();
+        for (key, record) in &newer.0 {
+            if self.0.get(key) != Some(record) {
+                diff.insert(key.clone(), Some(record.clone()));
+            }
+        }
+        for key in self.0.keys() {
+            if !newer.0.contains_key(key) {
+                diff.insert(key.clone(), None);
+            }
+        }
+        diff
     }
 }

@@ -47,7 +47,10 @@ impl<'a> Checker<'a> {
                     self.infer(value, dot)?;
                 }
                 Node::Set(target, value) => self.assign(target, self.infer(value, dot)?)?,
-                Node::If(block) => self.block(block, self.infer(&block.value, dot)?, dot, dot)?,
+                Node::If(block) => {
+                    let condition = self.infer(&block.value, dot)?;
+                    self.block(block, condition, dot, dot)?;
+                }
                 Node::With(block) => {
                     let value = self.infer(&block.value, dot)?;
                     self.block(block, value, value, dot)?;
@@ -95,9 +98,10 @@ impl<'a> Checker<'a> {
                 continue;
             }
             let at = self.find_variable(name)?;
-            if self.variables[at].1 != value {
+            let (_, variable_type) = &mut self.variables[at];
+            if *variable_type != value {
                 // The assignment may or may not be executed, so the variable can have either type.
-                self.variables[at].1 = ContextPath::Unknown;
+                *variable_type = ContextPath::Unknown;
             }
         }
         Ok(())
@@ -115,12 +119,17 @@ impl<'a> Checker<'a> {
             Expression::Literal(Literal::Text(_)) => ContextPath::Text,
             Expression::Literal(_) => ContextPath::Unknown,
             Expression::Dot => dot,
-            Expression::Variable(name) => self.variables[self.find_variable(name)?].1,
+            Expression::Variable(name) => {
+                let at = self.find_variable(name)?;
+                let (_, variable_type) = self.variables[at];
+                variable_type
+            }
             Expression::Fields(base, path) => {
-                let found = path
-                    .iter()
-                    .try_fold(self.infer(base, dot)?, |parent, name| parent.member(name));
-                found.ok_or_else(|| unknown_field(path))?
+                let mut field_type = self.infer(base, dot)?;
+                for name in path {
+                    field_type = field_type.member(name).ok_or_else(|| unknown_field(path))?;
+                }
+                field_type
             }
             Expression::Call(function, arguments) => {
                 for argument in arguments {

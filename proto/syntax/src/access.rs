@@ -68,10 +68,9 @@ impl Rights {
     /// an object that is in no stack, only the role for the whole swarm counts.
     #[must_use]
     pub fn role(&self, stack: Option<&str>) -> Option<UserRole> {
-        self.roles
-            .get(WHOLE_SWARM)
-            .max(stack.and_then(|stack| self.roles.get(stack)))
-            .copied()
+        let swarm_role = self.roles.get(WHOLE_SWARM);
+        let stack_role = stack.and_then(|stack| self.roles.get(stack));
+        swarm_role.max(stack_role).copied()
     }
 
     /// Returns whether the user has the right for an object in `stack`, or for an object in no stack if that is `None`.

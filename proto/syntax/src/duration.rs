@@ -62,10 +62,12 @@ fn total_nanos(text: &str, allow_days: bool) -> Result<i128, DurationError> {
     let mut total = 0_i128;
     let mut fractions = 0_f64;
     loop {
-        let (number, after) = rest.split_at(rest.find(|char| !is_numeric(char)).unwrap_or(rest.len()));
-        let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
+        let number_end = rest.find(|char| !is_numeric(char)).unwrap_or(rest.len());
+        let (number, after_number) = rest.split_at(number_end);
+        let unit_end = after_number.find(is_numeric).unwrap_or(after_number.len());
+        let (unit, after_unit) = after_number.split_at(unit_end);
         let (whole, fraction) = split_number(number).ok_or_else(|| DurationError::NoNumber(text.to_owned()))?;
-        let unit = match unit {
+        let unit_nanos = match unit {
             "ns" => 1,
             // Like Go, accept both the micro sign and the Greek letter mu.
             "us" | "\u{b5}s" | "\u{3bc}s" => 1_000,
@@ -82,12 +84,12 @@ fn total_nanos(text: &str, allow_days: bool) -> Result<i128, DurationError> {
                 });
             }
         };
-        total = total.saturating_add(whole.saturating_mul(unit));
-        fractions += fraction * unit as f64;
-        if after.is_empty() {
+        total = total.saturating_add(whole.saturating_mul(unit_nanos));
+        fractions += fraction * unit_nanos as f64;
+        if after_unit.is_empty() {
             return Ok(sign * total.saturating_add(fractions.round() as i128));
         }
-        rest = after;
+        rest = after_unit;
     }
 }
 
