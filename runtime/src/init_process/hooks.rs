@@ -50,16 +50,23 @@ pub(super) fn create(plan: &HookPlan, runner: OwnedFd, has_user_namespace: bool)
     }
     // The namespace's root may not search the daemon's directories. So the bundle is recreated in a tmpfs, and the
     // hooks reach it and the container's root through descriptors that they inherit.
-    let relocate = || -> io::Result<_> {
-        let inherited = [dup(new_mount("tmpfs", &[], 0)?)?, dup(File::open(".")?)?];
-        let [bundle, root] = inherited
-            .each_ref()
-            .map(|directory| format!("/proc/self/fd/{}", directory.as_raw_fd()));
-        Ok((plan.with_paths(&bundle, &root)?, inherited))
-    };
-    let (plan, _inherited) = relocate().at(Stage::Hook, || "creating the bundle".to_owned())?;
+    let (plan, _inherited) = relocate(plan).at(Stage::Hook, || "creating the bundle".to_owned())?;
     write_config(&plan)?;
     run(&plan, &stages, std::process::id())
+}
+
+/// Returns a plan whose bundle is a new tmpfs and whose root is the working directory, both as `/proc/self/fd` paths.
+/// The two descriptors that are returned with it must stay open while the hooks run.
+fn relocate(plan: &HookPlan) -> io::Result<(HookPlan, [OwnedFd; 2])> {
+    // A duplicate lacks the close-on-exec flag, so the hooks inherit it.
+    let bundle = new_mount("tmpfs", &[], 0)?;
+    let inherited_bundle = dup(bundle)?;
+    let root = File::open(".")?;
+    let inherited_root = dup(root)?;
+    let bundle_path = format!("/proc/self/fd/{}", inherited_bundle.as_raw_fd());
+    let root_path = format!("/proc/self/fd/{}", inherited_root.as_raw_fd());
+    let relocated = plan.with_paths(&bundle_path, &root_path)?;
+    Ok((relocated, [inherited_bundle, inherited_root]))
 }
 
 /// Sends this process's host PID to the hook runner, which then runs its hooks, and returns their outcome.
@@ -90,7 +97,8 @@ pub(super) fn run_on_host(work: &HookRun, init: Option<OwnedFd>) {
     // If the socket fails, the init process has exited, and its parent reports why.
     let mut pid = [0; 4];
     if init.read_exact(&mut pid).is_ok() {
-        let _gone = serde_json::to_writer(init, &run(&work.plan, &work.stages, u32::from_ne_bytes(pid)));
+        let outcome = run(&work.plan, &work.stages, u32::from_ne_bytes(pid));
+        let _gone = serde_json::to_writer(init, &outcome);
     }
 }
 
@@ -128,6 +136,7 @@ fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)>
     let mut output = memory_file()?;
     input.write_all(state.as_bytes())?;
     input.rewind()?;
+
     let mut command = Command::new(&hook.path);
     if let Some((name, arguments)) = hook.args.split_first() {
         command.arg0(name).args(arguments);
@@ -145,6 +154,7 @@ fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)>
     let spawned = command.spawn();
     umask(own_umask);
     let mut child = spawned?;
+
     let pidfd = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
     let seconds = hook
         .timeout_s
@@ -159,6 +169,7 @@ fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)>
         child.kill()?;
     }
     let status = child.wait()?;
+
     let mut text = Vec::new();
     output.rewind()?;
     output.take(HOOK_OUTPUT_BYTES_MAX).read_to_end(&mut text)?;

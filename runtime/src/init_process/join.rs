@@ -20,18 +20,23 @@ use crate::sys::{self, SingleThread};
 /// Joins the container whose init process `pidfd` refers to. The process was already created in its PID namespace.
 pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Result<PreparedProcess, StartFailure> {
     let process = plan.process;
-    let profile_change = apparmor::prepare(&process, false)?;
+    // An exec process runs neither the minimal init nor hooks.
+    let has_helpers = false;
+    let profile_change = apparmor::prepare(&process, has_helpers)?;
     credentials::use_host_privileges(&process)?;
     let mut listener = Listener::connect(&process)?;
     if let Some(listener) = &mut listener {
         listener.set_pid()?;
     }
+
+    // OCI's `execCPUAffinity` has one set of CPUs for before the process enters the cgroup, and one for after.
     set_affinity(&plan.initial_cpus)?;
     cgroup::enter(&plan.cgroup).map_err(|error| cgroup_failure(&error))?;
     if plan.initial_cpus.is_empty() {
         reset_affinity();
     }
     set_affinity(&plan.final_cpus)?;
+
     let detail = || "the container's root".to_owned();
     // Joining the mount namespace does not lead to the root of a container that entered it with chroot(2). Open such a
     // root now, through the host's /proc.
@@ -49,6 +54,7 @@ pub(super) fn join(single: &SingleThread, plan: ExecPlan, pidfd: &OwnedFd) -> Re
     if has_user_namespace {
         become_root()?;
     }
+
     let root = Root::new(open_directory("/").at(Stage::Rootfs, detail)?);
     if !has_user_namespace {
         stdio::reopen_null(&root)?;

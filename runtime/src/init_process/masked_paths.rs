@@ -38,10 +38,11 @@ pub(super) fn mask(root: &Root, paths: &[PathBuf]) -> Result<(), StartFailure> {
         let Some(target) = open_if_exists(root, path)? else {
             continue;
         };
-        let is_directory = FileType::from_raw_mode(fstat(&target).at(Stage::Mask, detail)?.st_mode).is_dir();
+        let status = fstat(&target).at(Stage::Mask, detail)?;
+        let is_directory = FileType::from_raw_mode(status.st_mode).is_dir();
         let mount = if is_directory {
             match &empty_tmpfs {
-                Some(first) => clone_mount(first, false).at(Stage::Mask, detail)?,
+                Some(previous) => clone_mount(previous, false).at(Stage::Mask, detail)?,
                 None => new_mount("tmpfs", &[("nr_inodes", "1"), ("size", "0")], TMPFS_ATTRIBUTES)
                     .at(Stage::Mask, detail)?,
             }

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 
@@ -66,7 +66,9 @@ pub(crate) fn create_network_namespace(single: &SingleThread, user: &UserNamespa
     };
     with_helper(single, enter, |process| {
         for (name, ranges) in [("uid_map", &user.mappings.uids), ("gid_map", &user.mappings.gids)] {
-            if ranges_in(&fs::read_to_string(process.join(name))?) != ranges_in(&id_map(ranges)) {
+            let actual = fs::read_to_string(process.join(name))?;
+            let expected = id_map(ranges);
+            if ranges_in(&actual) != ranges_in(&expected) {
                 return Err(io::Error::other("the existing user namespace has other mappings"));
             }
         }
@@ -88,6 +90,7 @@ pub(super) fn with_helper<T>(
 ) -> io::Result<T> {
     let (mut ours, mut theirs) = UnixStream::pair()?;
     let Cloned::Parent { pidfd, .. } = sys::clone_process(single, 0, None)? else {
+        // This is the helper.
         drop(ours);
         let errno = match enter() {
             Ok(()) => 0,
@@ -100,22 +103,27 @@ pub(super) fn with_helper<T>(
         sys::exit_now(0)
     };
     drop(theirs);
-    let mut errno = [0; 4];
-    let outcome = ours.read_exact(&mut errno).and_then(|()| {
-        if errno != [0; 4] {
-            return Err(io::Error::from_raw_os_error(i32::from_ne_bytes(errno)));
-        }
-        // This process may be in another PID namespace than /proc, so ask /proc under which PID it knows the helper.
-        let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()))?;
-        let pid = info
-            .lines()
-            .find_map(|line| line.strip_prefix("Pid:"))
-            .ok_or(io::ErrorKind::NotFound)?;
-        inspect(&Path::new("/proc").join(pid.trim()))
-    });
+    let outcome = wait_for_helper(&mut ours, pidfd.as_fd()).and_then(|directory| inspect(&directory));
     drop(ours);
     waitid(WaitId::PidFd(pidfd.as_fd()), WaitIdOptions::EXITED)?;
     outcome
+}
+
+/// Waits until the helper has entered its namespaces, and returns its directory in /proc.
+fn wait_for_helper(socket: &mut UnixStream, pidfd: BorrowedFd<'_>) -> io::Result<PathBuf> {
+    let mut bytes = [0; 4];
+    socket.read_exact(&mut bytes)?;
+    let errno = i32::from_ne_bytes(bytes);
+    if errno != 0 {
+        return Err(io::Error::from_raw_os_error(errno));
+    }
+    // This process may be in another PID namespace than /proc, so ask /proc under which PID it knows the helper.
+    let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()))?;
+    let pid = info
+        .lines()
+        .find_map(|line| line.strip_prefix("Pid:"))
+        .ok_or(io::ErrorKind::NotFound)?;
+    Ok(Path::new("/proc").join(pid.trim()))
 }
 
 const NSFS_MAGIC: i64 = 0x6e73_6673;

@@ -1,5 +1,8 @@
-//! The keeper's background children, whose exits it does not report: the runners of OCI hooks, and the exec processes
-//! and pre-forked children of its previous program, which is the binary that it ran before a takeover.
+//! Reaps the keeper's background children, whose exits no client is told about. There are two kinds:
+//!
+//! - The processes that run OCI hooks.
+//! - Exec processes and pre-forked children from before a takeover, in which the keeper executes a new binary. The old
+//!   binary is called its *previous program*.
 //!
 //! They must still be reaped, because a container's init process cannot finish exiting while a zombie remains in its PID
 //! namespace. The keeper waits for them only when it shuts down.

@@ -104,14 +104,17 @@ impl KeepOptions {
                 other => return Err(OptionsError(format!("unknown option {other:?}"))),
             }
         }
-        let absolute = |name: &str, path: Option<String>| match path.map(PathBuf::from) {
-            Some(path) if path.is_absolute() => Ok(path),
-            Some(path) => Err(OptionsError(format!("{name} {} is not absolute", path.display()))),
-            None => Err(OptionsError(format!("{name} is missing"))),
-        };
-        options.socket = absolute("--socket", socket)?;
-        options.state_directory = absolute("--state-dir", state)?;
+        options.socket = required_absolute_path("--socket", socket)?;
+        options.state_directory = required_absolute_path("--state-dir", state)?;
         Ok(options)
+    }
+}
+
+fn required_absolute_path(flag: &str, value: Option<String>) -> Result<PathBuf, OptionsError> {
+    match value.map(PathBuf::from) {
+        Some(path) if path.is_absolute() => Ok(path),
+        Some(path) => Err(OptionsError(format!("{flag} {} is not absolute", path.display()))),
+        None => Err(OptionsError(format!("{flag} is missing"))),
     }
 }
 

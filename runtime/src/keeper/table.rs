@@ -106,7 +106,7 @@ impl ContainerTable {
         self.last_serial
     }
 
-    /// Inserts a newly registered container, or returns one that was taken out.
+    /// Inserts a newly registered container, or puts back one that was taken out.
     pub(super) fn insert(&mut self, container: Box<Container>) {
         self.by_serial.insert(container.serial, container);
     }

@@ -78,11 +78,10 @@ fn request_handover(keeper: &Keeper, program: &Program) -> Result<bool, KeepErro
 /// Returns whether the process `pid` runs the same file as this process, by device and inode. The running keeper pins
 /// its inode, so a replacement at the same path always differs.
 fn runs_this_program(pid: u32) -> Result<bool, KeepError> {
-    let identity = |path: String| {
-        let metadata = fs::metadata(&path).map_err(KeepError::host(format!("inspect {path}")))?;
-        Ok::<_, KeepError>((metadata.dev(), metadata.ino()))
-    };
-    Ok(identity(format!("/proc/{pid}/exe"))? == identity("/proc/self/exe".to_owned())?)
+    let inspect = |path: &str| fs::metadata(path).map_err(KeepError::host(format!("inspect {path}")));
+    let theirs = inspect(&format!("/proc/{pid}/exe"))?;
+    let ours = inspect("/proc/self/exe")?;
+    Ok(theirs.dev() == ours.dev() && theirs.ino() == ours.ino())
 }
 
 /// Fails if the keeper supervises a container whose record it can read, but this program cannot. A takeover would lose
@@ -90,7 +89,7 @@ fn runs_this_program(pid: u32) -> Result<bool, KeepError> {
 fn check_records(keeper: &Keeper, directory: &Path) -> Result<(), KeepError> {
     // The keeper sends its terminal descriptors before it responds to `list`, so `Keeper::terminals` is complete after
     // this.
-    let listed = keeper.list().map_err(client_error("list the containers"))?;
+    let supervised = keeper.list().map_err(client_error("list the containers"))?;
     let unreadable_for_keeper = keeper
         .unreadable_records()
         .map_err(client_error("list the unreadable records"))?;
@@ -99,7 +98,7 @@ fn check_records(keeper: &Keeper, directory: &Path) -> Result<(), KeepError> {
         .read_all()
         .map_err(KeepError::host(format!("read {}", directory.display())))?;
     for record in &unreadable {
-        let is_supervised = listed.iter().any(|state| record.id().as_ref() == Some(&state.id));
+        let is_supervised = supervised.iter().any(|state| record.id().as_ref() == Some(&state.id));
         let is_unreadable_for_keeper = unreadable_for_keeper.iter().any(|other| other.path == record.path);
         if is_supervised && !is_unreadable_for_keeper {
             let reason = format!("cannot read {}: {}", record.path.display(), record.reason);

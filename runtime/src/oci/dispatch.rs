@@ -18,23 +18,12 @@ pub fn main() -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return usage(&error),
     };
-    let (global, command) = match arguments {
-        Arguments { version: true, .. } => {
-            let version = env!("CARGO_PKG_VERSION");
-            // The last line repeats the first, because dockerd looks for a line that has the word "version".
-            let printed = print(format_args!(
-                "shoal-runtime {version}\nspec: {SPEC_VERSION}\nshoal-runtime version {version}"
-            ));
-            return ExitCode::from(u8::from(printed.is_err()));
-        }
-        Arguments {
-            global,
-            command: Some(command),
-            ..
-        } => (global, command),
-        Arguments { command: None, .. } => {
-            return usage(&Arguments::command().error(ErrorKind::MissingSubcommand, "a command is required"));
-        }
+    if arguments.version {
+        return print_version();
+    }
+    let global = arguments.global;
+    let Some(command) = arguments.command else {
+        return usage(&Arguments::command().error(ErrorKind::MissingSubcommand, "a command is required"));
     };
     let (prefix, failure_code) = match command {
         Command::Create(_) => ("create failed: ", 1),
@@ -42,10 +31,25 @@ pub fn main() -> ExitCode {
         Command::Exec(_) => ("exec failed: ", 255),
         _ => ("", 1),
     };
-    ExitCode::from(execute(&global, command).unwrap_or_else(|error| {
-        global.error(format_args!("{prefix}{error}"));
-        failure_code
-    }))
+    match execute(&global, command) {
+        Ok(code) => ExitCode::from(code),
+        Err(error) => {
+            global.error(format_args!("{prefix}{error}"));
+            ExitCode::from(failure_code)
+        }
+    }
+}
+
+fn print_version() -> ExitCode {
+    let version = env!("CARGO_PKG_VERSION");
+    // The last line repeats the first, because dockerd looks for a line that has the word "version".
+    let printed = print(format_args!(
+        "shoal-runtime {version}\nspec: {SPEC_VERSION}\nshoal-runtime version {version}"
+    ));
+    match printed {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) => ExitCode::FAILURE,
+    }
 }
 
 fn usage(error: &clap::Error) -> ExitCode {

@@ -19,12 +19,15 @@ impl Handoff {
     /// Call it before this program opens a file, which could take the number of a missing descriptor and pass for it.
     pub(super) fn inherited_descriptors(&self, activated: u16) -> Result<u32> {
         let count = u32::from(activated) + u32::from(self.preserve_fds);
-        match (3..3 + count).find(|number| !Path::new(&format!("/proc/self/fd/{number}")).is_symlink()) {
-            Some(number) => Err(Error::refused(format!(
-                "descriptor {number} is not open; lower --preserve-fds"
-            ))),
-            None => Ok(count),
+        for number in 3..3 + count {
+            let is_open = Path::new(&format!("/proc/self/fd/{number}")).is_symlink();
+            if !is_open {
+                return Err(Error::refused(format!(
+                    "descriptor {number} is not open; lower --preserve-fds"
+                )));
+            }
         }
+        Ok(count)
     }
 
     /// Fails if nobody would hold the master of the process's terminal.

@@ -13,15 +13,18 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
     let mut properties = vec![
         property("Description", "s", ["OCI container"]),
         property("Slice", "s", [&scope.slice]),
+        // An array begins with its length.
         property("PIDs", "au", [1, pid]),
         property("Delegate", "b", [true]),
         property("DefaultDependencies", "b", [false]),
         // Otherwise a failed unit would keep its name.
         property("CollectMode", "s", ["inactive-or-failed"]),
     ];
-    let accounting = ["CPU", "Memory", "Tasks", if location.v2 { "IO" } else { "BlockIO" }];
+    let io_kind = if location.v2 { "IO" } else { "BlockIO" };
+    let accounting = ["CPU", "Memory", "Tasks", io_kind];
     properties.extend(accounting.map(|kind| property(&format!("{kind}Accounting"), "b", [true])));
     properties.extend_from_slice(limits);
+
     // The arguments are the unit's name, the job mode, the properties, and an empty array of auxiliary units.
     let words = [
         vec![scope.unit.clone(), "fail".to_owned()],
@@ -40,6 +43,7 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
             outcome => break outcome.context(&what)?,
         }
     }
+
     // The call only queues a job. systemd moves the process after it has written the limits, so the scope is ready
     // once the process appears in the hierarchy that systemd itself manages.
     let mut systemd_cgroup = location.clone();

@@ -1,5 +1,5 @@
-//! Both sides of a [`Handover`]: the old program collects it from the parts and executes the new program, which
-//! distributes it again.
+//! Replaces the keeper's binary while its containers keep running. The old program saves its descriptors, children and
+//! deadlines in a [`Handover`], and executes the new program in the same process. The new program restores them.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;

@@ -77,10 +77,9 @@ impl PausedKeeper {
         // The first read(2) of the descriptor returns `bytes`, and later ones find it empty.
         let mut unread = Some(bytes);
         self.run_until_idle(|memory, call| match call.number() {
-            libc::SYS_read if call.argument(0) as RawFd == descriptor => Some(match unread.take() {
-                Some(bytes) if memory.write_all_at(bytes, call.argument(1)).is_ok() => bytes.len() as i64,
-                _ => -i64::from(libc::EAGAIN),
-            }),
+            libc::SYS_read if call.argument(0) as RawFd == descriptor => {
+                Some(emulate_read(memory, call, unread.take()))
+            }
             libc::SYS_write => {
                 let data = read(memory, call.argument(1), call.argument(2)).ok()?;
                 // A skipped write appears to have written everything.
@@ -104,7 +103,8 @@ impl PausedKeeper {
     pub(super) fn execute(&mut self, path: &str, arguments: &[String]) -> io::Result<()> {
         // Memory layout: the argument pointers, a null pointer, the arguments, the path.
         let table_bytes = (arguments.len() + 1) * size_of::<u64>();
-        let length = table_bytes + arguments.iter().map(|argument| argument.len() + 1).sum::<usize>() + path.len() + 1;
+        let argument_bytes: usize = arguments.iter().map(|argument| argument.len() + 1).sum();
+        let length = table_bytes + argument_bytes + path.len() + 1;
         let protection = (libc::PROT_READ | libc::PROT_WRITE) as u64;
         let flags = (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS) as u64;
         let no_descriptor = u64::MAX;
@@ -161,6 +161,18 @@ impl PausedKeeper {
                 return Ok(());
             }
         }
+    }
+}
+
+/// Copies `bytes` into the buffer of the keeper's read(2), and returns the result that the call should have. That is
+/// EAGAIN if there are no bytes, or if they cannot be copied.
+fn emulate_read(memory: &File, call: &Registers, bytes: Option<&[u8]>) -> i64 {
+    let would_block = -i64::from(libc::EAGAIN);
+    let Some(bytes) = bytes else { return would_block };
+    let buffer_address = call.argument(1);
+    match memory.write_all_at(bytes, buffer_address) {
+        Ok(()) => bytes.len() as i64,
+        Err(_) => would_block,
     }
 }
 
