@@ -60,13 +60,17 @@ impl Signal {
 
 /// Parses `RTMIN`, `RTMIN+N`, `RTMAX` or `RTMAX-N`.
 fn realtime_number(name: &str) -> Option<i32> {
-    let number = match name {
-        "RTMIN" => REALTIME_FIRST,
-        "RTMAX" => REALTIME_LAST,
-        _ => match name.strip_prefix("RTMIN+") {
-            Some(offset) => REALTIME_FIRST.checked_add(offset.parse().ok()?)?,
-            None => REALTIME_LAST.checked_sub(name.strip_prefix("RTMAX-")?.parse().ok()?)?,
-        },
+    let number = if name == "RTMIN" {
+        REALTIME_FIRST
+    } else if name == "RTMAX" {
+        REALTIME_LAST
+    } else if let Some(digits) = name.strip_prefix("RTMIN+") {
+        let offset: i32 = digits.parse().ok()?;
+        REALTIME_FIRST.checked_add(offset)?
+    } else {
+        let digits = name.strip_prefix("RTMAX-")?;
+        let offset: i32 = digits.parse().ok()?;
+        REALTIME_LAST.checked_sub(offset)?
     };
     (REALTIME_FIRST..=REALTIME_LAST).contains(&number).then_some(number)
 }

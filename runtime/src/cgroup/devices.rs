@@ -51,13 +51,14 @@ pub(super) fn extra_rules(resources: &Resources) -> Option<Vec<DeviceRule>> {
     };
     let mut rules: Vec<DeviceRule> = resources.block_devices.iter().map(of_block_device).collect();
     for requested in &resources.device_rules {
-        let kinds = [Character, Block]
-            .into_iter()
-            .filter(|kind| requested.kind.is_none_or(|wanted| wanted == *kind));
-        rules.extend(kinds.map(|kind| DeviceRule {
-            kind: Some(kind),
-            ..*requested
-        }));
+        for kind in [Character, Block] {
+            if requested.kind.is_none_or(|wanted| wanted == kind) {
+                rules.push(DeviceRule {
+                    kind: Some(kind),
+                    ..*requested
+                });
+            }
+        }
     }
     Some(rules)
 }
@@ -110,11 +111,9 @@ fn block(rule: &DeviceRule, allow: bool) -> Vec<u64> {
     });
     for (register, number) in [(MINOR, rule.minor), (MAJOR, rule.major), (KIND, kind)] {
         if let Some(number) = number {
-            // Skip the rest of the block for another device.
-            body.insert(
-                0,
-                insn(JUMP_NOT_EQUAL, register, 0, body.len() as i16, number.cast_signed()),
-            );
+            // The block is built backwards, so its current length is the distance to its end.
+            let skip_other_devices = insn(JUMP_NOT_EQUAL, register, 0, body.len() as i16, number.cast_signed());
+            body.insert(0, skip_other_devices);
         }
     }
     body

@@ -11,40 +11,31 @@ pub fn seccomp_profile(apparmor_filters_sockets: bool) -> Profile {
     if apparmor_filters_sockets {
         syscalls.push(allow(&["socketcall"]));
     }
-    syscalls.extend(
-        SOCKET_FAMILIES
-            .iter()
-            .map(|family| allow_if(&["socket"], equal(0, *family))),
-    );
-    syscalls.push(allow_if(
-        &["socket"],
-        ArgumentRule {
-            index: 0,
-            value: AF_DECNET,
-            value_two: 0,
-            op: Comparison::Less,
-        },
-    ));
-    syscalls.extend(
-        PERSONALITIES
-            .iter()
-            .map(|persona| allow_if(&["personality"], equal(0, *persona))),
-    );
-    syscalls.extend(WITH_CAPABILITY.iter().map(|(capability, names)| Rule {
-        includes: Conditions {
-            caps: vec![(*capability).to_owned()],
-            ..Conditions::default()
-        },
-        ..allow(names)
-    }));
-    syscalls.extend(ON_ARCH.iter().map(|(arch, names)| Rule {
-        includes: Conditions {
-            arches: vec![(*arch).to_owned()],
-            ..Conditions::default()
-        },
-        ..allow(names)
-    }));
-    let no_admin = || Conditions {
+    for family in SOCKET_FAMILIES {
+        syscalls.push(allow_if(&["socket"], equal(0, *family)));
+    }
+    let family_below_decnet = ArgumentRule {
+        index: 0,
+        value: AF_DECNET,
+        value_two: 0,
+        op: Comparison::Less,
+    };
+    syscalls.push(allow_if(&["socket"], family_below_decnet));
+    for persona in PERSONALITIES {
+        syscalls.push(allow_if(&["personality"], equal(0, *persona)));
+    }
+    for (capability, names) in WITH_CAPABILITY {
+        let mut rule = allow(names);
+        rule.includes.caps = vec![(*capability).to_owned()];
+        syscalls.push(rule);
+    }
+    for (arch, names) in ON_ARCH {
+        let mut rule = allow(names);
+        rule.includes.arches = vec![(*arch).to_owned()];
+        syscalls.push(rule);
+    }
+
+    let has_sys_admin = || Conditions {
         caps: vec!["CAP_SYS_ADMIN".to_owned()],
         ..Conditions::default()
     };
@@ -57,13 +48,13 @@ pub fn seccomp_profile(apparmor_filters_sockets: bool) -> Profile {
         op: Comparison::MaskedEqual,
     };
     syscalls.push(Rule {
-        excludes: no_admin(),
+        excludes: has_sys_admin(),
         ..allow_if(&["clone"], creates_no_namespace)
     });
     syscalls.push(Rule {
         action: Action::Errno,
         errno_ret: Some(libc::ENOSYS.unsigned_abs()),
-        excludes: no_admin(),
+        excludes: has_sys_admin(),
         ..allow(&["clone3"])
     });
     Profile {

@@ -4,7 +4,7 @@
 use crate::failure::Failure;
 
 /// Validates a sysctl for a container that has entered `namespaces`. Returns its path relative to `/proc/sys`, and the
-/// namespace that it belongs to.
+/// namespace that it belongs to. Namespaces are given as `CLONE_NEW*` flags.
 ///
 /// # Errors
 /// Fails if the name or value is malformed, or if the sysctl would affect the host.
@@ -24,17 +24,20 @@ pub(super) fn check_sysctl(name: &str, value: &str, namespaces: i32) -> Result<(
     if value.chars().any(|c| c.is_control() && c != '\t') {
         return reject("the value contains a control character");
     }
-    let (namespace, remedy) = match path.as_str() {
-        "kernel/domainname" => (libc::CLONE_NEWUTS, "the container does not have its own UTS namespace"),
-        "kernel/hostname" => return reject("set hostname instead"),
-        _ if path.starts_with("net/") => (libc::CLONE_NEWNET, "the container shares the host's network"),
-        _ if IPC_SYSCTLS.contains(&path.as_str()) || path.starts_with("fs/mqueue/") => {
-            (libc::CLONE_NEWIPC, "the container does not have its own IPC namespace")
-        }
-        _ => return reject("this sysctl is not namespaced; set it on the host"),
+    if path == "kernel/hostname" {
+        return reject("set hostname instead");
+    }
+    let (namespace, reason_if_shared) = if path == "kernel/domainname" {
+        (libc::CLONE_NEWUTS, "the container does not have its own UTS namespace")
+    } else if path.starts_with("net/") {
+        (libc::CLONE_NEWNET, "the container shares the host's network")
+    } else if IPC_SYSCTLS.contains(&path.as_str()) || path.starts_with("fs/mqueue/") {
+        (libc::CLONE_NEWIPC, "the container does not have its own IPC namespace")
+    } else {
+        return reject("this sysctl is not namespaced; set it on the host");
     };
     if namespaces & namespace == 0 {
-        reject(remedy)
+        reject(reason_if_shared)
     } else {
         Ok((path, namespace))
     }

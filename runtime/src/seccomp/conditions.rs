@@ -22,7 +22,9 @@ impl KernelVersion {
     /// Parses the start of a kernel release string, such as `6.18.44-generic` or `4.8`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut numbers = text.split(|c: char| !c.is_ascii_digit());
-        Some(Self(numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+        let major = numbers.next()?.parse().ok()?;
+        let minor = numbers.next()?.parse().ok()?;
+        Some(Self(major, minor))
     }
 }
 

@@ -52,22 +52,24 @@ impl<'a> Leaves<'a> {
 
     /// Returns the leaves of an ABI by system call number. Calls without one get the default.
     pub(super) fn of(&self, abi: &Abi) -> BTreeMap<u32, Leaf> {
-        let leaf = |name: &str| {
-            if abi.is_32_bit() {
+        let mut by_number = BTreeMap::new();
+        for &(name, number) in abi.calls {
+            let leaf = if abi.is_32_bit() {
                 self.compat_leaf(name)
             } else {
                 self.by_name.get(name).cloned()
+            };
+            if let Some(leaf) = leaf {
+                by_number.insert(number, leaf);
             }
-        };
-        abi.calls
-            .iter()
-            .filter_map(|(name, number)| Some((*number, leaf(name)?)))
-            .collect()
+        }
+        by_number
     }
 
     /// Returns the leaf of a call of the 32-bit ABI, or `None` if the default applies.
     fn compat_leaf(&self, name: &str) -> Option<Leaf> {
         match self.find(name) {
+            // These calls take their arguments in memory, which a filter cannot read.
             Some(leaf) if INDIRECT_ARGUMENTS.contains(&name) => Some(Leaf {
                 alternatives: Vec::new(),
                 otherwise: Some(self.strictest(leaf)),

@@ -31,6 +31,15 @@ pub(super) const fn load(offset: u32) -> Instruction {
     }
 }
 
+const fn bitwise_and(mask: u32) -> Instruction {
+    Instruction {
+        code: AND,
+        jt: 0,
+        jf: 0,
+        k: mask,
+    }
+}
+
 pub(super) const fn return_verdict(verdict: u32) -> Instruction {
     Instruction {
         code: RETURN,
@@ -162,29 +171,22 @@ fn comparison(rule: &ArgumentRule) -> Vec<Step> {
         Comparison::GreaterOrEqual => ordered(rule, JUMP_GREATER_OR_EQUAL, JumpTarget::Pass, JumpTarget::Fail),
         Comparison::Less => ordered(rule, JUMP_GREATER_OR_EQUAL, JumpTarget::Fail, JumpTarget::Pass),
         Comparison::LessOrEqual => ordered(rule, JUMP_GREATER, JumpTarget::Fail, JumpTarget::Pass),
-        Comparison::MaskedEqual => {
-            let (expected_high, expected_low) = halves(rule.value_two);
-            let mut steps = equal(
-                rule.index,
-                expected_high,
-                expected_low,
-                JumpTarget::Pass,
-                JumpTarget::Fail,
-            );
-            // Mask each half right after it is loaded.
-            let mask = |k| {
-                plain(Instruction {
-                    code: AND,
-                    jt: 0,
-                    jf: 0,
-                    k,
-                })
-            };
-            steps.insert(1, mask(high));
-            steps.insert(4, mask(low));
-            steps
-        }
+        Comparison::MaskedEqual => masked_equal(rule),
     }
+}
+
+/// Generates `argument & value == value_two`.
+fn masked_equal(rule: &ArgumentRule) -> Vec<Step> {
+    let (mask_high, mask_low) = halves(rule.value);
+    let (expected_high, expected_low) = halves(rule.value_two);
+    vec![
+        plain(load_high(rule.index)),
+        plain(bitwise_and(mask_high)),
+        test(JUMP_EQUAL, expected_high, JumpTarget::Next, JumpTarget::Fail),
+        plain(load_low(rule.index)),
+        plain(bitwise_and(mask_low)),
+        test(JUMP_EQUAL, expected_low, JumpTarget::Pass, JumpTarget::Fail),
+    ]
 }
 
 fn equal(index: u32, high: u32, low: u32, same: JumpTarget, different: JumpTarget) -> Vec<Step> {

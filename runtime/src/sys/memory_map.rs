@@ -26,8 +26,8 @@ pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io
     let running = std::fs::metadata("/proc/self/exe")?;
     // SAFETY: getauxval has no preconditions.
     let auxiliary_value = |key| unsafe { libc::getauxval(key) };
-    let address = auxiliary_value(libc::AT_PHDR);
-    let count = auxiliary_value(libc::AT_PHNUM);
+    let headers_address = auxiliary_value(libc::AT_PHDR);
+    let header_count = auxiliary_value(libc::AT_PHNUM);
     let page = auxiliary_value(libc::AT_PAGESZ);
     // The kernel gives no loader address if the dynamic loader was run as a command. The program headers are then not
     // those of /proc/self/exe.
@@ -37,10 +37,13 @@ pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io
         return Err(io::ErrorKind::Unsupported.into());
     }
     // SAFETY: the kernel has mapped the program headers there. They are copied, because that mapping is replaced.
-    let headers = unsafe { std::slice::from_raw_parts(address as *const Elf64_Phdr, count as usize) }.to_vec();
+    let headers =
+        unsafe { std::slice::from_raw_parts(headers_address as *const Elf64_Phdr, header_count as usize) }.to_vec();
     let of_type = |kind| headers.iter().filter(move |header| header.p_type == kind);
+    let headers_segment = of_type(libc::PT_PHDR).next().ok_or(io::ErrorKind::Unsupported)?;
     // The address at which the program is loaded, to which each segment's `p_vaddr` is relative.
-    let base = address - of_type(libc::PT_PHDR).next().ok_or(io::ErrorKind::Unsupported)?.p_vaddr;
+    let base = headers_address - headers_segment.p_vaddr;
+
     for segment in of_type(libc::PT_LOAD).filter(|segment| segment.p_filesz > 0) {
         // A mapping starts at a page boundary, which is this many bytes before the segment.
         let skipped = segment.p_vaddr % page;
@@ -62,6 +65,7 @@ pub(crate) fn switch_program_file(single: &SingleThread, mount: impl AsFd) -> io
         // SAFETY: a read-only segment is replaced in one step by the same bytes of the same file.
         mapped(unsafe { libc::mmap(start, length, protection, flags, file.as_raw_fd(), offset) })?;
     }
+
     // The copies are writable, so protect the relocated data again. Like the loader, round both ends down to a page.
     for relocated in of_type(libc::PT_GNU_RELRO) {
         let start = (base + relocated.p_vaddr) / page * page;
@@ -121,8 +125,10 @@ fn set_memory_map(line: Option<&'static [u8]>, program: Option<&File>) -> io::Re
         start_brk: u64,
         brk: u64,
         start_stack: u64,
-        arguments: [u64; 2],
-        environment: [u64; 2],
+        arg_start: u64,
+        arg_end: u64,
+        env_start: u64,
+        env_end: u64,
         auxiliary: *const u64,
         auxiliary_size: u32,
         executable: u32,
@@ -133,8 +139,7 @@ fn set_memory_map(line: Option<&'static [u8]>, program: Option<&File>) -> io::Re
     let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse().ok()).unwrap_or(0);
     // SAFETY: brk(0) changes nothing and returns the current program break.
     let program_break = check(unsafe { libc::syscall(libc::SYS_brk, 0 as libc::c_ulong) })?;
-    let line = line.map(|line| [line.as_ptr_range().start as u64, line.as_ptr_range().end as u64]);
-    let map = MemoryMap {
+    let mut map = MemoryMap {
         start_code: field(26),
         end_code: field(27),
         start_data: field(45),
@@ -142,14 +147,22 @@ fn set_memory_map(line: Option<&'static [u8]>, program: Option<&File>) -> io::Re
         start_brk: field(47),
         brk: program_break.cast_unsigned(),
         start_stack: field(28),
-        arguments: line.unwrap_or([field(48), field(49)]),
-        // With a new command line, an empty range hides the environment.
-        environment: line.map_or([field(50), field(51)], |[_, end]| [end, end]),
+        arg_start: field(48),
+        arg_end: field(49),
+        env_start: field(50),
+        env_end: field(51),
         auxiliary: std::ptr::null(),
         auxiliary_size: 0,
         // `u32::MAX` keeps the current program file.
         executable: program.map_or(u32::MAX, |file| file.as_raw_fd().cast_unsigned()),
     };
+    if let Some(line) = line {
+        map.arg_start = line.as_ptr_range().start as u64;
+        map.arg_end = line.as_ptr_range().end as u64;
+        // An empty range hides the environment.
+        map.env_start = map.arg_end;
+        map.env_end = map.arg_end;
+    }
     let size: libc::c_ulong = size_of_val(&map) as libc::c_ulong;
     // SAFETY: the struct outlives the call. All other addresses keep their current values, and the kernel only reads
     // `line`, which is static.

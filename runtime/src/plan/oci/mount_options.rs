@@ -33,26 +33,33 @@ impl<'a> MountOptions<'a> {
     pub(super) fn parse(words: &'a [String]) -> Self {
         let mut options = Self::default();
         for word in words.iter().map(String::as_str) {
-            match word {
-                "idmap" | "ridmap" => options.id_map = Some(word == "ridmap"),
-                "tmpcopyup" => options.copy_up = true,
-                _ if RECURSIVE.contains(&word) => {
-                    // The name is that of a plain flag with an `r` in front.
-                    options.recursive.apply(&word[1..]);
-                }
-                _ => {
-                    let is_flag = options.flags.apply(word);
-                    if is_flag {
-                        continue;
-                    }
-                    match propagation(word) {
-                        Some(change) => options.propagation.push(change),
-                        None => options.data.push(word),
-                    }
-                }
-            }
+            options.add(word);
         }
         options
+    }
+
+    fn add(&mut self, word: &'a str) {
+        if word == "idmap" || word == "ridmap" {
+            self.id_map = Some(word == "ridmap");
+            return;
+        }
+        if word == "tmpcopyup" {
+            self.copy_up = true;
+            return;
+        }
+        if RECURSIVE.contains(&word) {
+            // The name is that of a plain flag with an `r` in front.
+            self.recursive.apply(&word[1..]);
+            return;
+        }
+        let is_flag = self.flags.apply(word);
+        if is_flag {
+            return;
+        }
+        match propagation(word) {
+            Some(change) => self.propagation.push(change),
+            None => self.data.push(word),
+        }
     }
 }
 
@@ -64,8 +71,10 @@ impl Flags {
         };
         if *sets_flag {
             // The access time modes exclude each other, so setting one clears the others.
-            let replaced = if flag & ATIME_MODES == 0 { 0 } else { ATIME_MODES };
-            self.set = (self.set & !replaced) | flag;
+            if flag & ATIME_MODES != 0 {
+                self.set &= !ATIME_MODES;
+            }
+            self.set |= flag;
             self.clear &= !flag;
         } else {
             self.set &= !flag;

@@ -39,14 +39,16 @@ pub(super) fn plan_namespaces(linux: Option<&Linux>) -> Result<NamespacePlan, Fa
         }
     }
     let has_mappings = mappings != IdMappings::default();
-    match &plan.user {
-        None if has_mappings => return Err(missing("linux.uidMappings", "user")),
-        Some(_) if seen & libc::CLONE_NEWNS == 0 => return Err(missing("a user namespace", "mount")),
+    if let Some(user) = &plan.user {
+        if seen & libc::CLONE_NEWNS == 0 {
+            return Err(missing("a user namespace", "mount"));
+        }
         // A new user namespace needs mappings. One that is joined may omit them.
-        Some(user) if has_mappings || user.path.is_none() => {
+        if has_mappings || user.path.is_none() {
             check_root_mappings("linux.uidMappings and linux.gidMappings", &mappings)?;
         }
-        _ => {}
+    } else if has_mappings {
+        return Err(missing("linux.uidMappings", "user"));
     }
     add_time_offsets(&mut plan, linux)?;
     Ok(plan)
@@ -78,8 +80,10 @@ pub(super) fn id_mappings(uids: Option<&[LinuxIdMapping]>, gids: Option<&[LinuxI
         host: mapping.host_id(),
         size: mapping.size(),
     };
-    let [uids, gids] = [uids, gids].map(|ranges| ranges.unwrap_or_default().iter().map(range).collect());
-    IdMappings { uids, gids }
+    IdMappings {
+        uids: uids.unwrap_or_default().iter().map(range).collect(),
+        gids: gids.unwrap_or_default().iter().map(range).collect(),
+    }
 }
 
 /// Returns the error for a setting, `dependent`, that needs a namespace which the configuration does not list.
