@@ -19,7 +19,8 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let has_passed = if options.seeds.end == options.seeds.start + 1 {
+    let is_single_seed = options.seeds.end == options.seeds.start + 1;
+    let has_passed = if is_single_seed {
         let result = run_seed(WorldConfig {
             seed: options.seeds.start,
             fault_mode: options.fault_mode,
@@ -30,7 +31,7 @@ fn main() -> ExitCode {
     } else {
         let failures = run_seeds(options.seeds, options.fault_mode, |result| println!("{result}"));
         println!("{} seeds failed", failures.len());
-        failures.iter().all(|result| result.violation.is_none())
+        failures.is_empty()
     };
     if has_passed {
         ExitCode::SUCCESS

@@ -32,6 +32,7 @@ fn crowd(harness: &mut Harness, host: HostId) {
     harness.deploy(others.chain([pinned("shop_db", host), service("shop_web", 5)]));
 }
 
+/// Checks that each channel got one alert and one resolution: `OPS` about the host, and `SHOP` about its service.
 fn expect_one_loss(harness: &Harness, host: HostId) {
     let name = hostname(host);
     assert_eq!(
@@ -71,7 +72,8 @@ fn a_lost_host_is_reported_within_five_seconds_of_its_delay() {
         let mut harness = Harness::new(seed);
         harness.run_for(Duration::from_millis(seed * 370));
         let follower = HostId((harness.leader().0 + 1) % MANAGERS);
-        let host = [harness.leader(), harness.leader(), follower, WORKER][seed as usize % 4];
+        let candidates = [harness.leader(), harness.leader(), follower, WORKER];
+        let host = candidates[seed as usize % candidates.len()];
         let lost_at = harness.now();
         harness.power_off(host);
         harness.await_message();
@@ -237,7 +239,8 @@ fn a_lost_quorum_and_its_end_arrive_once() {
     for keeps_leader in [true, false] {
         let mut harness = Harness::new(7);
         harness.deploy([service("shop_web", 5)]);
-        let survivor = (harness.leader().0 + usize::from(!keeps_leader)) % MANAGERS;
+        let leader = harness.leader().0;
+        let survivor = if keeps_leader { leader } else { (leader + 1) % MANAGERS };
         let lost = [1, 2].map(|offset| HostId((survivor + offset) % MANAGERS));
         for host in lost {
             harness.power_off(host);
@@ -288,7 +291,7 @@ fn an_outage_of_the_receiver_loses_nothing() {
     harness.receiver.is_down = false;
     harness.await_message();
     harness.run_for(seconds(30));
-    // The resolution of a problem that began and ended in the outage says both.
+    // The problem of h3 began and ended during the outage, so only its resolution is sent.
     assert_eq!(harness.receiver.transcript(OPS), ["resolved h3", "node_down h4"]);
 }
 

@@ -1,4 +1,7 @@
 //! Autoscaling and scale to zero together with deploys, volumes, canaries, missing samples and new leaders.
+//!
+//! `site.run` takes seconds. `site.expect` takes the version of each task behind the route, with a canary's tasks after
+//! the `+`: `"1 1 + 2"` means two stable tasks of version 1 and a canary task of version 2.
 
 use std::time::Duration;
 
@@ -10,6 +13,7 @@ use crate::network::HostId;
 
 const BY_REQUESTS: &str = "autoscale=1-20 autoscale.requests=5";
 
+/// Returns a site whose load has scaled it up to ten replicas.
 fn grown(seed: u64) -> Site {
     let mut site = Site::new(seed, routed(1, BY_REQUESTS));
     site.requests = 10;
@@ -116,16 +120,16 @@ fn a_service_wakes_with_its_data_even_while_its_task_is_still_stopping() {
         spec.task.container.mounts.push(mount("data", "/data"));
         let mut site = Site::new(seed, spec);
         site.swarm.world.latencies.ignores_stop = 1000;
-        for pause in [12, 100] {
+        for (idle_seconds, tasks_still_stopping) in [(12, 1), (100, 0)] {
             site.requests = 1;
             site.expect("1");
             site.requests = 0;
-            site.run(pause);
+            site.run(idle_seconds);
             assert_eq!(
                 site.swarm.explain().lines().last(),
                 Some("asleep until the next request to its route: no request for 10s")
             );
-            assert_eq!(site.swarm.writers().len(), usize::from(pause == 12));
+            assert_eq!(site.swarm.writers().len(), tasks_still_stopping);
         }
         site.swarm
             .inject(site.swarm.world.leader().unwrap(), Fault::Kill, Duration::from_secs(2));
@@ -249,7 +253,7 @@ fn settings_that_cannot_work_are_refused() {
     let mut spec = routed(1, "");
     spec.task.resources.limits.nano_cpus = 500_000_000;
     let mut site = Site::new(9, spec);
-    for (labels, problem) in [
+    let cases = [
         ("autoscale=5", "invalid value \"5\""),
         ("autoscale=5-2", "invalid value \"5-2\""),
         ("autoscale=0-0", "invalid value \"0-0\""),
@@ -264,14 +268,9 @@ fn settings_that_cannot_work_are_refused() {
         ("autoscale=2-5 autoscale.cpu=0.5", "would never grow"),
         ("autoscale=0-1 route=", "only on a route"),
         ("autoscale=0-2 at-most-one=true", "allows only one task"),
-    ] {
-        assert_has(
-            &site
-                .swarm
-                .try_update(|spec| set_labels(spec, labels))
-                .unwrap_err()
-                .message,
-            problem,
-        );
+    ];
+    for (labels, problem) in cases {
+        let error = site.swarm.try_update(|spec| set_labels(spec, labels)).unwrap_err();
+        assert_has(&error.message, problem);
     }
 }

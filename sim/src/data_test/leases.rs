@@ -1,10 +1,15 @@
 //! At-most-one tasks whose lease runs out just as something else happens, which random faults rarely arrange.
+//!
+//! An at-most-one task may run only while its node holds a lease from the leader. Its replacement must not start before
+//! that lease has expired.
 
 use shoal_proto::model::{AT_MOST_ONE, LEASE_EXPIRY, NodeState};
 
 use super::backups::{labelled, seconds};
 use super::swarm::{Fault, MANAGERS, Swarm};
 use crate::network::{HostId, LinkConditions};
+
+const NANOS_PER_HOUR: i64 = 3_600_000_000_000;
 
 /// Starts the task, and returns its host once no lease of an earlier leader can be left.
 fn start(seed: u64) -> (Swarm, HostId) {
@@ -16,6 +21,7 @@ fn start(seed: u64) -> (Swarm, HostId) {
     (swarm, host)
 }
 
+/// Returns the host of each running container.
 fn runners(swarm: &Swarm) -> Vec<HostId> {
     swarm
         .world
@@ -61,7 +67,7 @@ fn a_new_leader_whose_clock_is_ahead_does_not_trust_the_stored_expiry() {
     let (mut swarm, host) = start(2);
     let leader = swarm.world.leader().unwrap();
     for follower in (0..MANAGERS).filter(|manager| *manager != leader.0) {
-        swarm.world.hosts[follower].clock_offset += 3_600_000_000_000;
+        swarm.world.hosts[follower].clock_offset += NANOS_PER_HOUR;
     }
     swarm.begin_fault(host, Fault::Kill);
     let node = swarm.world.hosts[host.0].node;

@@ -11,7 +11,8 @@ fn update_is_held(swarm: &mut Swarm, change: impl FnOnce(&mut ServiceSpec), reas
     let writers = swarm.writers();
     swarm.update(change);
     swarm.run_for(Duration::from_secs(90));
-    assert_eq!((swarm.writers(), swarm.world.scenario.starts.len()), (writers, 1));
+    assert_eq!(swarm.writers(), writers);
+    assert_eq!(swarm.world.scenario.starts.len(), 1);
     let explanation = swarm.explain();
     assert!(explanation.contains(reason), "{explanation}");
 }
@@ -39,7 +40,8 @@ fn an_update_on_a_drained_node_keeps_the_old_task_until_the_new_one_can_be_place
             swarm.set_availability(home, Availability::Active);
         }
         update_completes(&mut swarm);
-        assert_eq!(swarm.writers(), [if moves { other } else { home }]);
+        let expected_host = if moves { other } else { home };
+        assert_eq!(swarm.writers(), [expected_host]);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The first volume records of a swarm that an earlier release has run.
+//! Tests the upgrade from format version 5 to 6, in which the managers begin to record which node has each volume.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use shoal_proto::model::{ControlRequest, ServiceMode, ServiceSpec};
 use super::swarm::{Fault, HOSTS, Swarm, forget, waiting};
 use crate::network::HostId;
 
+/// Restarts the daemons of these hosts with format version 6, one after the other.
 fn upgrade(swarm: &mut Swarm, hosts: impl IntoIterator<Item = usize>) {
     for host in hosts {
         swarm.world.hosts[host].description.format_version = FormatVersion::V6;
@@ -20,6 +21,7 @@ fn create(spec: ServiceSpec) -> ControlRequest {
     ControlRequest::CreateService { spec: Box::new(spec) }
 }
 
+/// Creates an empty volume `data` on a host, as a user would by hand.
 fn add_volume(swarm: &mut Swarm, host: usize) {
     swarm.world.hosts[host]
         .kernel

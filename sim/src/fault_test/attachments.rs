@@ -21,25 +21,31 @@ impl World<FaultTest> {
         attachments.retain(|_, request| attachable.contains(&request.network));
         if self.scenario.phase.is_chaos() && self.rng.chance(10) {
             let present: Vec<AttachmentId> = attachments.keys().copied().collect();
-            match self.rng.one_of(&present) {
-                Some(leaving) if self.rng.chance(500) => drop(attachments.remove(leaving)),
-                _ => {
-                    let id = AttachmentId::from_random(u128::from(self.rng.number(0..u64::MAX)));
-                    let container = id.to_string();
-                    let names = vec![container.clone(), "guest".to_owned()];
-                    let network = self.rng.one_of(&attachable).copied();
-                    let request = network.map(|network| AttachmentSpec {
-                        network,
-                        container,
-                        names,
-                        address: None,
-                    });
-                    attachments.extend(request.map(|request| (id, request)));
+            let candidate = self.rng.one_of(&present);
+            if let Some(leaving) = candidate
+                && self.rng.chance(500)
+            {
+                attachments.remove(leaving);
+            } else {
+                let id = AttachmentId::from_random(u128::from(self.rng.number(0..u64::MAX)));
+                if let Some(network) = self.rng.one_of(&attachable) {
+                    attachments.insert(id, attachment_spec(id, *network));
                 }
             }
         }
         if *attachments != before {
             self.feed_attachments(host);
         }
+    }
+}
+
+fn attachment_spec(id: AttachmentId, network: NetworkId) -> AttachmentSpec {
+    let container = id.to_string();
+    let names = vec![container.clone(), "guest".to_owned()];
+    AttachmentSpec {
+        network,
+        container,
+        names,
+        address: None,
     }
 }

@@ -35,7 +35,8 @@ impl World<FaultTest> {
         if client.attempt != attempt {
             return;
         }
-        if std::mem::take(&mut client.waiting) {
+        if client.waiting {
+            client.waiting = false;
             self.fault_rates.stats.timeouts += 1;
             let next = client.on_timeout();
             return self.schedule_client(number, next);

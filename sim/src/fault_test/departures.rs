@@ -30,6 +30,7 @@ impl World<FaultTest> {
         self.queue.schedule(DEPARTURE_STEP, Event::Exit { host, generation });
     }
 
+    /// Ends a daemon that has announced a restart, unless it has restarted since or the fault phase is over.
     pub(super) fn exit_daemon(&mut self, host: HostId, generation: u64) {
         if self.scenario.phase.is_chaos() && self.hosts[host.0].generation == generation {
             self.stay_away(host, false);
@@ -41,13 +42,10 @@ impl World<FaultTest> {
         let now = self.queue.now();
         let target = &mut self.hosts[host.0];
         let is_awake = target.suspended_until <= now;
-        let Some(agent) = target
-            .agent
-            .as_mut()
-            .filter(|agent| is_awake && !agent.is_shutting_down)
-        else {
+        let Some(agent) = target.agent.as_mut() else { return };
+        if !is_awake || agent.is_shutting_down {
             return;
-        };
+        }
         agent.is_shutting_down = true;
         self.trace
             .record(now, "shutdown", host.0 as u64, || format!("{host:?}"));

@@ -11,16 +11,17 @@ use crate::scenario::Scenario;
 
 impl<S: Scenario> World<S> {
     pub(super) fn schedule_health_check(&mut self, host: HostId, task: TaskId) {
-        let container = self.hosts[host.0].kernel.containers.get(&task);
-        if let Some(start) = container
-            .filter(|container| container.has_health_check && container.is_running())
-            .map(|container| container.start)
-        {
+        let Some(container) = self.hosts[host.0].kernel.containers.get(&task) else {
+            return;
+        };
+        if container.has_health_check && container.is_running() {
+            let start = container.start;
             let after = self.rng.micros(self.latencies.listen.clone());
             self.schedule_daemon_event(after, host, DaemonEvent::HealthCheck { task, start });
         }
     }
 
+    /// Runs a scheduled check. `start` identifies the container's run, so that a check from an earlier run is ignored.
     pub(super) fn run_health_check(&mut self, host: HostId, task: TaskId, start: u64) {
         let container = self.hosts[host.0]
             .kernel
@@ -52,14 +53,15 @@ impl<S: Scenario> World<S> {
 
     /// Checks that a worker reports no task as running before its first health check has passed.
     pub(super) fn check_running_tasks_healthy(&mut self, host: HostId, reports: &[TaskReport]) {
-        for report in reports
-            .iter()
-            .filter(|report| report.status.state == TaskState::Running)
-        {
-            let container = self.hosts[host.0].kernel.containers.get(&report.task);
-            if container
-                .is_some_and(|container| matches!(container.state, AdoptedState::Running { healthy: false, .. }))
-            {
+        for report in reports {
+            if report.status.state != TaskState::Running {
+                continue;
+            }
+            let Some(container) = self.hosts[host.0].kernel.containers.get(&report.task) else {
+                continue;
+            };
+            let awaits_first_pass = matches!(container.state, AdoptedState::Running { healthy: false, .. });
+            if awaits_first_pass {
                 self.scenario.violate(
                     "a task is reported running only once it is healthy",
                     format!("{} on {host:?}", report.task),

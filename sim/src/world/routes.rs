@@ -33,19 +33,18 @@ impl<S: Scenario> World<S> {
 
     /// Lets some of the tasks that `next` removes from the host's routes keep a request open for a random time.
     fn leave_requests_open(&mut self, host: HostId, next: &ServiceSet) {
-        let Some((per_mille, millis)) = self.scenario.open_requests() else {
+        let Some((per_mille, max_millis)) = self.scenario.open_requests() else {
             return;
         };
         let kernel = &mut self.hosts[host.0].kernel;
-        let (Some(old_backends), Some(new_backends)) = (kernel.services.as_deref().and_then(backends), backends(next))
-        else {
+        let Some(old_backends) = kernel.services.as_deref().and_then(backends) else {
             return;
         };
+        let Some(new_backends) = backends(next) else { return };
         for task in old_backends.difference(&new_backends) {
             if self.rng.chance(per_mille) {
-                kernel
-                    .open_requests
-                    .insert(*task, self.queue.now() + self.rng.millis(0..millis));
+                let ends_at = self.queue.now() + self.rng.millis(0..max_millis);
+                kernel.open_requests.insert(*task, ends_at);
             }
         }
     }

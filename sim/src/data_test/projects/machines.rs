@@ -1,4 +1,4 @@
-//! The directories on the nodes and on the user's laptop, and the checkouts among them.
+//! Simulates the disks of the nodes and of the user's laptop, which hold several checkouts of one Compose project.
 
 use std::path::{Path, PathBuf};
 
@@ -49,7 +49,7 @@ pub(super) struct Machines {
 }
 
 impl Machines {
-    /// Some projects have files under `./data` in version control.
+    /// Creates the checkouts. All have a file in `./conf`, and in 40% of the projects one in `./data` too.
     pub(super) fn generate(rng: &mut SimRng) -> Self {
         let mut machines = Self::default();
         let has_data = rng.chance(400);

@@ -1,4 +1,7 @@
 //! Checks writes against client requests: an object is written only by requested operations, in their order.
+//!
+//! Operations are numbered, and each writes its number into a label of the object. The stored number must never exceed
+//! the last one requested, and may decrease only in a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +13,10 @@ use crate::fault_test::client::{Intent, Work, written_by};
 /// The operations that clients have requested so far.
 #[derive(Debug, Default)]
 pub(crate) struct RequestLog {
+    /// The number of the last operation on each service, by name.
     services: BTreeMap<String, u64>,
     removals: BTreeSet<String>,
+    /// The number of the last operation on each node.
     nodes: BTreeMap<NodeId, u64>,
 }
 
@@ -41,14 +46,14 @@ impl RequestLog {
                 format!("service {} was removed without a request", before.spec.name)
             }
             (before, Some(after)) => {
-                let was = before.map_or(0, written);
-                let is = written(after);
+                let old = before.map_or(0, written);
+                let new = written(after);
                 let requested = self.services.get(&after.spec.name).copied().unwrap_or(0);
-                if is <= requested && (is >= was || is_rolled_back(after)) {
+                if new <= requested && (new >= old || is_rolled_back(after)) {
                     return Ok(());
                 }
                 format!(
-                    "service {} went from operation {was} to {is} of {requested}",
+                    "service {} went from operation {old} to {new} of {requested}",
                     after.spec.name
                 )
             }
@@ -60,13 +65,13 @@ impl RequestLog {
         })
     }
 
-    /// Checks a change of a node's labels.
-    pub(crate) fn node(&self, node: NodeId, was: u64, is: u64) -> Result<(), Violation> {
+    /// Checks a change of a node's labels, given the operation numbers in them before and after.
+    pub(crate) fn node(&self, node: NodeId, old: u64, new: u64) -> Result<(), Violation> {
         let requested = self.nodes.get(&node).copied().unwrap_or(0);
-        if is <= requested && is >= was {
+        if new <= requested && new >= old {
             return Ok(());
         }
-        let found = format!("node {node} went from operation {was} to {is} of {requested}");
+        let found = format!("node {node} went from operation {old} to {new} of {requested}");
         Err(Violation {
             invariant: "no committed change is lost",
             found,

@@ -7,29 +7,28 @@ use super::Violation;
 
 /// Checks what a worker holds. It runs after each of the worker's steps.
 pub(crate) fn check_held(core: &WorkerCore) -> Result<(), Violation> {
-    // A value from a secret driver may be held only by the worker of the task that it is for.
-    let refers = |task: &Task, held_id: SecretOrConfigId| {
-        let mut references = task
-            .spec
-            .container
-            .secrets_and_configs
-            .iter()
-            .map(|reference| reference.id);
-        references.any(|id| id == held_id || id.for_task(task.id) == held_id)
-    };
-    let is_needed = |id: &SecretOrConfigId| {
-        core.assignments()
+    for id in core.secret_config_ids() {
+        let is_needed = core
+            .assignments()
             .tasks
             .values()
-            .any(|assigned| refers(&assigned.task, *id))
-    };
-    match core.secret_config_ids().find(|id| !is_needed(id)) {
-        Some(id) => Err(Violation {
-            invariant: "secrets are never with a worker that has no task for them",
-            found: format!("{id} on {}", core.config().node),
-        }),
-        None => Ok(()),
+            .any(|assigned| needs(&assigned.task, id));
+        if !is_needed {
+            return Err(Violation {
+                invariant: "secrets are never with a worker that has no task for them",
+                found: format!("{id} on {}", core.config().node),
+            });
+        }
     }
+    Ok(())
+}
+
+/// Returns whether the task refers to a secret or config. A value from a secret driver has a separate ID for each task.
+fn needs(task: &Task, id: SecretOrConfigId) -> bool {
+    let references = &task.spec.container.secrets_and_configs;
+    references
+        .iter()
+        .any(|reference| reference.id == id || reference.id.for_task(task.id) == id)
 }
 
 /// Checks that a container is created with all the files that its task refers to.
@@ -42,8 +41,8 @@ pub(crate) fn check_action(action: &Action) -> Result<(), Violation> {
         .iter()
         .filter(|reference| matches!(reference.target, SecretOrConfigTarget::File(_)))
         .count();
-    let is_empty = files.iter().any(|file| file.data.is_empty());
-    if files.len() == wanted && !is_empty {
+    let has_empty_file = files.iter().any(|file| file.data.is_empty());
+    if files.len() == wanted && !has_empty_file {
         return Ok(());
     }
     let found = format!("{} of {wanted} files for {}", files.len(), task.id);

@@ -51,8 +51,15 @@ enum ReadResult {
 struct InFlight {
     object: SharedObject,
     started: Timestamp,
-    /// For a write, its tag and the tag that it replaces. `None` for a read.
-    write: Option<(String, String)>,
+    /// `None` for a read.
+    write: Option<TagChange>,
+}
+
+/// The tag that a write stores, and the one that it expects to replace.
+#[derive(Debug, Clone)]
+struct TagChange {
+    tag: String,
+    replaces: String,
 }
 
 impl CasClient {
@@ -85,7 +92,10 @@ impl CasClient {
         } else {
             None
         };
-        let (write, request) = prepared.map_or_else(|| (None, read(object)), |(write, request)| (Some(write), request));
+        let (write, request) = match prepared {
+            Some((change, request)) => (Some(change), request),
+            None => (None, read(object)),
+        };
         self.in_flight = Some(InFlight {
             object,
             started: now,
@@ -94,10 +104,10 @@ impl CasClient {
         Some(request)
     }
 
-    /// Prepares a write. Returns its tag, the tag that it replaces and the request, or `None` if the object has not
-    /// been read.
-    fn prepare_write(&mut self, object: SharedObject) -> Option<((String, String), ControlRequest)> {
+    /// Prepares a write. Returns `None` if the object has not been read, or is a node that was not found.
+    fn prepare_write(&mut self, object: SharedObject) -> Option<(TagChange, ControlRequest)> {
         let seen = self.last_read.remove(&object)?;
+        // Sometimes keep the read, so that a later write is based on a stale version.
         if self.rng.chance(100) {
             self.last_read.insert(object, seen.clone());
         }
@@ -105,13 +115,13 @@ impl CasClient {
         let tag = format!("{}-{}", self.number, self.tags_written);
         let replaces = seen.tag();
         let request = seen.write_request(object, &tag)?;
-        Some(((tag, replaces), request))
+        Some((TagChange { tag, replaces }, request))
     }
 
     /// Returns the write in flight, if any.
     pub(crate) fn pending_write(&self) -> Option<(SharedObject, Operation)> {
         let InFlight { object, started, write } = self.in_flight.as_ref()?;
-        let (tag, replaces) = write.clone()?;
+        let TagChange { tag, replaces } = write.clone()?;
         Some((
             *object,
             Operation {
@@ -130,7 +140,7 @@ impl CasClient {
             ended: Some(now),
             op,
         };
-        let Some((tag, replaces)) = write else {
+        let Some(TagChange { tag, replaces }) = write else {
             let seen = ReadResult::from_response(outcome)?;
             let op = Op::Read {
                 tag: seen.tag(),
