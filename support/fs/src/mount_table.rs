@@ -62,7 +62,9 @@ fn unescape(field: &[u8]) -> Option<PathBuf> {
     let mut path = parts.next()?.to_vec();
     for part in parts {
         let (digits, rest) = part.split_at_checked(3)?;
-        path.push(u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok()?);
+        let octal = str::from_utf8(digits).ok()?;
+        let byte = u8::from_str_radix(octal, 8).ok()?;
+        path.push(byte);
         path.extend(rest);
     }
     Some(OsString::from_vec(path).into())

@@ -54,7 +54,8 @@ pub(super) async fn send_directory(client: &Client, output: usize, chain: &Layer
     let call = start_call(client, output, queue);
     let listed_root = Arc::clone(&root);
     let listing_packets = packets.clone();
-    let (mut requests, paths) = tokio::try_join!(call, blocking(move || send_listing(&listed_root, &listing_packets)))?;
+    let listing = blocking(move || send_listing(&listed_root, &listing_packets));
+    let (mut requests, paths) = tokio::try_join!(call, listing)?;
     while let Some(request) = requests.message().await.map_err(|status| failed(status.message()))? {
         match (request.kind(), paths.get(request.id as usize)) {
             (Kind::Request, Some(path)) => {
@@ -97,13 +98,12 @@ async fn start_call<M: Message + Default + 'static>(
 
 /// Waits until the client has written everything.
 async fn wait_for_end<M>(mut responses: Streaming<M>) -> Result<(), BuildError> {
-    while responses
-        .message()
-        .await
-        .map_err(|status| failed(status.message()))?
-        .is_some()
-    {}
-    Ok(())
+    loop {
+        let response = responses.message().await.map_err(|status| failed(status.message()))?;
+        if response.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 /// Visits everything below the root, with each directory before its contents. The root itself, whose path is empty, is

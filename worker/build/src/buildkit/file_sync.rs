@@ -105,14 +105,15 @@ impl Transfer {
                 reported = Instant::now();
             }
         }
-        drop(self.requests.try_send(vec![Packet {
+
+        // The client confirms the end of the transfer by echoing this packet.
+        let finish = Packet {
             kind: Kind::Finish.into(),
             ..Packet::default()
-        }]));
-        expect(
-            Kind::Finish,
-            self.packets.next().await.and_then(|batch| batch.into_iter().next()),
-        )?;
+        };
+        drop(self.requests.try_send(vec![finish]));
+        let reply = self.packets.next().await.and_then(|batch| batch.into_iter().next());
+        expect(Kind::Finish, reply)?;
         vertex.report(label, writer.bytes, 0, true).await;
         Ok(writer.received)
     }
@@ -184,16 +185,18 @@ impl Writer {
     }
 
     fn write(&mut self, packet: &Packet) -> Result<(), BuildError> {
-        let (Some(PartialFile { written, hash }), Some(listed)) = (
-            self.pending.get_mut(&packet.id),
-            self.received.entries.get_mut(packet.id as usize),
-        ) else {
-            return Err(protocol_error(&format!("entry {} was not requested", packet.id)));
-        };
+        let not_requested = || protocol_error(&format!("entry {} was not requested", packet.id));
+        let PartialFile { written, hash } = self.pending.get_mut(&packet.id).ok_or_else(not_requested)?;
+        let listed = self
+            .received
+            .entries
+            .get_mut(packet.id as usize)
+            .ok_or_else(not_requested)?;
         let missing = listed.entry.size - *written;
         if !packet.data.is_empty() {
             // A file that has grown since it was listed, such as a log, is cut at its listed size.
-            let data = &packet.data[..missing.min(packet.data.len() as u64) as usize];
+            let length = missing.min(packet.data.len() as u64) as usize;
+            let data = &packet.data[..length];
             self.received
                 .pack
                 .write_all_at(data, listed.offset + *written)

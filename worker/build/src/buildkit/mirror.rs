@@ -73,8 +73,10 @@ impl Mirror {
         let mut options = File::options();
         options.read(true).write(true);
         // Start a new pack if too little of the old one can be reused, or if pruning the cache has deleted it.
-        let pack = match options.open(&path) {
-            Ok(pack) if self.reuse(key, entries) => pack,
+        let opened = options.open(&path);
+        let is_reused = opened.is_ok() && self.reuse(key, entries);
+        let pack = match opened {
+            Ok(pack) if is_reused => pack,
             existing => {
                 self.length = 0;
                 self.files = Vec::new();
@@ -93,18 +95,12 @@ impl Mirror {
     /// If they make up no more than half of the pack, it changes nothing and returns false, and the caller starts a new
     /// pack. That bounds the space taken by old versions, and transfers no more bytes again than it frees.
     fn reuse(&self, key: &str, entries: &mut [Listed]) -> bool {
-        let find_stored = |listed: &Listed| {
-            let fingerprint = fingerprint(key, listed)?;
-            let index = self
-                .files
-                .binary_search_by_key(&fingerprint, |stored| stored.fingerprint)
-                .ok()?;
-            self.files.get(index)
-        };
-        let unchanged: Vec<_> = entries
-            .iter_mut()
-            .filter_map(|listed| Some((find_stored(listed)?, listed)))
-            .collect();
+        let mut unchanged = Vec::new();
+        for listed in entries {
+            if let Some(stored) = self.find_stored(key, listed) {
+                unchanged.push((stored, listed));
+            }
+        }
         let reusable_bytes: u64 = unchanged.iter().map(|(_, listed)| listed.entry.size).sum();
         if reusable_bytes <= self.length / 2 {
             return false;
@@ -114,6 +110,16 @@ impl Mirror {
             listed.digest = Some(stored.digest);
         }
         true
+    }
+
+    /// Returns the pack's copy of a file, if the file has not changed since it was stored.
+    fn find_stored(&self, key: &str, listed: &Listed) -> Option<&Stored> {
+        let fingerprint = fingerprint(key, listed)?;
+        let index = self
+            .files
+            .binary_search_by_key(&fingerprint, |stored| stored.fingerprint)
+            .ok()?;
+        self.files.get(index)
     }
 
     /// Makes the next transfer a complete one.

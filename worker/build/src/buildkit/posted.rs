@@ -146,10 +146,8 @@ impl PostedBuilds {
         };
         let work = async {
             if remote == UPLOAD {
-                let Ok(Some(upload)) = tokio::time::timeout(RENDEZVOUS_TIMEOUT, announced.recv()).await else {
-                    return Err(BuildError::invalid("the client did not upload the build context"));
-                };
-                sources.archive = Some(Arc::new(upload.await.map_err(|_| BuildError::cancelled())??));
+                let context = receive_upload(&mut announced).await?;
+                sources.archive = Some(Arc::new(context));
             }
             // Closing the channel makes any later upload fail at once.
             drop(announced);
@@ -170,6 +168,15 @@ impl PostedBuilds {
     }
 }
 
+/// Waits a limited time for the client to begin its upload, and then until the whole context has been read.
+async fn receive_upload(announced: &mut mpsc::Receiver<Upload>) -> Result<Context, BuildError> {
+    let Ok(Some(upload)) = tokio::time::timeout(RENDEZVOUS_TIMEOUT, announced.recv()).await else {
+        return Err(BuildError::invalid("the client did not upload the build context"));
+    };
+    upload.await.unwrap_or_else(|_| Err(BuildError::cancelled()))
+}
+
+/// Parses the build's one output. The list is empty for `cacheonly`.
 fn outputs(build: &PostedBuild) -> Result<Vec<Output>, BuildError> {
     let mut parsed = match build.outputs.as_slice() {
         [] => Output::Image(Vec::new()),

@@ -10,16 +10,18 @@ use crate::limits::ACCOUNT_FILE_BYTES_MAX;
 
 /// Returns the user ID and the group ID. Blocks.
 pub(super) fn owner(root: &Root, text: &str) -> Result<(u32, u32), BuildError> {
-    resolve(text, |path| {
-        let mut bytes = Vec::new();
-        match root
-            .open_file(Path::new(path))
-            .and_then(|file| file.take(ACCOUNT_FILE_BYTES_MAX).read_to_end(&mut bytes))
-        {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(BuildError::io(format!("read {path}"))(error)),
-            _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-        }
-    })
+    resolve(text, |path| read_account_file(root, path))
+}
+
+/// Reads `/etc/passwd` or `/etc/group`. A missing file counts as empty.
+fn read_account_file(root: &Root, path: &str) -> Result<String, BuildError> {
+    let mut bytes = Vec::new();
+    let opened = root.open_file(Path::new(path));
+    let outcome = opened.and_then(|file| file.take(ACCOUNT_FILE_BYTES_MAX).read_to_end(&mut bytes));
+    match outcome {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(BuildError::io(format!("read {path}"))(error)),
+        _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+    }
 }
 
 /// A column of an account file in which a name's ID is looked up.

@@ -37,7 +37,8 @@ pub(super) fn key(inputs: &impl Serialize) -> Result<Digest, BuildError> {
 /// Returns the comment by which `--cache-from` recognizes a step in an image's history. It covers the resulting layers
 /// too, so that it stops matching if they are squashed or otherwise rewritten.
 pub(super) fn history_comment(key: &Digest, result: &LayerChain) -> String {
-    let digest = Digest::sha256(format!("{key} {}", result.id().map_or("", Digest::as_str)).as_bytes());
+    let chain_id = result.id().map_or("", Digest::as_str);
+    let digest = Digest::sha256(format!("{key} {chain_id}").as_bytes());
     format!("{COMMENT_PREFIX}{}", &digest.hex()[..32])
 }
 
@@ -99,7 +100,8 @@ impl Cache {
                 ..outcome
             });
         }
-        let outcome = shared_outcome.insert(work.await?).clone();
+        let outcome = work.await?;
+        *shared_outcome = Some(outcome.clone());
         let record = NewCacheRecord {
             key: key.clone(),
             description: description.to_owned(),

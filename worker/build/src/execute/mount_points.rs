@@ -48,10 +48,8 @@ impl MountPoints {
         layers: Vec<PathBuf>,
         mut targets: Vec<Target>,
     ) -> Result<Self, BuildError> {
-        targets.splice(
-            ..0,
-            STANDARD_TARGETS.map(|(path, is_directory)| (path.to_owned(), is_directory)),
-        );
+        let standard = STANDARD_TARGETS.map(|(path, is_directory)| (path.to_owned(), is_directory));
+        targets.splice(..0, standard);
         if let Some(previous) =
             previous.filter(|previous| previous.targets == targets && previous.is_valid_for(&layers))
         {
@@ -65,18 +63,16 @@ impl MountPoints {
                 .map_err(BuildError::io(format!("resolve {target}")))?;
             let path = path.as_os_str().as_bytes();
             follows_symlinks |= rooted(path) != Path::new(target);
-            if root
+            let is_missing = root
                 .lstat(&rooted(path))
-                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
-            {
-                let entry = Entry::new(
-                    if *is_directory {
-                        EntryKind::Directory
-                    } else {
-                        EntryKind::File
-                    },
-                    path,
-                );
+                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+            if is_missing {
+                let kind = if *is_directory {
+                    EntryKind::Directory
+                } else {
+                    EntryKind::File
+                };
+                let entry = Entry::new(kind, path);
                 Extractor::new(&root, Path::new("/"), ExtractOptions::default()).add(&entry, io::empty())?;
             }
         }
