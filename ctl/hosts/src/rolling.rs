@@ -60,7 +60,7 @@ pub(crate) struct RolloutHost {
     pub(crate) daemon: Client,
     /// The plan's description of the work on this host. `None` skips the host.
     pub(crate) work: Option<String>,
-    /// What that work costs besides the swarm's services.
+    /// The plan's notes on side effects of that work, other than those on the swarm's services.
     pub(crate) notes: Vec<String>,
 }
 
@@ -80,6 +80,7 @@ pub(crate) struct Rollout {
     /// The key that unlocks a restarted manager. It is empty without autolock.
     pub(crate) unlock_key: String,
     pub(crate) ssh: Ssh,
+    /// Records the run with the managers, and asks them for grants.
     pub(crate) maintenance: Maintenance,
     client: Client,
     restart: Restart,
@@ -199,7 +200,7 @@ impl Rollout {
             let started = Instant::now();
             print_line(&format!("{name}: {work}"))?;
             let steps = async {
-                let baseline = self.claim(position).await?;
+                let baseline = self.acquire_grant(position).await?;
                 let mut turn = Turn {
                     rollout: self,
                     position,
@@ -225,15 +226,15 @@ impl Rollout {
         self.maintenance.end(outcome, &self.client).await
     }
 
-    /// Begins the run, unless it has begun. Its further requests go to the [manager for](Self::manager_for) the host at
-    /// `position`.
+    /// Directs the run's requests to the manager that [`Self::manager_for`] chooses for the host at `position`. Also
+    /// begins the run, if it has not begun and the managers support grants.
     pub(crate) async fn begin(&mut self, position: usize) -> Result<(), Error> {
         let manager = self.manager_for(&self.hosts[position]).clone();
         self.maintenance.work_with(&manager).await
     }
 
     /// Checks that the swarm can spare a host, and gets its grant. Returns the state of the swarm before the grant.
-    async fn claim(&mut self, position: usize) -> Result<Snapshot, Error> {
+    async fn acquire_grant(&mut self, position: usize) -> Result<Snapshot, Error> {
         self.begin(position).await?;
         let snapshot = self.check(&self.hosts[position]).await?;
         self.maintenance.ask_for(&self.hosts[position].node).await?;
@@ -320,7 +321,7 @@ impl Turn<'_> {
 
     /// Checks once more that the swarm can spare the host, because much may have happened during its turn.
     pub(crate) async fn confirm(&mut self) -> Result<(), Error> {
-        self.rollout.claim(self.position).await.map(drop)
+        self.rollout.acquire_grant(self.position).await.map(drop)
     }
 
     /// Releases the host's grant, so that another node may go down.

@@ -53,7 +53,7 @@ enum RestartOrder {
     Worker,
 }
 
-/// Sorts nodes by their [`RestartOrder`], and then by name. A node at which an earlier run has stopped comes first.
+/// Sorts nodes by their [`RestartOrder`], and then by name. A node whose reboot is unfinished comes first.
 pub(crate) fn sort(nodes: &mut [Node]) {
     let order = |node: &Node| match &node.manager_status {
         Some(status) if status.leader => RestartOrder::Leader,
@@ -97,7 +97,7 @@ impl Snapshot {
             return verdict;
         };
         // With one or two managers, any manager's restart interrupts the quorum. That cannot be avoided, so it is only
-        // announced. With more managers, it means that others are unreachable.
+        // announced. Three or more lose their quorum only if some are already unreachable, which the user can fix.
         let needs_every_manager = survival.managers <= 2;
         if domain.loses_quorum && needs_every_manager {
             verdict.announce(format!(
@@ -201,7 +201,7 @@ impl Snapshot {
             .find_map(absence)
     }
 
-    /// Describes the services that lack tasks, as after a run that stopped. A new run does not wait for those.
+    /// Describes the services that already lack tasks before any restart. The command does not wait for those tasks.
     pub(crate) fn degraded_services(&self) -> Vec<String> {
         let mut descriptions = Vec::new();
         for service in self.services.iter().filter(|service| !is_job(service)) {

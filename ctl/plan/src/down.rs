@@ -2,7 +2,8 @@
 //! volumes.
 //!
 //! A command touches only what its files name, because other files may describe other services of the same stack. Without
-//! files, the stack's label decides. The project's paths are never among the volumes that `--volumes` deletes.
+//! files, the stack's label decides. `--volumes` never deletes a volume that holds a *project path*, which is a
+//! bind-mounted path such as `./data` that was copied to the swarm.
 //!
 //! "The files" are the command's Compose files. A volume is *unlisted* if no node lists it, and only the managers'
 //! records know it.
@@ -50,6 +51,7 @@ pub struct Deletes {
     pub volumes: bool,
     /// Also the anonymous volumes that the services had before their present ones.
     pub earlier_volumes: bool,
+    /// The volumes that hold project paths.
     pub project_files: bool,
 }
 
@@ -106,10 +108,10 @@ enum Kind {
 }
 
 impl Down {
-    /// Returns the services to remove, with their one-off jobs. `needs` has each deployed service's dependencies.
+    /// Returns the services to remove, with their one-off jobs. `depends_on` has each deployed service's dependencies.
     #[must_use]
-    pub fn services(&self, deployed: &[Service], needs: &BTreeMap<String, Vec<String>>) -> Vec<Service> {
-        let dependents = self.named_with_dependents(needs);
+    pub fn services(&self, deployed: &[Service], depends_on: &BTreeMap<String, Vec<String>>) -> Vec<Service> {
+        let dependents = self.named_with_dependents(depends_on);
         let is_removed = |name: &String| match &self.target {
             Target::Stack => true,
             Target::Services(names) => names.contains(name),
@@ -126,21 +128,21 @@ impl Down {
         };
         deployed
             .iter()
-            .filter(|service| is_removed(owner(&service.spec)))
+            .filter(|service| is_removed(owning_service(&service.spec)))
             .cloned()
             .collect()
     }
 
     /// Returns the named services and those that depend on them. Compose removes a service's dependents too, but only
     /// those that the command has selected anyway.
-    fn named_with_dependents(&self, needs: &BTreeMap<String, Vec<String>>) -> Names {
+    fn named_with_dependents(&self, depends_on: &BTreeMap<String, Vec<String>>) -> Names {
         let Target::Project { named, .. } = &self.target else {
             return Names::new();
         };
         let mut names = named.clone();
         loop {
             let count_before = names.len();
-            for (service, dependencies) in needs {
+            for (service, dependencies) in depends_on {
                 let is_dependent = dependencies.iter().any(|dependency| names.contains(dependency));
                 if is_dependent && self.is_selected(service) {
                     names.insert(service.clone());
@@ -218,7 +220,7 @@ impl Down {
         let mut matching_mounts = removed
             .iter()
             .flat_map(volume_mounts)
-            .filter(|mount| fits(&mount.source, &volume.name));
+            .filter(|mount| can_expand_to(&mount.source, &volume.name));
         if let Some(options) = matching_mounts.find_map(|mount| mount.volume_options.as_ref()) {
             return kind_by_labels(&options.labels);
         }
@@ -263,7 +265,7 @@ impl Down {
     fn declaration(&self, volume: &NodeVolume) -> Option<&DeclaredVolume> {
         let declarations = self.files.iter().flat_map(|files| &files.volumes);
         declarations
-            .filter(|declared| fits(&declared.name, &volume.name))
+            .filter(|declared| can_expand_to(&declared.name, &volume.name))
             .max_by_key(|declared| (declared.is_external, declared.is_selected))
     }
 
@@ -282,30 +284,40 @@ impl Down {
         }
     }
 
+    /// Returns whether the volume was made for one of the services that the command is for.
+    fn was_of_target(&self, volume: &NodeVolume) -> bool {
+        if let Some(record) = volume.records.iter().find(|record| !record.service.is_empty()) {
+            return self.is_target(&record.service);
+        }
+        // The service is unknown, so only a command for every service may delete the volume.
+        let names_services = match &self.target {
+            Target::Stack => false,
+            Target::Project { named, .. } => !named.is_empty(),
+            Target::Services(_) => true,
+        };
+        self.files.is_none() && !names_services
+    }
+
+    fn is_target(&self, service: &String) -> bool {
+        match &self.target {
+            Target::Stack => self.is_in_files(service),
+            Target::Project { named, .. } if named.is_empty() => self.is_selected(service),
+            Target::Project { named, .. } | Target::Services(named) => named.contains(service),
+        }
+    }
+
     /// Returns `None` if the anonymous volume is deleted. That is so if a removed service of the files mounts it now,
     /// or if one of the command's services had it earlier and the command deletes earlier volumes too.
     fn reason_to_keep_anonymous(&self, volume: &NodeVolume, removed: &[Service]) -> Option<KeepReason> {
         // As in Compose, an orphan's volumes stay even if the orphan goes.
         let is_mounted_now = removed
             .iter()
-            .any(|service| self.is_in_files(owner(&service.spec)) && mounts(service, volume));
+            .any(|service| self.is_in_files(owning_service(&service.spec)) && mounts(service, volume));
         if is_mounted_now {
             return None;
         }
-        let is_of_target = |service: &String| match &self.target {
-            Target::Stack => self.is_in_files(service),
-            Target::Project { named, .. } if named.is_empty() => self.is_selected(service),
-            Target::Project { named, .. } | Target::Services(named) => named.contains(service),
-        };
-        // Without a record, the service is unknown, so only a command for every service may delete the volume. No
-        // service has an empty name, so `is_of_target` accepts it only for such a command.
-        let unknown_service = String::new();
-        let was_of_target = match volume.records.iter().find(|record| !record.service.is_empty()) {
-            Some(record) => is_of_target(&record.service),
-            None => self.files.is_none() && is_of_target(&unknown_service),
-        };
         let deletes_earlier = self.deletes.earlier_volumes || matches!(self.target, Target::Stack);
-        if !was_of_target {
+        if !self.was_of_target(volume) {
             Some(KeepReason::NotInFiles)
         } else if deletes_earlier {
             None
@@ -356,7 +368,7 @@ fn refers_to(spec: &ServiceSpec, id: &str, name: &str) -> bool {
 }
 
 /// Returns the name of the service, or of the one whose one-off job it is.
-fn owner(spec: &ServiceSpec) -> &String {
+fn owning_service(spec: &ServiceSpec) -> &String {
     spec.labels.get(ONE_OFF_OF).unwrap_or(&spec.name)
 }
 
@@ -392,13 +404,13 @@ pub fn has_anonymous_volumes(service: &Service) -> bool {
 pub fn mounts(service: &Service, volume: &NodeVolume) -> bool {
     volume_mounts(service).any(|mount| {
         let source = mount.source.replace("{{.Service.Name}}", &service.spec.name);
-        fits(&source, &volume.name)
+        can_expand_to(&source, &volume.name)
     })
 }
 
 /// Returns whether a volume's name in a spec, which may be a template such as `data-{{.Task.Slot}}`, can expand to
-/// `name`. Only the text before the first action and after the last one is compared.
-fn fits(template: &str, name: &str) -> bool {
+/// `name`. Only the text before the first `{{` and after the last `}}` is compared.
+fn can_expand_to(template: &str, name: &str) -> bool {
     let Some((start, _)) = template.split_once("{{") else {
         return template == name;
     };

@@ -151,8 +151,8 @@ impl HeldBinds {
         ages
     }
 
-    /// Finds the latest bind that has the data of a project's path, in this checkout or in the earlier one. `holds`
-    /// says whether a bind has the data of a path on its node.
+    /// Finds the latest bind that has the data of a project's path, in this checkout or in the earlier one.
+    /// `holds(place, bind)` says whether the bind has the data, where `place` is the path within either checkout.
     pub(crate) fn holder(
         &self,
         directory: &Directory,
@@ -176,9 +176,10 @@ impl HeldBinds {
             }
         }
         // Among binds of the same age, one of exactly that path wins.
-        holders
-            .into_iter()
-            .min_by_key(|holder| (holder.bind.age, holder.bind.path != holder.place))
+        holders.into_iter().min_by_key(|holder| {
+            let is_inexact = holder.bind.path != holder.place;
+            (holder.bind.age, is_inexact)
+        })
     }
 
     /// Returns the path as a deployed service spells it, because another spelling would replace the service's tasks.
@@ -254,7 +255,7 @@ fn node_of(service: &Service, swarm: &SwarmFacts) -> Option<String> {
         .or_else(|| last_node(&swarm.tasks, &service.id))
 }
 
-/// Returns the node on which a service that has no home last got as far as a container.
+/// Returns the node of the service's newest task that had a container.
 fn last_node(tasks: &[Task], service: &str) -> Option<String> {
     let has_run = |task: &&Task| {
         let has_container = task
@@ -271,7 +272,7 @@ fn last_node(tasks: &[Task], service: &str) -> Option<String> {
         .map(|task| task.node_id.clone())
 }
 
-/// Refuses a path with data that the client's node should have, and lacks.
+/// Returns the refusal for a path that held the stack's data on the client's node, and no longer exists.
 pub(crate) fn refuse_vanished(path: &Path) -> Refusal {
     Refusal::new(
         format!(

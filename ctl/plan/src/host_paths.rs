@@ -17,7 +17,7 @@ use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};
 use crate::spec::{binds, is_spread, node_constraints, refuses_home, source_path};
 use crate::uses::Uses;
 
-/// A node, and those of a service's host paths that tie the service to it.
+/// The node that a service must run on, and the host paths that are the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) node: String,
@@ -74,11 +74,11 @@ pub(crate) fn locate(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> Result<BTr
     let mut refusals = Vec::new();
     for mount in mounts {
         let service = &mount.spec.name;
-        let chosen = locations
+        let required_node = locations
             .get(service)
             .map(|location| location.node.as_str())
             .or(input.swarm.home_of(service));
-        match mount.find_node(input, chosen) {
+        match mount.find_node(input, required_node) {
             Ok(Some(node)) => {
                 let location = locations.entry(service.clone()).or_insert(Location {
                     node,
@@ -133,8 +133,8 @@ pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds)
 
 impl NewHostPath<'_> {
     /// Returns the node that the service must run on for this path, or `None` if the path does not limit the choice.
-    /// `chosen` is the node that the service already needs for other data.
-    fn find_node(&self, input: Input<'_>, chosen: Option<&str>) -> Result<Option<String>, Refusal> {
+    /// `required_node` is the node that the service already needs for other data.
+    fn find_node(&self, input: Input<'_>, required_node: Option<&str>) -> Result<Option<String>, Refusal> {
         let answers = &input.swarm.host_paths;
         // The user has said where the service runs.
         if !node_constraints(self.spec).is_empty() {
@@ -144,15 +144,15 @@ impl NewHostPath<'_> {
         // If no node has reported the path, any node may create it, unless the data may be on one that has not
         // answered.
         if holders.is_empty() {
-            self.check_silent_nodes(input, chosen)?;
+            self.check_silent_nodes(input, required_node)?;
             self.check_is_not_local(input)?;
             return Ok(None);
         }
         let is_holder = |node: &str| holders.iter().any(|holder| holder.node_id == node);
         // If the service's node is already decided, the only problem can be that the path's data is on other nodes.
-        if let Some(node) = chosen {
+        if let Some(node) = required_node {
             if !is_holder(node) {
-                self.refuse_unless_empty(input, &holders, chosen)?;
+                self.refuse_unless_empty(input, &holders, required_node)?;
             }
             return Ok(None);
         }
@@ -162,10 +162,9 @@ impl NewHostPath<'_> {
         if let [only] = holders[..] {
             return Ok(Some(only.node_id.clone()));
         }
-        // Several nodes have the path. If the client's node is among them, its path is the one that is meant, as in
-        // Compose, and the service prefers that node anyway. A service that only reads needs no choice either: a node
-        // without the path rejects its task, which then tries another node. Any other service is refused if the path
-        // has data.
+        // Several nodes have the path, which is ambiguous except in two cases:
+        // - The client's node is among them. Compose would use that path, and the service prefers that node anyway.
+        // - The service only reads. A node without the path rejects its task, which then tries another node.
         let is_on_client_node = input.swarm.usable_client_node().is_some_and(is_holder);
         if self.is_writable && !is_on_client_node {
             self.refuse_unless_empty(input, &holders, None)?;
@@ -205,11 +204,11 @@ impl NewHostPath<'_> {
 
     /// Fails if the path may have data on a *silent* node, one that has not answered. A new directory on another node
     /// would hide that data.
-    fn check_silent_nodes(&self, input: Input<'_>, chosen: Option<&str>) -> Result<(), Refusal> {
+    fn check_silent_nodes(&self, input: Input<'_>, required_node: Option<&str>) -> Result<(), Refusal> {
         let Some(silent) = input.swarm.host_paths.iter().find(|node| !node.error.is_empty()) else {
             return Ok(());
         };
-        let is_node_known = chosen.is_some() || input.swarm.usable_client_node().is_some();
+        let is_node_known = required_node.is_some() || input.swarm.usable_client_node().is_some();
         if is_node_known || !self.is_writable || !may_hold_data(&self.path, input.disk) {
             return Ok(());
         }
@@ -249,7 +248,7 @@ impl NewHostPath<'_> {
         &self,
         input: Input<'_>,
         holders: &[&NodeHostPaths],
-        chosen: Option<&str>,
+        required_node: Option<&str>,
     ) -> Result<(), Refusal> {
         let has_data = holders.iter().any(|node| self.has_data_on(node)) && may_hold_data(&self.path, input.disk);
         if !has_data {
@@ -262,14 +261,14 @@ impl NewHostPath<'_> {
             self.key(),
             hosts.join(" and on ")
         );
-        let chosen_host = chosen.map(|node| input.swarm.hostname(node));
-        if let Some(home) = chosen_host {
+        let required_host = required_node.map(|node| input.swarm.hostname(node));
+        if let Some(home) = required_host {
             problem += &format!(", but its other data is on {home}");
         }
         let fix = format!(
             "choose the node with a constraint such as node.hostname=={} under deploy.placement.constraints, and copy the \
              data there if you need it",
-            chosen_host.unwrap_or(hosts[0])
+            required_host.unwrap_or(hosts[0])
         );
         Err(Refusal::new(problem, fix))
     }

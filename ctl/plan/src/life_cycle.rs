@@ -3,7 +3,7 @@
 //! The label `shoal.compose.container` identifies a container. It is a digest of the service's definition, and a
 //! generation that rises whenever Compose would recreate the container.
 //!
-//! The functions see a service in three forms: `written` as in the Compose files, `deployed` as the swarm has it, and
+//! The functions see a service in three forms: `in_files` as in the Compose files, `deployed` as the swarm has it, and
 //! `spec` as it will be released. `Meaning::Compose` stands for `shoal compose`, and `Meaning::Swarm` for `shoal up`.
 
 use std::collections::BTreeMap;
@@ -120,9 +120,9 @@ fn is_stopped(spec: &ServiceSpec) -> bool {
 /// Keeps the mode of a deployed service, because the managers do not let a mode change. A service becomes a job if
 /// another service waits for it to complete, so the files can imply another mode without any change to the service
 /// itself.
-pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &ServiceSpec, stack: &Stack) {
+pub fn keep_mode(spec: &mut ServiceSpec, in_files: &StackService, deployed: &ServiceSpec, stack: &Stack) {
     // The files may now imply a job, although the service is deployed as a replicated one.
-    if written.is_implied_job && deployed.mode.replicated.is_some() {
+    if in_files.is_implied_job && deployed.mode.replicated.is_some() {
         let replicas = spec.mode.replicated_job.as_ref().and_then(|job| job.total_completions);
         spec.mode = ServiceMode {
             replicated: Some(ReplicatedService { replicas }),
@@ -136,7 +136,7 @@ pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &Serv
         spec.mode = deployed.mode.clone();
         spec.update_config.clone_from(&deployed.update_config);
         spec.rollback_config.clone_from(&deployed.rollback_config);
-        if written.lacks_restart {
+        if in_files.lacks_restart {
             spec.task_template
                 .restart_policy
                 .clone_from(&deployed.task_template.restart_policy);
@@ -145,10 +145,10 @@ pub fn keep_mode(spec: &mut ServiceSpec, written: &StackService, deployed: &Serv
 }
 
 /// Sets the life cycle of a service of the files. `spec` has its image and variables, but still the files' mounts.
-pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Input<'_>) {
+pub(crate) fn define(spec: &mut ServiceSpec, in_files: &StackService, input: Input<'_>) {
     let deployed = input.swarm.deployed(&spec.name);
-    let Some(identity) = next_identity(spec, written, input) else {
-        let_complete(spec, written, deployed, input.intent.meaning);
+    let Some(identity) = next_identity(spec, in_files, input) else {
+        let_complete(spec, in_files, deployed, input.intent.meaning);
         return;
     };
     let labels = &mut container_mut(spec).labels;
@@ -157,12 +157,12 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
         format!("{}-{}", identity.definition, identity.generation),
     );
     labels.insert("com.docker.compose.project".to_owned(), input.stack.name.clone());
-    labels.insert("com.docker.compose.service".to_owned(), written.key.clone());
+    labels.insert("com.docker.compose.service".to_owned(), in_files.key.clone());
     labels.insert("com.docker.compose.oneoff".to_owned(), "False".to_owned());
     image_time::set_label(spec, input.swarm);
     // The temporary service of `compose run` must not take the real service's container name.
     let is_template = input.intent.one_off.as_ref() == Some(&spec.name);
-    if let Some(name) = &written.container_name
+    if let Some(name) = &in_files.container_name
         && !is_template
     {
         spec.labels.insert(CONTAINER_NAME_LABEL.to_owned(), name.clone());
@@ -170,13 +170,13 @@ pub(crate) fn define(spec: &mut ServiceSpec, written: &StackService, input: Inpu
     spec.task_template
         .restart_policy
         .get_or_insert(restart_on(RestartCondition::None));
-    stop_first(spec, written);
+    stop_first(spec, in_files);
 }
 
 /// Returns the identity of the service's container after the release, or `None` if it gets a swarm's life cycle.
-fn next_identity(spec: &ServiceSpec, written: &StackService, input: Input<'_>) -> Option<ContainerIdentity> {
+fn next_identity(spec: &ServiceSpec, in_files: &StackService, input: Input<'_>) -> Option<ContainerIdentity> {
     let earlier = input.swarm.deployed(&spec.name).and_then(ContainerIdentity::of);
-    let definition = definition_digest(spec, written);
+    let definition = definition_digest(spec, in_files);
     let must_recreate = is_forced(input.intent, &spec.name) || input.intent.renewed.contains(&spec.name);
     let is_unchanged = earlier.as_ref().is_some_and(|earlier| earlier.definition == definition);
     // Even `shoal up` leaves a container of Compose alone until it has a reason to replace it.
@@ -191,7 +191,8 @@ fn next_identity(spec: &ServiceSpec, written: &StackService, input: Input<'_>) -
     Some(ContainerIdentity { definition, generation })
 }
 
-/// Warns if a container that Compose would keep gets a home, which may be another node than the one with its files.
+/// Warns if a container that Compose would keep gets a *home*, a node on which the managers keep it. If it runs on
+/// another node now, it loses the files in its writable layer.
 pub(crate) fn warn_of_move(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<String> {
     let deployed = swarm.deployed(&spec.name)?;
     let new_identity = ContainerIdentity::of(spec)?;
@@ -211,11 +212,11 @@ pub(crate) fn warn_of_move(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<Str
 
 /// Returns a digest of all settings whose change makes Compose recreate the container. The contents of mounted files
 /// are not among them.
-fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
+fn definition_digest(spec: &ServiceSpec, in_files: &StackService) -> String {
     let mut task = spec.task_template.clone();
     // Without `restart`, the policy follows from a dependent's `depends_on`, and would change with the active profiles.
     // So it is left out of the digest.
-    if written.lacks_restart {
+    if in_files.lacks_restart {
         task.restart_policy = None;
     }
     let mounts = task
@@ -231,10 +232,10 @@ fn definition_digest(spec: &ServiceSpec, written: &StackService) -> String {
     short_digest(&serde_json::json!([task, spec.endpoint_spec]).to_string())
 }
 
-/// Lets a service without `restart` stay stopped after it succeeds, if it came from `shoal compose`. A service that
-/// came from `shoal up` is restarted.
-pub fn let_complete(spec: &mut ServiceSpec, written: &StackService, deployed: Option<&ServiceSpec>, meaning: Meaning) {
-    if written.lacks_restart && may_complete(deployed, meaning) {
+/// Sets the restart policy `on-failure` if a service of `shoal compose` has no `restart` key, so that it stays stopped
+/// after it succeeds. A service of `shoal up` keeps the swarm's default, and is always restarted.
+pub fn let_complete(spec: &mut ServiceSpec, in_files: &StackService, deployed: Option<&ServiceSpec>, meaning: Meaning) {
+    if in_files.lacks_restart && may_complete(deployed, meaning) {
         spec.task_template
             .restart_policy
             .get_or_insert(restart_on(RestartCondition::OnFailure));
@@ -264,14 +265,15 @@ fn restart_on(condition: RestartCondition) -> RestartPolicy {
 
 /// Makes an update stop a container before it starts the next, as Compose does. A service with a route is exempt,
 /// because routes are Shoal's own feature and are served without a gap.
-fn stop_first(spec: &mut ServiceSpec, written: &StackService) {
+fn stop_first(spec: &mut ServiceSpec, in_files: &StackService) {
     let has_route = [ROUTE, CANARY].iter().any(|label| spec.labels.contains_key(*label));
     if !has_route {
-        anonymous::stop_first(spec, written);
+        anonymous::stop_first(spec, in_files);
     }
 }
 
-/// Starts a selected service, or leaves it stopped. Returns whether its tasks must be replaced even if it is unchanged.
+/// Labels a selected service as stopped if the command must not start it. Returns whether its tasks must be replaced
+/// even if its spec is unchanged, which is how an exited container starts again.
 pub(crate) fn start(spec: &mut ServiceSpec, input: Input<'_>) -> bool {
     let Some(deployed) = input.swarm.service(&spec.name) else {
         if input.intent.leaves_stopped {
@@ -307,18 +309,18 @@ pub(crate) fn restart_dependents(request: &mut ReleaseRequest, input: Input<'_>)
         }
     }
     let mut notes = Vec::new();
-    for written in &input.stack.services {
-        let name = &written.spec.name;
+    for in_files in &input.stack.services {
+        let name = &in_files.spec.name;
         if !input.is_selected(name) {
             continue;
         }
-        if input.intent.meaning != Meaning::Compose && !written.restarts_with.is_empty() {
+        if input.intent.meaning != Meaning::Compose && !in_files.restarts_with.is_empty() {
             notes.push(format!(
                 "Ignoring `restart` in the depends_on of {name}, which only `shoal compose` applies"
             ));
             continue;
         }
-        let has_new_dependency = written
+        let has_new_dependency = in_files
             .restarts_with
             .iter()
             .any(|dependency| recreated.contains(dependency));

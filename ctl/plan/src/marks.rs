@@ -9,7 +9,7 @@
 //! - It has the same Compose file, byte for byte, and neither Git nor a directory around it says otherwise.
 //!
 //! Some pipelines unpack each release into a new directory, without Git. For them, a Compose file with the same name, the
-//! same services and the same surroundings is enough. `shoal up` has always accepted other services too.
+//! same services and the same surroundings is enough. For compatibility, `shoal up` lets the services differ too.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,8 @@ pub(crate) struct Marks {
     services: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     git: Option<GitPosition>,
-    /// The path to the directory from the outermost one nearby that has a Compose file.
+    /// The directory's path within an enclosing project: `tests` for `shop/tests`, if `shop` has a Compose file too.
+    /// It is empty if there is no such project.
     nesting: PathBuf,
     /// The directory's own name in the last release.
     name: String,
@@ -52,6 +53,7 @@ struct FileMark {
 /// How well a directory matches some marks. A greater value is a better match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Likeness {
+    /// It is a different project directory.
     Other,
     /// There is no evidence either way.
     Similar,
@@ -91,7 +93,7 @@ impl<'a> Checkout<'a> {
         // If the marked directory is still at its position, this one is not the result of moving it.
         if is_at_other_position
             && let Some(marked_path) = self.at_git_position(marks)
-            && self.at(&marked_path).has_file_name(marks)
+            && self.at(&marked_path).has_file_of_same_name(marks)
         {
             return Likeness::Other;
         }
@@ -101,10 +103,10 @@ impl<'a> Checkout<'a> {
         {
             return Likeness::Other;
         }
-        if self.has_file(marks) {
+        if self.has_identical_file(marks) {
             return Likeness::SameFile;
         }
-        let has_similar_file = marks.files.is_empty() || self.has_file_name(marks);
+        let has_similar_file = marks.files.is_empty() || self.has_file_of_same_name(marks);
         // Paths that their directory has given up get empty marks, which no checkout may match.
         let is_abandoned = *marks == Marks::default();
         let differs_in_git = is_at_other_position || is_in_other_repository;
@@ -164,8 +166,9 @@ impl<'a> Checkout<'a> {
         self.outermost_project() != self.path
     }
 
-    /// Returns whether the marked directory is next to this one, as `deploy` is to `tests`. The directories of two
-    /// releases are neighbours too, but both of their names are numbers or random texts, and not words.
+    /// Returns whether the marked directory is a separate project next to this one, as `deploy` is to `tests`. If
+    /// neither name is a word, as in `releases/41` and `releases/42`, the two are taken for releases of one project
+    /// instead.
     fn is_beside(self, marks: &Marks) -> bool {
         let is_word = |name: &str| {
             name.chars()
@@ -174,7 +177,7 @@ impl<'a> Checkout<'a> {
         let may_be_releases = !is_word(&marks.name) && !is_word(&self.name());
         let neighbour = self.path.with_file_name(&marks.name);
         let has_other_name = !marks.name.is_empty() && neighbour != self.path;
-        !may_be_releases && has_other_name && self.at(&neighbour).has_file_name(marks)
+        !may_be_releases && has_other_name && self.at(&neighbour).has_file_of_same_name(marks)
     }
 
     fn name(self) -> String {
@@ -188,7 +191,7 @@ impl<'a> Checkout<'a> {
         let mut candidates = self.nearby_directories().chain([nested.as_path()]).chain(above_paths);
         let is_marked = |path: &&Path| {
             let other = self.at(path);
-            *path != self.path && (other.has_identity(marks) || other.has_file(marks))
+            *path != self.path && (other.has_identity(marks) || other.has_identical_file(marks))
         };
         candidates.find(is_marked).map(Path::to_owned)
     }
@@ -200,7 +203,7 @@ impl<'a> Checkout<'a> {
         let is_same_repository = git::position(self.disk, self.path)?.is_in_repository_of(marked);
         let path = normalize(&root.join(&marked.path));
         // A repository with another name may be a fork, if it has the marked file there.
-        let is_fork = path != self.path && self.at(&path).has_file_name(marks);
+        let is_fork = path != self.path && self.at(&path).has_file_of_same_name(marks);
         (is_same_repository || is_fork).then_some(path)
     }
 
@@ -235,15 +238,15 @@ impl<'a> Checkout<'a> {
     }
 
     /// Returns whether the directory has one of the marked Compose files, with the same content.
-    fn has_file(self, marks: &Marks) -> bool {
+    fn has_identical_file(self, marks: &Marks) -> bool {
         marks
             .files
             .iter()
             .any(|mark| self.file_mark(&mark.name).as_ref() == Some(mark))
     }
 
-    /// Like [`Self::has_file`], but the content may differ.
-    fn has_file_name(self, marks: &Marks) -> bool {
+    /// Like [`Self::has_identical_file`], but the content may differ.
+    fn has_file_of_same_name(self, marks: &Marks) -> bool {
         marks
             .files
             .iter()

@@ -48,10 +48,11 @@ pub(crate) struct Mounted {
 impl Mounter<'_> {
     /// Rewrites the bind mounts that `is_chosen` accepts.
     pub(crate) fn rewrite(&self, spec: &mut ServiceSpec, is_chosen: &dyn Fn(&Mount) -> bool) -> Mounted {
+        // Nested data is on one node, so a service that is spread over several nodes does not get it.
         let nested = if is_spread(spec) {
             Vec::new()
         } else {
-            self.nested_state(spec, is_chosen)
+            self.nested_data_mounts(spec, is_chosen)
         };
         let container = container_mut(spec);
         let mut mounted = Mounted::default();
@@ -137,7 +138,7 @@ impl Mounter<'_> {
     /// Returns extra mounts for the paths that are below a mounted directory but are stored apart from it, each with
     /// its project path. Without them, a service that backs up `./data` would not see what a database writes to
     /// `./data/db`.
-    fn nested_state(&self, spec: &ServiceSpec, is_chosen: &dyn Fn(&Mount) -> bool) -> Vec<(&PathBuf, Mount)> {
+    fn nested_data_mounts(&self, spec: &ServiceSpec, is_chosen: &dyn Fn(&Mount) -> bool) -> Vec<(&PathBuf, Mount)> {
         let mut taken_targets = targets(spec);
         let mut nested = Vec::new();
         for outer_mount in binds(spec).filter(|mount| is_chosen(mount)) {
@@ -152,7 +153,7 @@ impl Mounter<'_> {
                 let Ok(below) = path.strip_prefix(outer_path) else {
                     continue;
                 };
-                if !has_state(path, storage, self.uses) || shows(outer_storage, storage) {
+                if !has_state(path, storage, self.uses) || mount_includes(outer_storage, storage) {
                     continue;
                 }
                 let target = outer_target.join(below);
@@ -170,7 +171,8 @@ impl Mounter<'_> {
         nested
     }
 
-    /// Lets a node create a missing source only if that node is the service's home, and the path has never held data.
+    /// Lets a node create the missing source of a bind mount only if the path has never held data, and the service has
+    /// a *home*: one node on which the managers keep it.
     pub(crate) fn allow_creation(&self, spec: &mut ServiceSpec, held: &HeldBinds) {
         let swarm = self.input.swarm;
         let deployed = swarm.deployed(&spec.name);
@@ -211,6 +213,7 @@ impl Mounter<'_> {
         let had_data = held
             .iter()
             .any(|bind| bind.node.is_some() && bind.path.starts_with(&path));
+        // With `--use-checkout`, the user asks to start without the earlier data.
         let is_wanted_empty = self.input.intent.uses_checkout && runs_on_client_node;
         !had_data || is_wanted_empty
     }
@@ -225,7 +228,7 @@ fn has_mount_between(outer: &Path, inner: &Path, mount_targets: &[PathBuf]) -> b
 }
 
 /// Returns whether a mount of a directory in `outer` also shows a path below it that lives in `inner`.
-fn shows(outer: &Storage, inner: &Storage) -> bool {
+fn mount_includes(outer: &Storage, inner: &Storage) -> bool {
     match (outer, inner) {
         (Storage::Bind { source, .. }, Storage::Bind { source: inner, .. }) => {
             normalize(Path::new(inner)).starts_with(normalize(Path::new(source)))

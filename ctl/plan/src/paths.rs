@@ -1,4 +1,7 @@
-//! Decides where each path of the project lives.
+//! Decides how the swarm stores each path that a Compose project bind-mounts, such as `./data`.
+//!
+//! A *checkout* is the project's directory on a client's machine, which need not be a node. A service's *home* is the
+//! node on which the managers keep it with its data.
 //!
 //! In outline, the first of these rules that applies decides:
 //!
@@ -127,7 +130,8 @@ fn deployed_as_immutable(input: Input<'_>, directory: &Directory) -> BTreeSet<Pa
     paths
 }
 
-/// Returns whether the path has data of services, which a directory above it must show too.
+/// Returns whether the path may hold data that services have written. A service that mounts a directory above the path
+/// must see that data too.
 pub(crate) fn has_state(path: &Path, storage: &Storage, uses: &Uses<'_>) -> bool {
     match storage {
         Storage::Immutable { .. } => false,
@@ -222,8 +226,8 @@ impl Decider<'_> {
                 return Ok(Storage::Copy(copy));
             }
         }
-        let is_inside = path.starts_with(&self.directory.path);
-        if is_inside && !self.uses.is_partly_written(path) {
+        let is_in_project = path.starts_with(&self.directory.path);
+        if is_in_project && !self.uses.is_partly_written(path) {
             return Ok(immutable(ImmutableReason::NobodyWrites));
         }
         let placement = self.placement(path);
@@ -240,8 +244,8 @@ impl Decider<'_> {
         }
     }
 
-    /// Leaves out of an immutable path what lives elsewhere. A path that cannot be sent stays a bind mount, if its
-    /// services can run on the client's node.
+    /// Completes the storage of an immutable path with the paths below it that are stored separately. If the rest
+    /// cannot be sent, the path stays a bind mount, provided that its services can run on the client's node.
     fn complete_immutable(&self, path: &Path, reason: ImmutableReason) -> Result<Storage, Refusal> {
         self.check_exists(path)?;
         let left_out = self.state_below(path);

@@ -171,24 +171,37 @@ fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
 fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
     let mut refreshed = Vec::new();
     for service in input.swarm.deployed_services() {
-        let name = &service.spec.name;
-        let is_started = input.is_selected(name) || input.intent.started.contains(name);
-        let is_redefined = input.is_selected(name) && !keeps_definition(input, name);
-        let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
-        let is_done = is_job || has_exited(service, input.swarm);
-        // New files would run the command of such a service again.
-        let would_run_again = is_done && !is_started;
-        let sees_edits = input.intent.meaning == Meaning::Compose && !is_redefined && !would_run_again;
-        // `shoal up` does not record which paths it has sent. The present files may name others, such as a test's.
-        let has_known_paths = read_label(&service.spec).is_some() || is_started;
-        if sees_edits && has_known_paths && is_from_this_checkout(input, &service.spec) {
-            let sent = sent_paths(input, &service.spec);
-            if !sent.is_empty() || !secret_files::edited(input, &service.spec).is_empty() {
-                refreshed.push(restore_binds(input, service, sent));
-            }
+        if !may_get_edits(input, service) {
+            continue;
+        }
+        let sent = sent_paths(input, &service.spec);
+        if !sent.is_empty() || !secret_files::edited(input, &service.spec).is_empty() {
+            refreshed.push(restore_binds(input, service, sent));
         }
     }
     refreshed
+}
+
+/// Returns whether the command may send this checkout's files to a deployed service without redefining it.
+fn may_get_edits(input: Input<'_>, service: &Service) -> bool {
+    let name = &service.spec.name;
+    let is_redefined = input.is_selected(name) && !keeps_definition(input, name);
+    if input.intent.meaning != Meaning::Compose || is_redefined {
+        return false;
+    }
+    let is_started = input.is_selected(name) || input.intent.started.contains(name);
+    if !is_started {
+        // New files replace the tasks, which would run a finished command again.
+        let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
+        if is_job || has_exited(service, input.swarm) {
+            return false;
+        }
+        // `shoal up` does not record which paths it has sent. The present files may name others, such as a test's.
+        if read_label(&service.spec).is_none() {
+            return false;
+        }
+    }
+    is_from_this_checkout(input, &service.spec)
 }
 
 /// Returns the paths of a deployed service's immutable copies. Without the label, they come from the Compose files.
@@ -198,7 +211,7 @@ pub(crate) fn sent_paths(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths 
     paths
 }
 
-/// Returns the paths that the files mount in a service, without keys and fingerprints.
+/// Returns the paths that the Compose files mount in a service. Only the `path` of each entry is set.
 fn declared_paths(input: Input<'_>, service: &str) -> SentPaths {
     let directory = Directory::of(input.stack);
     let mut paths = SentPaths::new();

@@ -1,8 +1,8 @@
-//! Notices a service that would start beside its predecessor, as after a rename or a change of profiles.
+//! Detects a new service that would run beside the old one that it replaces, as after a rename or a change of profiles.
 //!
-//! Compose fails if both have the same `container_name`. So does `shoal compose`, unless they are in separate stacks and
-//! have separate data, since one swarm may run a project twice. Without that key, two services may be meant to share
-//! their data, so there is only a warning.
+//! - If both have the same `container_name`, the release fails, as in Compose. Services of separate stacks with
+//!   separate data only get a warning, since one swarm may run a project twice.
+//! - If both run the same program on the same data, they get a warning, since they may be meant to share it.
 
 use shoal_api::types::{Mount, MountType, ReleaseRequest, Service, ServiceSpec};
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL, default_image_name};
@@ -23,8 +23,8 @@ pub fn may_have_predecessors(input: Input<'_>, request: &ReleaseRequest) -> bool
     released(request).any(|spec| is_new_writer(input, spec) || container_names::new_name(input, spec).is_some())
 }
 
-/// Looks for the predecessors of the request's services among the `deployed` ones. The request must be adapted already.
-/// Returns warnings to print.
+/// Looks for the predecessors of the request's services among the `deployed` ones. Returns warnings to print.
+/// [`crate::Plan::adapt`] must already have given the request its final mounts and labels.
 ///
 /// # Errors
 /// Fails if two containers would have one `container_name`.
@@ -83,7 +83,7 @@ fn check_name(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> Result<
             "give each service its own container_name, or select only one",
         ));
     }
-    let fix = removal(input, new, old);
+    let fix = removal_advice(input, new, old);
     if stack_of(new) == stack_of(old) || may_share_data(input, new, old) {
         return Err(Refusal::new(
             problem,
@@ -102,7 +102,7 @@ fn warn_of_second_writer(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec)
         return None;
     }
     let target = &shared_mount(input, new, old)?.target;
-    let fix = removal(input, new, old);
+    let fix = removal_advice(input, new, old);
     Some(format!(
         "WARNING: {} and {} both write the data at {target}; {fix}",
         new.name, old.name
@@ -112,10 +112,10 @@ fn warn_of_second_writer(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec)
 /// Returns whether the release creates the service, and it writes data. The template of a one-off task does not count.
 fn is_new_writer(input: Input<'_>, spec: &ServiceSpec) -> bool {
     let is_template = input.intent.one_off.as_ref() == Some(&spec.name);
-    !is_template && input.swarm.deployed(&spec.name).is_none() && written_mounts(spec).next().is_some()
+    !is_template && input.swarm.deployed(&spec.name).is_none() && writable_data_mounts(spec).next().is_some()
 }
 
-fn written_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+fn writable_data_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     mounts(spec).filter(|mount| {
         let has_data = matches!(mount.kind, Some(MountType::Bind | MountType::Volume)) && !mount.source.is_empty();
         has_data && !mount.read_only && !mount.source.ends_with(".sock")
@@ -126,20 +126,20 @@ fn written_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
 /// names, so only separate nodes rule that out.
 fn may_share_data(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> bool {
     let has_outside_data =
-        |spec: &ServiceSpec| written_mounts(spec).any(|mount| is_bind(mount) || volume_device(mount).is_some());
-    let nodes = new.labels.get(HOME_PATHS_ON).zip(old.labels.get(HOME_PATHS_ON));
+        |spec: &ServiceSpec| writable_data_mounts(spec).any(|mount| is_bind(mount) || volume_device(mount).is_some());
+    let nodes = node_of_binds(new).zip(node_of_binds(old));
     let has_separate_nodes = nodes.is_some_and(|(new_node, old_node)| new_node != old_node);
     shared_mount(input, new, old).is_some() || (has_outside_data(new) && has_outside_data(old) && !has_separate_nodes)
 }
 
 /// Returns a mount through which the new service writes the old one's data.
 fn shared_mount<'a>(input: Input<'_>, new: &'a ServiceSpec, old: &ServiceSpec) -> Option<&'a Mount> {
-    // A host path is the same data only on the same node. Services of one stack that share it get the same home.
-    let node = new.labels.get(HOME_PATHS_ON);
-    let is_same_node = stack_of(new) == stack_of(old) || (node.is_some() && node == old.labels.get(HOME_PATHS_ON));
+    // A host path is the same data only on the same node. Services of one stack that share it run on one node.
+    let node = node_of_binds(new);
+    let is_same_node = stack_of(new) == stack_of(old) || (node.is_some() && node == node_of_binds(old));
     let is_client_node = node.is_some() && node == input.swarm.client_node.as_ref();
-    for new_mount in written_mounts(new) {
-        for old_mount in written_mounts(old) {
+    for new_mount in writable_data_mounts(new) {
+        for old_mount in writable_data_mounts(old) {
             let is_same_data = if is_bind(new_mount) {
                 // A rename can be seen only on the client's own disk.
                 let is_renamed = is_client_node && may_be_renamed(input, old_mount, new_mount);
@@ -170,6 +170,11 @@ fn may_be_renamed(input: Input<'_>, old: &Mount, new: &Mount) -> bool {
     let old_source = source_path(old);
     let is_gone = target_path(old) == target_path(new) && input.disk.find(&old_source) == Found::Nothing;
     is_gone || input.disk.resolve(&old_source) == input.disk.resolve(&source_path(new))
+}
+
+/// Returns the node that has the sources of the service's bind mounts, if that is recorded.
+fn node_of_binds(spec: &ServiceSpec) -> Option<&String> {
+    spec.labels.get(HOME_PATHS_ON)
 }
 
 fn stack_of(spec: &ServiceSpec) -> Option<&String> {
@@ -206,7 +211,7 @@ fn key_of(spec: &ServiceSpec) -> Option<&str> {
 }
 
 /// Says how to remove the old service.
-fn removal(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> String {
+fn removal_advice(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> String {
     let command = match stack_of(old).zip(key_of(old)) {
         Some((stack, _)) if *stack != input.stack.name => format!("`shoal compose -p {stack} down`"),
         Some((_, key)) if is_in_files(input, old) => format!("`shoal compose down {key}`"),

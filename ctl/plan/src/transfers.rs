@@ -72,6 +72,7 @@ impl InlineFile {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImmutableTree {
     pub root: PathBuf,
+    /// The paths below `root` that are stored separately.
     pub left_out: Vec<PathBuf>,
 }
 
@@ -83,7 +84,7 @@ pub struct CopyUpdate {
     pub paths: BTreeMap<PathBuf, MountedPath>,
     /// Those of the paths that only get edits, because no released service mounts them.
     pub unreleased: BTreeSet<PathBuf>,
-    /// The paths below those that live elsewhere.
+    /// The paths that are below one of `paths`, but are not stored in this volume.
     pub left_out: Vec<PathBuf>,
     /// A node may yet have to create the volume, so it needs an image of the paths.
     pub needs_fill: bool,
@@ -205,7 +206,8 @@ impl Transfers {
     }
 }
 
-/// Returns whether a released service mounts the path, by itself or as state below a directory that it mounts.
+/// Returns whether a released service mounts the path. If services write to the path, a mount of a directory above it
+/// counts too.
 pub(crate) fn is_needed(path: &Path, storage: &Storage, uses: &Uses<'_>) -> bool {
     let mut released = uses.all.iter().filter(|used| used.is_released);
     if has_state(path, storage, uses) {
@@ -230,10 +232,9 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
             state_elsewhere.push(path.clone());
         }
     }
-    let needs_fill = !released.is_empty() && may_be_missing(input, uses, volume);
+    let needs_fill = !released.is_empty() && needs_fill_image(input, uses, volume);
 
-    // A path that no released service mounts is included too if a deployed service mounts it, and either the volume is
-    // yet to be filled or the path gets edits without a release.
+    // The deployed services outside this release use the same volume, so a new fill must have their paths too.
     let mut included = released;
     for path in &unreleased {
         let is_deployed = volume
@@ -283,12 +284,12 @@ pub(crate) fn is_of_other_checkout(input: Input<'_>, volume: &CopyVolume, path: 
 }
 
 /// Returns whether the release needs a new fill image, because a task may start on a node that lacks the volume.
-fn may_be_missing(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> bool {
+fn needs_fill_image(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> bool {
     let swarm = input.swarm;
     let lacks_image = volume.fill_image(swarm).is_none();
     if !swarm.is_current() {
-        // The nodes cannot be asked, and the managers' record does not prove that a node has created the volume. So the
-        // services always need some image.
+        // Some nodes are too old to be asked, and the managers' record does not prove that a node has created the
+        // volume. So the services always need some image.
         return lacks_image;
     }
     let mut users = uses.at_or_below(&volume.root).filter_map(|used| used.spec);

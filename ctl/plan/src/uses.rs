@@ -1,7 +1,7 @@
 //! Finds who mounts which path of the project, and who can write to it.
 //!
-//! A path belongs to the project if it is in the project's directory, or if a file writes it as a relative one, such as
-//! `../shared`. Any other is a host path. All spellings of a path lead to one normalized path.
+//! A path belongs to the project if it is in the project's directory, or if a Compose file gives it as a relative path,
+//! such as `../shared`. Any other is a host path. All spellings of a path lead to one normalized path.
 //!
 //! The mounts come from the services that the Compose files *define*, and from the *refreshed* ones: deployed services
 //! that keep their definitions, and only get the edits of their mounted files.
@@ -39,13 +39,13 @@ pub(crate) struct Uses<'a> {
     pub(crate) all: Vec<PathUse<'a>>,
     /// The normalized sources of the files' other bind mounts.
     pub(crate) host_paths: Vec<PathBuf>,
-    /// The project's path for each normalized source that names one.
+    /// Maps a mount's normalized source to the project path that it names. The two differ if a symlink was followed.
     paths: BTreeMap<PathBuf, PathBuf>,
     /// The paths that some service can write to. Each is listed both as it is spelled and with its symlinks followed.
     written: BTreeSet<PathBuf>,
 }
 
-/// A bind mount, before it is known to be the project's.
+/// A bind mount that is yet to be classified as a project path or a host path. See [`PathUse`] for the fields.
 struct Candidate<'a> {
     source: &'a Path,
     is_writable: bool,
@@ -224,7 +224,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Returns the project's path that a mount's source names, or `None` for a host path. `relative_sources` are the
-    /// paths that the files write as relative ones.
+    /// sources that are relative in the Compose files.
     fn project_path(&self, source: &Path, relative_sources: &[PathBuf]) -> Option<PathBuf> {
         let spelled = normalize(source);
         let resolved = self.resolve(&spelled);
@@ -240,8 +240,8 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Returns whether a file has written the source as a relative path. Until it is normalized, such a source begins
-    /// with the project's directory, even if it then leaves it.
+    /// Returns whether the source was relative in its Compose file. The loader has joined such a source to the
+    /// project's directory without normalizing it, so `../shared` arrives as `/srv/shop/../shared`.
     fn is_relative(&self, source: &Path) -> bool {
         source.starts_with(&self.input.stack.directory) && self.may_be_of_project(source)
     }

@@ -19,7 +19,8 @@ use crate::spec::{binds, container, has_home, most_tasks, mounts, source_path, v
 pub(super) fn uses_host(spec: &ServiceSpec, input: Input<'_>) -> bool {
     let is_single = most_tasks(spec).is_some_and(|count| count <= 1);
     let binds_state = binds(spec).any(|mount| binds_host_state(mount, input));
-    // Even a path that is only read ties a single task to a host, once it is known which host is meant.
+    // A system path is one that every host has. Any other ties a single task to a host even if it is only read, once it
+    // is known which host is meant.
     let binds_non_system_path = binds(spec).any(|mount| !is_system_path(&source_path(mount)));
     let reads_known_host = binds_non_system_path && is_single && knows_host(spec, input.swarm);
     let binds_through_volume =

@@ -3,7 +3,8 @@
 //! Compose recreates a dependency whose definition has changed. A service that `shoal up` has deployed has no record of its
 //! definition, and is left as it is. A test could then reach the real data through it, so any visible difference is refused.
 //!
-//! Throughout, `named` is a mount in the Compose files, and `used` is a mount of the deployed service.
+//! The *wanted* spec of a service is the one in the Compose files. An *immutable copy* is the image, config or secret
+//! that `up` has put in place of a read-only bind mount.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -121,10 +122,10 @@ fn has_same_files(wanted: &ServiceSpec, deployed: &ServiceSpec) -> bool {
 
     // `up` adds mounts for an image's volumes, and for the parts of a bind mount that live apart from it.
     let is_writable = |target: &Path| mounts(deployed).any(|mount| !mount.read_only && target_path(mount) == target);
-    let is_named = |target: &Path| wanted_targets.iter().any(|named| target.starts_with(named));
+    let is_wanted = |target: &Path| wanted_targets.iter().any(|outer| target.starts_with(outer));
     let drops_target = deployed_targets
         .iter()
-        .any(|target| !is_writable(target) && !is_named(target));
+        .any(|target| !is_writable(target) && !is_wanted(target));
 
     let changes_secret = !secret_names(wanted).is_subset(&secret_names(deployed));
     !adds_target && !drops_target && !changes_secret
@@ -142,33 +143,39 @@ fn secret_names(spec: &ServiceSpec) -> BTreeSet<&str> {
 
 /// Returns a target at which the deployed service has data that the files do not name there.
 fn target_with_other_data<'a>(
-    written: &'a ServiceSpec,
+    wanted: &'a ServiceSpec,
     deployed: &'a ServiceSpec,
     uses: &Uses<'_>,
     decisions: &Decisions,
 ) -> Option<&'a str> {
-    if let Some(named) = mounts(written).find(|named| replaces_fixed_content(named, deployed)) {
-        return Some(&named.target);
+    if let Some(wanted_mount) = mounts(wanted).find(|wanted_mount| replaces_fixed_content(wanted_mount, deployed)) {
+        return Some(&wanted_mount.target);
     }
-    for used in mounts(deployed).filter(|mount| is_live(mount) && mount.read_only) {
-        let named = mounts(written).find(|named| has_same_target(named, used));
-        if named.is_some_and(|named| !names_same_data(named, used, uses, decisions)) {
-            return Some(&used.target);
+    // A read-only mount is compared only if the files have a mount at the same target.
+    for deployed_mount in mounts(deployed).filter(|mount| has_live_data(mount) && mount.read_only) {
+        let wanted_mount = mounts(wanted).find(|wanted_mount| has_same_target(wanted_mount, deployed_mount));
+        if wanted_mount.is_some_and(|wanted_mount| !names_same_data(wanted_mount, deployed_mount, uses, decisions)) {
+            return Some(&deployed_mount.target);
         }
     }
-    for used in mounts(deployed).filter(|mount| is_live(mount) && !mount.read_only) {
-        let is_named = match mounts(written).find(|named| has_same_target(named, used)) {
-            Some(named) => !named.read_only && names_same_data(named, used, uses, decisions),
-            None => is_added_by_up(used, written, decisions),
+    // A writable mount must be in the files, unless `up` has added it.
+    for deployed_mount in mounts(deployed).filter(|mount| has_live_data(mount) && !mount.read_only) {
+        let is_wanted = match mounts(wanted).find(|wanted_mount| has_same_target(wanted_mount, deployed_mount)) {
+            Some(wanted_mount) => {
+                !wanted_mount.read_only && names_same_data(wanted_mount, deployed_mount, uses, decisions)
+            }
+            None => is_added_by_up(deployed_mount, wanted, decisions),
         };
-        if !is_named {
-            return Some(&used.target);
+        if !is_wanted {
+            return Some(&deployed_mount.target);
         }
         // A new writable mount below this one would hide a part of its data.
-        for named in mounts(written).filter(|named| !named.read_only && is_below(named, used)) {
-            let is_deployed = mounts(deployed).any(|other| has_same_target(named, other));
+        for wanted_mount in
+            mounts(wanted).filter(|wanted_mount| !wanted_mount.read_only && is_below(wanted_mount, deployed_mount))
+        {
+            let is_deployed = mounts(deployed).any(|other| has_same_target(wanted_mount, other));
             if !is_deployed {
-                return Some(&named.target);
+                return Some(&wanted_mount.target);
             }
         }
     }
@@ -177,32 +184,34 @@ fn target_with_other_data<'a>(
 
 /// Returns whether a mount that the files lack is one that `up` adds by itself: for an image's volume, or for a part of
 /// a bind mount that is stored apart from it.
-fn is_added_by_up(used: &Mount, written: &ServiceSpec, decisions: &Decisions) -> bool {
-    let is_part_of_bind = mounts(written).any(|outer| is_bind(outer) && is_below(used, outer));
-    let is_declared_volume = volume_label(used, STACK_LABEL).is_some() && !is_copy(used, decisions);
-    stands_for_anonymous(used) || (is_part_of_bind && !is_declared_volume)
+fn is_added_by_up(deployed_mount: &Mount, wanted: &ServiceSpec, decisions: &Decisions) -> bool {
+    let is_part_of_bind = mounts(wanted).any(|outer| is_bind(outer) && is_below(deployed_mount, outer));
+    let is_declared_volume = volume_label(deployed_mount, STACK_LABEL).is_some() && !is_copy(deployed_mount, decisions);
+    stands_for_anonymous(deployed_mount) || (is_part_of_bind && !is_declared_volume)
 }
 
 /// Returns whether the mount has data that outlives a task, and that can change without a release.
-fn is_live(mount: &Mount) -> bool {
+fn has_live_data(mount: &Mount) -> bool {
     !mount.source.is_empty() && mount.kind != Some(MountType::Image)
 }
 
-/// Returns whether the files mount something else where the deployed service has no live data, but an immutable copy, a
-/// config, an image or scratch space.
-fn replaces_fixed_content(named: &Mount, deployed: &ServiceSpec) -> bool {
-    let Some(used) = mounts(deployed).find(|used| has_same_target(named, used)) else {
+/// Returns whether the wanted mount would replace fixed content of the deployed service with something else. Fixed
+/// content is an immutable copy, a config, an image or scratch space.
+fn replaces_fixed_content(wanted_mount: &Mount, deployed: &ServiceSpec) -> bool {
+    let Some(deployed_mount) = mounts(deployed).find(|deployed_mount| has_same_target(wanted_mount, deployed_mount))
+    else {
         // A config or a secret may be at the target. It can be the immutable copy of a bind mount, but of nothing else.
-        return !is_bind(named) && targets(deployed).contains(&target_path(named));
+        return !is_bind(wanted_mount) && targets(deployed).contains(&target_path(wanted_mount));
     };
-    if is_live(used) {
+    if has_live_data(deployed_mount) {
         return false;
     }
-    if is_bind(named) {
+    if is_bind(wanted_mount) {
         // An image is the immutable copy of the bind mount, and is replaced with the files' path anyway.
-        return used.kind != Some(MountType::Image);
+        return deployed_mount.kind != Some(MountType::Image);
     }
-    used.kind != named.kind || without_digest(&used.source) != without_digest(&named.source)
+    deployed_mount.kind != wanted_mount.kind
+        || without_digest(&deployed_mount.source) != without_digest(&wanted_mount.source)
 }
 
 fn without_digest(image: &str) -> &str {
@@ -216,14 +225,20 @@ fn is_copy(mount: &Mount, decisions: &Decisions) -> bool {
         .any(|storage| matches!(storage, Storage::Copy(volume) if volume.name == mount.source))
 }
 
-fn names_same_data(named: &Mount, used: &Mount, uses: &Uses<'_>, decisions: &Decisions) -> bool {
-    if !is_bind(named) {
-        let is_same_volume = named.source == used.source && subpath(named) == subpath(used);
-        return is_same_volume || (is_anonymous(named) && stands_for_anonymous(used));
+fn names_same_data(wanted_mount: &Mount, deployed_mount: &Mount, uses: &Uses<'_>, decisions: &Decisions) -> bool {
+    if !is_bind(wanted_mount) {
+        let is_same_volume =
+            wanted_mount.source == deployed_mount.source && subpath(wanted_mount) == subpath(deployed_mount);
+        return is_same_volume || (is_anonymous(wanted_mount) && stands_for_anonymous(deployed_mount));
     }
-    match uses.path_of(named).and_then(|path| decisions.get_key_value(path)) {
-        Some((path, Storage::Copy(volume))) => volume.name == used.source && volume.mounted_path(used) == *path,
-        Some((_, Storage::Bind { source, .. })) => normalize(Path::new(source)) == source_path(used),
-        Some((_, Storage::Immutable { .. })) | None => source_path(named) == source_path(used),
+    match uses
+        .path_of(wanted_mount)
+        .and_then(|path| decisions.get_key_value(path))
+    {
+        Some((path, Storage::Copy(volume))) => {
+            volume.name == deployed_mount.source && volume.mounted_path(deployed_mount) == *path
+        }
+        Some((_, Storage::Bind { source, .. })) => normalize(Path::new(source)) == source_path(deployed_mount),
+        Some((_, Storage::Immutable { .. })) | None => source_path(wanted_mount) == source_path(deployed_mount),
     }
 }

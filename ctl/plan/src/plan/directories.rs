@@ -25,6 +25,7 @@ impl Plan<'_> {
         let directory = Directory::of(input.stack);
         let claims = claims_of(input, &directory);
         let respelled = self.respelled(claims);
+        // With `--use-checkout`, the user accepts this directory's paths. No service may then stay on the old ones.
         if input.intent.uses_checkout {
             return respelled.iter().try_for_each(|found| self.check_all_follow(found));
         }
@@ -50,19 +51,14 @@ impl Plan<'_> {
             let other_directory = claims.checkout.locate(&claim.marks, &[]);
             return Err(refuse_namesake(self.input, path, other_directory));
         }
-        // A bind on a node is found by the end of its path, which another directory's spelling may share by chance.
-        // So a source other than the local path is only a guess.
-        let guess = match self.decisions.get(path) {
-            Some(Storage::Bind { source, .. }) => Some(normalize(Path::new(source))).filter(|real| real != path),
-            Some(Storage::Copy(_) | Storage::Immutable { .. }) | None => None,
-        };
-        if is_confirmed_by_claim(claims, path, guess.as_deref()) {
+        let guessed_source = self.guessed_source(path);
+        if is_confirmed_by_claim(claims, path, guessed_source.as_deref()) {
             return Ok(());
         }
         let is_foreign = if claims.all.is_empty() {
-            self.seems_foreign_without_claims(claims, path, guess.as_deref())
+            self.seems_foreign_without_claims(claims, path, guessed_source.as_deref())
         } else {
-            guess.is_some() || self.seems_separate_nested_project(claims)
+            guessed_source.is_some() || self.seems_separate_nested_project(claims)
         };
         if is_foreign {
             return Err(refuse_namesake(self.input, path, None));
@@ -70,31 +66,42 @@ impl Plan<'_> {
         Ok(())
     }
 
+    /// Returns the source on a node that the path is bound to, unless that is the local path itself. Such a source is a
+    /// guess: `/srv/v1/data` was chosen for `./data` only because it ends alike, which may be chance.
+    fn guessed_source(&self, path: &Path) -> Option<PathBuf> {
+        let Some(Storage::Bind { source, .. }) = self.decisions.get(path) else {
+            return None;
+        };
+        let source = normalize(Path::new(source));
+        if source == path { None } else { Some(source) }
+    }
+
     /// Returns whether this directory has no claim, lies inside another project, and has other services than the stack.
     fn seems_separate_nested_project(&self, claims: Claims<'_>) -> bool {
         claims.own.is_none() && claims.checkout.is_nested() && self.has_other_services()
     }
 
-    /// Judges a stack from `stack deploy` or from before format version 17, which has no claims. `guess` is the node's
-    /// path that the local one would get. `shoal up` has always accepted such a guess, so it needs more signs.
-    fn seems_foreign_without_claims(&self, claims: Claims<'_>, path: &Path, guess: Option<&Path>) -> bool {
+    /// Returns whether the path's data seems to be another directory's, in a stack that has no claims because it is
+    /// from `stack deploy` or from before format version 17. `shoal up` has always accepted a guessed source, so it
+    /// needs more evidence to refuse than `shoal compose`.
+    fn seems_foreign_without_claims(&self, claims: Claims<'_>, path: &Path, guessed_source: Option<&Path>) -> bool {
         let has_other_services = self.has_other_services();
         if has_other_services && claims.checkout.is_nested() {
             return true;
         }
-        let Some(real) = guess else { return false };
-        let is_elsewhere_in_git = !self.fits_git_position(path, real);
+        let Some(node_path) = guessed_source else { return false };
+        let is_elsewhere_in_git = !self.fits_git_position(path, node_path);
         match self.input.intent.meaning {
             Meaning::Compose => has_other_services || is_elsewhere_in_git,
             Meaning::Swarm => has_other_services && (is_elsewhere_in_git || !self.is_of_deployed_service(path)),
         }
     }
 
-    /// Returns whether a node's `real` path ends with the local path's place in its Git working tree, if it has one.
-    fn fits_git_position(&self, path: &Path, real: &Path) -> bool {
+    /// Returns whether `node_path` ends with the local path's place in its Git working tree, if it has one.
+    fn fits_git_position(&self, path: &Path, node_path: &Path) -> bool {
         let root = git::working_tree(self.input.disk, path);
         let position = root.and_then(|root| path.strip_prefix(root).ok());
-        position.is_none_or(|position| real.ends_with(position))
+        position.is_none_or(|position| node_path.ends_with(position))
     }
 
     /// Returns whether the files give the path to a service that the swarm has.
@@ -161,15 +168,15 @@ impl Plan<'_> {
 }
 
 /// Returns whether this directory's claim, or that of another directory which can be located from here, has the path.
-fn is_confirmed_by_claim(claims: Claims<'_>, path: &Path, guess: Option<&Path>) -> bool {
+fn is_confirmed_by_claim(claims: Claims<'_>, path: &Path, guessed_source: Option<&Path>) -> bool {
     if let Some(own_claim) = claims.own()
-        && confirms(own_claim, claims.checkout.path, path, guess)
+        && confirms(own_claim, claims.checkout.path, path, guessed_source)
     {
         return true;
     }
     for claim in claims.all {
         if let Some(claim_directory) = claims.checkout.locate(&claim.marks, &[path])
-            && confirms(claim, &claim_directory, path, guess)
+            && confirms(claim, &claim_directory, path, guessed_source)
         {
             return true;
         }
@@ -177,12 +184,12 @@ fn is_confirmed_by_claim(claims: Claims<'_>, path: &Path, guess: Option<&Path>) 
     false
 }
 
-/// Returns whether the claim overlaps the local path. If the path's source on a node is a `guess`, the claim must have
+/// Returns whether the claim overlaps the local path. If there is a `guessed_source`, the claim must have
 /// bound that source too.
-fn confirms(claim: &Claim, claim_directory: &Path, path: &Path, guess: Option<&Path>) -> bool {
+fn confirms(claim: &Claim, claim_directory: &Path, path: &Path, guessed_source: Option<&Path>) -> bool {
     let has_path = claim.overlapping(claim_directory, path).next().is_some();
     let has_bound = |source: &Path| claim.bound.values().any(|bound| overlap(bound, source));
-    has_path && guess.is_none_or(has_bound)
+    has_path && guessed_source.is_none_or(has_bound)
 }
 
 /// Returns the local paths that this checkout has claimed, with any of its Compose files.

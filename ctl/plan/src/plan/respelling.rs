@@ -34,43 +34,57 @@ pub(super) struct Respelled {
 impl Plan<'_> {
     /// Finds the written copies that the files reach by another spelling, and would therefore miss.
     pub(super) fn respelled(&self, claims: Claims<'_>) -> Vec<Respelled> {
-        let here = claims.checkout.path;
         let mut found = Vec::new();
-        for (index, claim) in claims.all.iter().enumerate() {
-            let is_own_claim = claims.own == Some(index);
-            // A directory that has moved is checked as a whole, because its claim is about to follow it.
-            let project_paths: Vec<&PathBuf> = if is_own_claim {
-                self.decisions.keys().collect()
-            } else {
-                self.used_paths().collect()
-            };
-            let paths = self.paths_that_may_miss_copy(project_paths);
-            // Only Git can show that this checkout's own directory was elsewhere.
-            let located = if is_own_claim {
-                claims.checkout.at_git_position(&claim.marks)
-            } else {
-                claims.checkout.locate(&claim.marks, &paths)
-            };
-            let has_not_moved = located.is_none() && is_own_claim && claims.is_in_place();
-            if has_not_moved {
-                continue;
-            }
-            for claimed in claim.written_copies() {
-                let claim_directory = located.clone().unwrap_or_else(|| assumed_subdirectory(here, claimed));
-                let path_from_claim = normalize(&claim_directory.join(claimed));
-                let path_from_here = normalize(&here.join(claimed));
-                // A moved directory takes along the paths that its files spell as before.
-                let has_followed = is_own_claim && self.decisions.contains_key(&path_from_here);
-                let is_respelled = path_from_claim != path_from_here && !has_followed;
-                let is_mounted = paths.iter().any(|path| overlap(path, &path_from_claim));
-                if is_respelled && is_mounted && has_copy(self.input, &claim_directory, &path_from_claim) {
-                    found.push(Respelled {
-                        claim: index,
-                        claimed: claimed.clone(),
-                        directory: located.clone(),
-                        path: path_from_claim,
-                    });
-                }
+        for index in 0..claims.all.len() {
+            found.extend(self.respelled_in_claim(claims, index));
+        }
+        found
+    }
+
+    /// Finds the respelled copies of the claim at `index`.
+    fn respelled_in_claim(&self, claims: Claims<'_>, index: usize) -> Vec<Respelled> {
+        let here = claims.checkout.path;
+        let claim = &claims.all[index];
+        let is_own_claim = claims.own == Some(index);
+        // If this directory has moved, its whole claim is about to follow it. So all paths are checked, and not only
+        // those that the command uses.
+        let project_paths: Vec<&PathBuf> = if is_own_claim {
+            self.decisions.keys().collect()
+        } else {
+            self.used_paths().collect()
+        };
+        let mounted_paths = self.paths_that_may_miss_copy(project_paths);
+
+        // Find the directory in which the claim was made. Only Git can show that this directory itself was elsewhere.
+        let known_directory = if is_own_claim {
+            claims.checkout.at_git_position(&claim.marks)
+        } else {
+            claims.checkout.locate(&claim.marks, &mounted_paths)
+        };
+        let has_not_moved = known_directory.is_none() && is_own_claim && claims.is_in_place();
+        if has_not_moved {
+            return Vec::new();
+        }
+
+        // A path is respelled if its claimed spelling leads somewhere else from here than from the claim's directory.
+        let mut found = Vec::new();
+        for claimed in claim.written_copies() {
+            let claim_directory = known_directory
+                .clone()
+                .unwrap_or_else(|| assumed_subdirectory(here, claimed));
+            let path_from_claim = normalize(&claim_directory.join(claimed));
+            let path_from_here = normalize(&here.join(claimed));
+            // If the files still use the old spelling, the path has moved together with the Compose file.
+            let has_moved_along = is_own_claim && self.decisions.contains_key(&path_from_here);
+            let is_respelled = path_from_claim != path_from_here && !has_moved_along;
+            let is_mounted = mounted_paths.iter().any(|path| overlap(path, &path_from_claim));
+            if is_respelled && is_mounted && has_copy(self.input, &claim_directory, &path_from_claim) {
+                found.push(Respelled {
+                    claim: index,
+                    claimed: claimed.clone(),
+                    directory: known_directory.clone(),
+                    path: path_from_claim,
+                });
             }
         }
         found
@@ -92,8 +106,10 @@ impl Plan<'_> {
         paths
     }
 
-    /// Finds those of the `paths` that seem to replace a written one, as pairs of that path and the new one. If a Compose
-    /// file has moved, `./data` becomes `../data` or `./docker/data`. Without Git, only the common name shows that.
+    /// Guesses which of the `paths` replace a path that services have written to. Returns (old spelling, new spelling).
+    ///
+    /// If a Compose file has moved, `./data` becomes `../data` or `./docker/data`. Without Git, only the common last
+    /// component shows that.
     pub(super) fn replaced_paths<'c, 'p>(
         &self,
         claims: Claims<'c>,
@@ -199,8 +215,8 @@ fn may_have_same_name(left: &Path, right: &Path) -> bool {
     }
 }
 
-/// Returns a directory below `here` from which the `claimed` path leads back into `here`. Without Git, nothing else shows
-/// that another directory's `../data` is this one's `./data`.
+/// Makes up a directory for a claim that cannot be located: `here/unknown` if the `claimed` path is `../data`, with one
+/// level for each `..`. The claimed path is thus assumed to be this directory's `./data`.
 fn assumed_subdirectory(here: &Path, claimed: &Path) -> PathBuf {
     let steps_up = claimed.components().take_while(|step| *step == Component::ParentDir);
     steps_up.fold(here.to_owned(), |path, _| path.join("unknown"))
