@@ -4,6 +4,9 @@
 //! manager's own copy, from the deployed service, or from a lookup in the registry. [`ImageFlags::pin_present`]
 //! collects the pins that need no registry. [`ImageFlags::pin`] looks up the rest, and writes all of them into the
 //! release.
+//!
+//! Two settings limit the lookups. Compose's pull policy ([`Pull`]) says whether an existing image is preferred to the
+//! registry's. Docker's `--resolve-image` ([`Resolve`]) says which of the remaining images are looked up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +60,14 @@ enum Resolve {
     /// Only if the image name has changed since the last deploy.
     Changed,
     Never,
+}
+
+/// What to do about an image that is neither on the manager nor deployed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfAbsent {
+    AskRegistry,
+    FailAsNotBuilt,
+    FailAsPullForbidden,
 }
 
 /// An image with its digest, if that is known.
@@ -132,21 +143,26 @@ fn volume_paths(image: &ImageInspect) -> Vec<String> {
 }
 
 impl ImageFlags {
+    /// Returns the value of `--pull`, or else the service's `pull_policy`.
+    fn policy_for(&self, service: &StackService) -> Pull {
+        self.pull.unwrap_or(service.pull)
+    }
+
     /// Returns whether the user asks for a registry's image of this service, whatever the manager has.
     pub(super) fn must_pull(&self, service: &StackService) -> bool {
-        self.pull.unwrap_or(service.pull) == Pull::Always
+        self.policy_for(service) == Pull::Always
     }
 
     /// Returns whether the service is to use the manager's image without asking a registry.
     pub(super) fn prefers_present(&self, service: &StackService) -> bool {
-        matches!(self.pull.unwrap_or(service.pull), Pull::Missing | Pull::Never)
+        matches!(self.policy_for(service), Pull::Missing | Pull::Never)
     }
 
     /// Returns whether a registry has the service's image, if the service may ask one. An image without a slash in its
     /// name is taken for the project's own, although Docker Hub may have an official one of that name.
     pub(super) async fn is_published(&self, client: &Client, service: &StackService) -> Result<bool, Error> {
         let name = with_tag(image(&service.spec));
-        let may_ask = self.pull.unwrap_or(service.pull) != Pull::Never && self.resolve_image != Resolve::Never;
+        let may_ask = self.policy_for(service) != Pull::Never && self.resolve_image != Resolve::Never;
         if !may_ask || !name.contains('/') {
             return Ok(false);
         }
@@ -171,20 +187,20 @@ impl ImageFlags {
         &self,
         client: &Client,
         request: &mut ReleaseRequest,
-        known: &StackObjects,
+        in_swarm: &StackObjects,
         mut pins: Pins,
         kept: &Names,
         with_volumes: bool,
     ) -> Result<ImageVolumes, Error> {
-        let updated = self.services_to_update(request, known, &pins, kept);
-        let names = self.names_to_ask(request, known, &pins, kept);
+        let updated = self.services_to_update(request, in_swarm, &pins, kept);
+        let names = self.names_to_ask(request, in_swarm, &pins, kept);
         pins.extend(self.look_up(client, &names, with_volumes).await?);
 
         let mut image_volumes = ImageVolumes::new();
         for service in &mut request.services {
             let spec = &mut service.spec;
             let name = with_tag(image(spec));
-            let deployed = deployed_with_same_image(known, spec);
+            let deployed = deployed_with_same_image(in_swarm, spec);
             let mut volumes = None;
             if let Some(pin) = choose_pin(&name, &pins, deployed, updated.contains(&spec.name)) {
                 volumes.clone_from(&pin.volumes);
@@ -207,10 +223,16 @@ impl ImageFlags {
     }
 
     /// Returns the services that get the newest version of their image. The others keep the deployed version.
-    fn services_to_update(&self, request: &ReleaseRequest, known: &StackObjects, pins: &Pins, kept: &Names) -> Names {
+    fn services_to_update(
+        &self,
+        request: &ReleaseRequest,
+        in_swarm: &StackObjects,
+        pins: &Pins,
+        kept: &Names,
+    ) -> Names {
         let mut updated = Names::new();
         for ReleaseService { spec, .. } in &request.services {
-            let is_new_image = deployed_with_same_image(known, spec).is_none();
+            let is_new_image = deployed_with_same_image(in_swarm, spec).is_none();
             let has_pin = pins.contains_key(&with_tag(image(spec)));
             let wants_newest = self.resolve_image == Resolve::Always || is_new_image || has_pin;
             if wants_newest && !kept.contains(&spec.name) {
@@ -220,7 +242,8 @@ impl ImageFlags {
         updated
     }
 
-    /// Returns the image of a deployed service with its volumes, for another service.
+    /// Returns the pin that a deployed service has, so that a new service can run the same version. A spec does not
+    /// list the image's `VOLUME` paths, so they are looked up.
     pub(super) async fn pin_of_deployed(&self, client: &Client, deployed: &ServiceSpec) -> Result<Pin, Error> {
         let names = BTreeSet::from([image(deployed).to_owned()]);
         let with_volumes = true;
@@ -235,11 +258,11 @@ impl ImageFlags {
     pub(super) fn names_to_ask(
         &self,
         request: &ReleaseRequest,
-        known: &StackObjects,
+        in_swarm: &StackObjects,
         pins: &Pins,
         kept: &Names,
     ) -> BTreeSet<String> {
-        let mut names = image_names(request, &self.services_to_update(request, known, pins, kept));
+        let mut names = image_names(request, &self.services_to_update(request, in_swarm, pins, kept));
         names.retain(|name| !pins.contains_key(name));
         names
     }
@@ -274,11 +297,11 @@ impl ImageFlags {
         &self,
         client: &Client,
         request: &ReleaseRequest,
-        known: &StackObjects,
+        in_swarm: &StackObjects,
     ) -> Result<(), Error> {
         for spec in request.services.iter().map(|service| &service.spec) {
             let name = image(spec);
-            let is_replacement = known
+            let is_replacement = in_swarm
                 .service(&spec.name)
                 .is_some_and(|deployed| image(&deployed.spec) != name);
             if !is_replacement || has_digest(name) || self.resolve_image == Resolve::Never {
@@ -319,36 +342,39 @@ impl ImageFlags {
         found.ok().map(|found| volume_paths(&found))
     }
 
-    /// Adds the images that need no registry, because `--pull` or else `pull_policy` is `missing` or `never`.
+    /// Pins the images that are on the manager or deployed, for the services that prefer those to a registry's.
     pub(super) async fn pin_present(
         &self,
         client: &Client,
         stack: &Stack,
-        known: &StackObjects,
+        in_swarm: &StackObjects,
         pins: &mut Pins,
     ) -> Result<(), Error> {
         for service in &stack.services {
-            let policy = self.enforced_policy(service).unwrap_or(service.pull);
-            if matches!(policy, Pull::Unset | Pull::Always | Pull::Build) {
+            let avoids_registry = needs_earlier_build(service) || self.prefers_present(service);
+            if !avoids_registry {
                 continue;
             }
             for step in service.pre_start.iter().filter(|step| !step.image.is_empty()) {
                 self.pin_if_present(client, service, &step.image, None, pins).await?;
             }
-            let deployed = deployed_with_same_image(known, &service.spec);
+            let deployed = deployed_with_same_image(in_swarm, &service.spec);
             self.pin_if_present(client, service, image(&service.spec), deployed, pins)
                 .await?;
         }
         Ok(())
     }
 
-    /// Returns the policy under which a service's absent image may be an error. The file's `pull_policy` is not
-    /// enforced, because earlier releases accepted any.
-    fn enforced_policy(&self, service: &StackService) -> Option<Pull> {
-        if service.pull == Pull::Built {
-            Some(Pull::Built)
+    /// Decides whether the absence of the image `name` is an error. Only `--pull never` forbids a pull. The file's
+    /// `pull_policy: never` does not, because earlier versions of Shoal did not enforce it.
+    fn if_absent(&self, service: &StackService, name: &str) -> IfAbsent {
+        let is_service_image = name == with_tag(image(&service.spec));
+        if is_service_image && needs_earlier_build(service) {
+            IfAbsent::FailAsNotBuilt
+        } else if self.pull == Some(Pull::Never) {
+            IfAbsent::FailAsPullForbidden
         } else {
-            self.pull
+            IfAbsent::AskRegistry
         }
     }
 
@@ -365,13 +391,8 @@ impl ImageFlags {
         if pins.contains_key(&name) {
             return Ok(());
         }
-        let is_service_image = name == with_tag(image(&service.spec));
-        let policy = if is_service_image {
-            self.enforced_policy(service)
-        } else {
-            self.pull
-        };
-        if let Some(pin) = present(client, &name, deployed, policy.unwrap_or(Pull::Missing)).await? {
+        let if_absent = self.if_absent(service, &name);
+        if let Some(pin) = self.existing_pin(client, &name, deployed, if_absent).await? {
             pins.insert(name, pin);
             return Ok(());
         }
@@ -384,11 +405,51 @@ impl ImageFlags {
         }
         Ok(())
     }
+
+    /// Returns the version that the manager has or that the service runs, or `None` if the registry must be asked.
+    async fn existing_pin(
+        &self,
+        client: &Client,
+        name: &str,
+        deployed: Option<&ServiceSpec>,
+        if_absent: IfAbsent,
+    ) -> Result<Option<Pin>, Error> {
+        let inspection = client
+            .get(format!("/images/{name}/json"), "inspect the image")
+            .fetch::<ImageInspect>()
+            .await;
+        let pulls_only_if_missing = if_absent == IfAbsent::AskRegistry && self.pull != Some(Pull::Always);
+        let has_fallback = pulls_only_if_missing || deployed.is_some();
+        let on_manager = match inspection {
+            Ok(image) => image,
+            Err(Error::Api { status: 404, .. }) => return without_manager_copy(name, deployed, if_absent),
+            // A user who may not build cannot read the manager's images.
+            Err(Error::Api { status: 403, .. }) if has_fallback => {
+                return without_manager_copy(name, deployed, if_absent);
+            }
+            Err(error) => return Err(error),
+        };
+        if has_digest(name) {
+            return Ok(None);
+        }
+        let is_from_registry = !on_manager.repo_digests.is_empty();
+        let pin = match deployed {
+            // The manager's copy of a registry's image may be older than the service's.
+            Some(deployed) if is_from_registry => Pin::of(deployed),
+            Some(_) | None => Pin::pulled(name, &on_manager),
+        };
+        Ok(Some(pin))
+    }
+}
+
+/// Returns whether only an earlier build can have made the service's image, because no registry has its name.
+fn needs_earlier_build(service: &StackService) -> bool {
+    service.pull == Pull::Built
 }
 
 /// Returns the deployed spec of a service, if the files still name the image that it was deployed with.
-fn deployed_with_same_image<'a>(known: &'a StackObjects, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
-    let deployed = &known.service(&spec.name)?.spec;
+fn deployed_with_same_image<'a>(in_swarm: &'a StackObjects, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
+    let deployed = &in_swarm.service(&spec.name)?.spec;
     if deployed.labels.get(IMAGE_LABEL) == spec.labels.get(IMAGE_LABEL) {
         Some(deployed)
     } else {
@@ -416,10 +477,13 @@ fn image_names(request: &ReleaseRequest, updated: &Names) -> BTreeSet<String> {
 fn choose_pin(name: &str, pins: &Pins, deployed: Option<&ServiceSpec>, is_updated: bool) -> Option<Pin> {
     let new_pin = pins.get(name);
     let has_new_digest = is_updated && new_pin.is_some_and(|pin| has_digest(&pin.image));
+    if has_new_digest || has_digest(name) {
+        return new_pin.cloned();
+    }
+    // A deployed service keeps its digest, because dropping it would replace every task.
     match deployed {
-        // Without the digest that the service has, every task would be replaced.
-        Some(deployed) if !has_new_digest && !has_digest(name) => Some(Pin::of(deployed)),
-        Some(_) | None => new_pin.cloned(),
+        Some(deployed) => Some(Pin::of(deployed)),
+        None => new_pin.cloned(),
     }
 }
 
@@ -439,49 +503,18 @@ fn pin_pre_start(service: &mut ReleaseService, pins: &Pins) {
     service.spec.labels.insert(PRE_START.to_owned(), label);
 }
 
-/// Returns the image that the manager has or that the service runs, or `None` if the registry decides.
-async fn present(
-    client: &Client,
-    name: &str,
-    deployed: Option<&ServiceSpec>,
-    policy: Pull,
-) -> Result<Option<Pin>, Error> {
-    let inspection = client
-        .get(format!("/images/{name}/json"), "inspect the image")
-        .fetch::<ImageInspect>()
-        .await;
-    let has_fallback = policy == Pull::Missing || deployed.is_some();
-    let on_manager = match inspection {
-        Ok(image) => image,
-        Err(Error::Api { status: 404, .. }) => return without_manager_copy(name, deployed, policy),
-        // A user who may not build cannot read the manager's images.
-        Err(Error::Api { status: 403, .. }) if has_fallback => return without_manager_copy(name, deployed, policy),
-        Err(error) => return Err(error),
-    };
-    if has_digest(name) {
-        return Ok(None);
-    }
-    let is_from_registry = !on_manager.repo_digests.is_empty();
-    let pin = match deployed {
-        // The manager's copy of a registry's image may be older than the service's.
-        Some(deployed) if is_from_registry => Pin::of(deployed),
-        Some(_) | None => Pin::pulled(name, &on_manager),
-    };
-    Ok(Some(pin))
-}
-
-/// Decides about an image that the manager lacks. Fails if no service runs it, and the policy forbids a pull.
-fn without_manager_copy(name: &str, deployed: Option<&ServiceSpec>, policy: Pull) -> Result<Option<Pin>, Error> {
+/// Falls back to the deployed version of an image that the manager lacks, or else does what `if_absent` says.
+fn without_manager_copy(name: &str, deployed: Option<&ServiceSpec>, if_absent: IfAbsent) -> Result<Option<Pin>, Error> {
     if let Some(deployed) = deployed {
         return Ok(Some(Pin::of(deployed)));
     }
-    match policy {
-        Pull::Missing | Pull::Always => Ok(None),
-        Pull::Built => Err(Error::usage(
+    match if_absent {
+        IfAbsent::AskRegistry => Ok(None),
+        IfAbsent::FailAsNotBuilt => Err(Error::usage(
             format!("the image {name} has not been built"),
             "run `shoal compose build`, or omit --no-build",
         )),
-        Pull::Never | Pull::Unset | Pull::Build => Err(Error::usage(
+        IfAbsent::FailAsPullForbidden => Err(Error::usage(
             format!("the manager has no image {name}, and it must never be pulled"),
             "run `shoal compose pull`, load the image, or add --pull always",
         )),

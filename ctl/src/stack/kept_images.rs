@@ -58,11 +58,13 @@ fn has_compose_life_cycle(spec: &ServiceSpec) -> bool {
     container.is_some_and(|container| container.labels.contains_key(COMPOSE_CONTAINER))
 }
 
-/// Decides for one command. Its methods take the selected services as `part`.
+/// Decides which images one command reuses. A method *removes a build* by clearing the service's `build`, so that the
+/// command does not build that image later.
 pub(super) struct KeptImages<'a> {
     pub(super) client: &'a Client,
     pub(super) intent: &'a Intent,
     pub(super) flags: &'a ImageFlags,
+    /// The stack's objects in the swarm.
     pub(super) known: &'a StackObjects,
     pub(super) is_dry_run: bool,
     /// The whole project.
@@ -72,12 +74,12 @@ pub(super) struct KeptImages<'a> {
 impl KeptImages<'_> {
     /// Pulls to the manager those of the project's own images that the user wants from a registry, unless the command
     /// builds them anyway. Later commands then find the pulled version in place of the last build.
-    pub(super) async fn pull_built(&self, part: &Stack, quiet: bool) -> Result<(), Error> {
+    pub(super) async fn pull_built(&self, selected: &Stack, quiet: bool) -> Result<(), Error> {
         let mut pulled = BTreeSet::new();
-        for service in &part.services {
+        for service in &selected.services {
             let name = with_tag(image(&service.spec));
             let is_wanted = self.must_pull(service) && self.is_built_by_project(&name);
-            if !is_wanted || self.is_built_anyway(part, &name) || pulled.contains(&name) {
+            if !is_wanted || self.is_built_anyway(selected, &name) || pulled.contains(&name) {
                 continue;
             }
             pulled.insert(name.clone());
@@ -96,14 +98,14 @@ impl KeptImages<'_> {
     }
 
     /// Returns the services that keep their deployed images, and removes their builds.
-    pub(super) async fn keep_deployed(&self, part: &mut Stack) -> Result<Names, Error> {
+    pub(super) async fn keep_deployed(&self, selected: &mut Stack) -> Result<Names, Error> {
         let mut kept = Names::new();
-        for service in &part.services {
-            if self.keeps_image(part, service).await? {
+        for service in &selected.services {
+            if self.keeps_image(selected, service).await? {
                 kept.insert(service.spec.name.clone());
             }
         }
-        for service in &mut part.services {
+        for service in &mut selected.services {
             if kept.contains(&service.spec.name) {
                 service.build = None;
             }
@@ -111,12 +113,12 @@ impl KeptImages<'_> {
         Ok(kept)
     }
 
-    async fn keeps_image(&self, part: &Stack, service: &StackService) -> Result<bool, Error> {
+    async fn keeps_image(&self, selected: &Stack, service: &StackService) -> Result<bool, Error> {
         let Some(deployed) = self.deployed_with_same_image(service) else {
             return Ok(false);
         };
         let name = with_tag(image(&service.spec));
-        let is_built = self.is_built_anyway(part, &name);
+        let is_built = self.is_built_anyway(selected, &name);
         let is_rebuilt_on_request = is_built && (self.intent.builds == Builds::All || service.pull == Pull::Build);
         let is_pulled_on_request = !is_built && self.must_pull(service);
         if is_rebuilt_on_request || is_pulled_on_request {
@@ -124,25 +126,26 @@ impl KeptImages<'_> {
         }
         match self.intent.image_updates {
             ImageUpdates::Newest => Ok(false),
+            // Another version on the manager is the user's new build or pull, unless it predates the deployed one.
             ImageUpdates::AfterBuildOrPull => match self.other_version(&name, &deployed.spec).await? {
-                Some(found) => self.is_superseded(&name, &found, deployed).await,
+                Some(on_manager) => self.is_superseded(&name, &on_manager, deployed).await,
                 None => Ok(true),
             },
             ImageUpdates::None => Ok(true),
         }
     }
 
-    /// Pins the manager's images that the command does not build again, and removes their builds. As in Compose, an image
-    /// that a registry has does not count as missing either.
-    pub(super) async fn keep_built(&self, part: &mut Stack) -> Result<Pins, Error> {
+    /// Pins the manager's images that the command does not build again, and removes their builds. If the command builds
+    /// only missing images, this also removes the build of an image that a registry has, as Compose would pull that.
+    pub(super) async fn keep_built(&self, selected: &mut Stack) -> Result<Pins, Error> {
         let mut pins = Pins::new();
-        for service in &mut part.services {
+        for service in &mut selected.services {
             let builds = self.builds_of(service);
             if service.build.is_none() || builds == Builds::All {
                 continue;
             }
             let name = with_tag(image(&service.spec));
-            let Some(found) = inspect(self.client, &name).await? else {
+            let Some(on_manager) = inspect(self.client, &name).await? else {
                 if builds == Builds::Missing && self.flags.is_published(self.client, service).await? {
                     service.build = None;
                 }
@@ -150,7 +153,7 @@ impl KeptImages<'_> {
             };
             if builds == Builds::Usual {
                 // By default, an image is built again unless that would lose its build arguments.
-                let was_built_with_arguments = found.config.labels.get(ARGUMENTS_LABEL) == Some(&name);
+                let was_built_with_arguments = on_manager.config.labels.get(ARGUMENTS_LABEL) == Some(&name);
                 if !was_built_with_arguments {
                     continue;
                 }
@@ -161,26 +164,26 @@ impl KeptImages<'_> {
                 }
             }
             service.build = None;
-            pins.insert(name.clone(), Pin::local(&name, &found.id, &found));
+            pins.insert(name.clone(), Pin::local(&name, &on_manager.id, &on_manager));
         }
         Ok(pins)
     }
 
-    /// Adds the manager's version of each other image that the project builds. If that version has been in a registry,
-    /// `up` asks the registry, as it does for other images.
-    pub(super) async fn pin_last_builds(&self, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
+    /// Pins the manager's version of each image that the project builds and that has no pin yet. `up` skips a version
+    /// that was pushed or pulled, and asks the registry for it as for any other image.
+    pub(super) async fn pin_last_builds(&self, selected: &Stack, pins: &mut Pins) -> Result<(), Error> {
         let is_up = self.intent.image_updates == ImageUpdates::Newest && self.intent.one_off.is_none();
-        for service in &part.services {
+        for service in &selected.services {
             let name = with_tag(image(&service.spec));
             if !self.is_built_by_project(&name) || pins.contains_key(&name) {
                 continue;
             }
-            let Some(found) = inspect(self.client, &name).await? else {
+            let Some(on_manager) = inspect(self.client, &name).await? else {
                 continue;
             };
-            let asks_registry = is_up && !found.repo_digests.is_empty() && !self.flags.prefers_present(service);
+            let asks_registry = is_up && !on_manager.repo_digests.is_empty() && !self.flags.prefers_present(service);
             if !asks_registry {
-                pins.insert(name.clone(), Pin::pulled(&name, &found));
+                pins.insert(name.clone(), Pin::pulled(&name, &on_manager));
             }
         }
         Ok(())
@@ -188,57 +191,69 @@ impl KeptImages<'_> {
 
     /// Pins the images of the services that are not to ask a registry. They get the manager's version, or else the one
     /// that the project has deployed.
-    pub(super) async fn pin_pulled(&self, part: &Stack, pins: &mut Pins) -> Result<(), Error> {
-        for service in &part.services {
+    pub(super) async fn pin_pulled(&self, selected: &Stack, pins: &mut Pins) -> Result<(), Error> {
+        for service in &selected.services {
             let name = with_tag(image(&service.spec));
-            let deployed_itself = self.deployed_with_same_image(service);
-            let is_deployed = deployed_itself.is_some();
-            let is_create = self.intent.image_updates == ImageUpdates::AfterBuildOrPull && !self.must_pull(service);
-            let avoids_registry = self.flags.prefers_present(service) || (is_create && is_deployed);
+            let is_deployed = self.deployed_with_same_image(service).is_some();
+            let is_create_without_pull =
+                self.intent.image_updates == ImageUpdates::AfterBuildOrPull && !self.must_pull(service);
+            let avoids_registry = self.flags.prefers_present(service) || (is_create_without_pull && is_deployed);
             if !avoids_registry || pins.contains_key(&name) {
                 continue;
             }
-            let Some(deployed) = deployed_itself.or_else(|| self.deployed_sibling(service)) else {
-                continue;
-            };
-            let Some(deployed_digest) = digest(&deployed.spec) else {
-                continue;
-            };
-            if let Some(on_manager) = inspect(self.client, &name).await? {
-                if is_version(&on_manager, deployed_digest) {
-                    continue;
-                }
-                let is_manager_outdated = self.is_superseded(&name, &on_manager, deployed).await?;
-                if !is_manager_outdated {
-                    if is_deployed {
-                        note(&format!(
-                            "{} gets the version of {name} that the manager has",
-                            service.key
-                        ));
-                    }
-                    pins.insert(name.clone(), Pin::pulled(&name, &on_manager));
-                    continue;
-                }
-                if !self.is_dry_run {
-                    manager_tags::update(self.client, &name, deployed_digest).await?;
-                }
-            }
-            // The manager lacks the image or had an older one, so a new user of it gets the other service's version.
-            if !is_deployed {
-                pins.insert(name, self.flags.pin_of_deployed(self.client, &deployed.spec).await?);
+            if let Some(pin) = self.choose_manager_or_deployed(service, &name).await? {
+                pins.insert(name, pin);
             }
         }
         Ok(())
     }
 
-    /// Gives the manager's tags the versions that the services have got from a registry. `asked` has those images.
+    /// Chooses between the manager's version of the image `name` and the deployed one, and updates the manager's tag if
+    /// that is outdated. Returns `None` if there is no choice to make, or if the service already runs the chosen
+    /// version.
+    async fn choose_manager_or_deployed(&self, service: &StackService, name: &str) -> Result<Option<Pin>, Error> {
+        let deployed_itself = self.deployed_with_same_image(service);
+        let is_deployed = deployed_itself.is_some();
+        let Some(deployed) = deployed_itself.or_else(|| self.deployed_sibling(service)) else {
+            return Ok(None);
+        };
+        let Some(deployed_digest) = digest(&deployed.spec) else {
+            return Ok(None);
+        };
+        if let Some(on_manager) = inspect(self.client, name).await? {
+            if is_version(&on_manager, deployed_digest) {
+                return Ok(None);
+            }
+            let is_manager_outdated = self.is_superseded(name, &on_manager, deployed).await?;
+            if !is_manager_outdated {
+                if is_deployed {
+                    note(&format!(
+                        "{} gets the version of {name} that the manager has",
+                        service.key
+                    ));
+                }
+                return Ok(Some(Pin::pulled(name, &on_manager)));
+            }
+            if !self.is_dry_run {
+                manager_tags::update(self.client, name, deployed_digest).await?;
+            }
+        }
+        // The manager lacks the image or had an older one, so the deployed version wins.
+        if is_deployed {
+            return Ok(None);
+        }
+        let sibling_pin = self.flags.pin_of_deployed(self.client, &deployed.spec).await?;
+        Ok(Some(sibling_pin))
+    }
+
+    /// Points the manager's tags at the versions that the registries have returned for the `asked` images.
     pub(super) async fn record_versions(
         &self,
-        part: &Stack,
+        selected: &Stack,
         request: &ReleaseRequest,
         asked: &BTreeSet<String>,
     ) -> Result<(), Error> {
-        for service in &part.services {
+        for service in &selected.services {
             let name = with_tag(image(&service.spec));
             let Some(digest) = released_spec(request, &service.spec.name).and_then(digest) else {
                 continue;
@@ -260,8 +275,8 @@ impl KeptImages<'_> {
         Ok(())
     }
 
-    /// Leaves a service its deployed pin if the new one names the same image. A build is pinned by its ID, and the same
-    /// image from a registry by its digest.
+    /// Restores a service's deployed pin if the new pin selects the same image, so that its tasks are not replaced. One
+    /// image can have two pins: its ID after a build, and its digest in a registry.
     pub(super) async fn keep_equal_pins(&self, request: &mut ReleaseRequest) -> Result<(), Error> {
         for service in &mut request.services {
             let Some(deployed) = self.known.service(&service.spec.name) else {
@@ -290,15 +305,16 @@ impl KeptImages<'_> {
             return Ok(false);
         }
         // One digest may be the image's ID, and the other its digest in a registry.
-        let found = inspect(self.client, name).await?;
-        Ok(found.is_some_and(|found| is_version(&found, one_digest) && is_version(&found, other_digest)))
+        let on_manager = inspect(self.client, name).await?;
+        Ok(on_manager
+            .is_some_and(|on_manager| is_version(&on_manager, one_digest) && is_version(&on_manager, other_digest)))
     }
 
     /// Removes the build that `run` makes by default for its own service, unless that image exists nowhere yet.
     ///
     /// Compose would not build here. The new image is therefore for the task alone, and must not become the last build.
-    pub(super) async fn take_default_build(&self, part: &mut Stack) -> Result<Option<TaskBuild>, Error> {
-        let Some(template) = part.services.iter_mut().find(|service| self.is_one_off(service)) else {
+    pub(super) async fn take_default_build(&self, selected: &mut Stack) -> Result<Option<TaskBuild>, Error> {
+        let Some(template) = selected.services.iter_mut().find(|service| self.is_one_off(service)) else {
             return Ok(None);
         };
         if template.build.is_none() || self.builds_of(template) != Builds::Usual {
@@ -314,7 +330,7 @@ impl KeptImages<'_> {
         template.build = None;
         Ok(Some(TaskBuild {
             template: template.spec.name.clone(),
-            last_build: last_build.map(|found| found.id),
+            last_build: last_build.map(|on_manager| on_manager.id),
         }))
     }
 
@@ -416,13 +432,13 @@ impl KeptImages<'_> {
         };
         Ok(inspect(self.client, name)
             .await?
-            .filter(|found| !is_version(found, digest)))
+            .filter(|on_manager| !is_version(on_manager, digest)))
     }
 
-    /// Returns whether the manager's image, `found`, was pulled before the service got its present version. That
+    /// Returns whether the manager's image, `on_manager`, was pulled before the service got its present version. That
     /// happens after a release through another manager, or after `service update`. A local build is never superseded.
-    async fn is_superseded(&self, name: &str, found: &ImageInspect, deployed: &Service) -> Result<bool, Error> {
-        let is_from_registry = !found.repo_digests.is_empty();
+    async fn is_superseded(&self, name: &str, on_manager: &ImageInspect, deployed: &Service) -> Result<bool, Error> {
+        let is_from_registry = !on_manager.repo_digests.is_empty();
         let Some(deployed_digest) = digest(&deployed.spec) else {
             return Ok(false);
         };
@@ -430,7 +446,7 @@ impl KeptImages<'_> {
             return Ok(false);
         }
         // The manager records this time in whole seconds.
-        let tagged_at = found.metadata.last_tag_time;
+        let tagged_at = on_manager.metadata.last_tag_time;
         if let Some(deployed_at) = image_deployed_at(&deployed.spec) {
             return Ok(tagged_at < Some(deployed_at));
         }
@@ -440,7 +456,7 @@ impl KeptImages<'_> {
         // The service was updated after the pull, but that may have been only a stop. So the images' creation times
         // decide.
         let deployed_image = manager_tags::fetch_version(self.client, name, deployed_digest, self.is_dry_run).await?;
-        Ok(deployed_image.is_none_or(|deployed_image| deployed_image.created > found.created))
+        Ok(deployed_image.is_none_or(|deployed_image| deployed_image.created > on_manager.created))
     }
 
     /// Returns when the command builds this service's image.
@@ -457,8 +473,8 @@ impl KeptImages<'_> {
     }
 
     /// Returns whether the command builds the image, even if the manager has it.
-    fn is_built_anyway(&self, part: &Stack, name: &str) -> bool {
-        part.services.iter().any(|service| {
+    fn is_built_anyway(&self, selected: &Stack, name: &str) -> bool {
+        selected.services.iter().any(|service| {
             let builds_image = service.build.is_some() && with_tag(image(&service.spec)) == name;
             builds_image && self.builds_of(service) != Builds::Missing
         })
