@@ -111,13 +111,12 @@ impl Snapshot {
         containers
     }
 
-    /// Returns the container for the `tasks` of one slot. It represents the task that is running and should stay so, or
-    /// else the newest task.
-    fn container<'a>(&self, service: &'a Service, tasks: &[&Task]) -> Option<Container<'a>> {
+    /// Chooses the task that represents a slot: the one that is running and should stay so, or else the newest.
+    fn current_task<'t>(&self, tasks: &[&'t Task]) -> Option<&'t Task> {
         let serves = |task: &Task| {
             task.status.state == TaskState::Running && task.desired_state < TaskState::Shutdown && !self.is_away(task)
         };
-        let mut task = tasks
+        let task = tasks
             .iter()
             .copied()
             .max_by_key(|task| (serves(task), task.created_at))?;
@@ -127,8 +126,14 @@ impl Snapshot {
             .find(|task| is_running(task) && self.is_away(task));
         // If the newest task has no node yet, the task that may still run on an unreachable node tells the user more.
         if task.status.state < TaskState::Assigned {
-            task = unreachable_task.unwrap_or(task);
+            return Some(unreachable_task.unwrap_or(task));
         }
+        Some(task)
+    }
+
+    /// Returns the container for the `tasks` of one slot.
+    fn container<'a>(&self, service: &'a Service, tasks: &[&Task]) -> Option<Container<'a>> {
+        let task = self.current_task(tasks)?;
         let state = if is_running(task) && self.is_away(task) {
             State::Unreachable
         } else if is_running(task) {
@@ -276,7 +281,7 @@ pub(super) fn has_ended(task: &Task) -> bool {
     task.status.state > TaskState::Running
 }
 
-/// Returns whether the task has or had a process. A task is starting a moment before it has one.
+/// Returns whether the task has or had a process. A task enters `Starting` a moment before its process exists.
 pub(super) fn has_started(task: &Task) -> bool {
     let has_process = task
         .status
@@ -301,7 +306,7 @@ pub(super) fn restart_condition(service: &Service) -> RestartCondition {
         .map_or(RestartCondition::Any, |policy| policy.condition)
 }
 
-/// Returns whether the newest task of a slot has ended and will not be replaced. The list of tasks cannot show that,
+/// Returns whether a slot's newest task, which has ended, will not be replaced. The list of tasks cannot show that,
 /// because the managers create a replacement only a moment after the end.
 pub(super) async fn stays_ended(client: &Client, service: &Service, task: &Task) -> Result<bool, Error> {
     let condition = restart_condition(service);

@@ -1,6 +1,7 @@
 //! Reads stack files, and the files that they name in `include` and `extends`.
 //!
 //! The files stay untyped documents here. `shoal_compose` has the rules for merging them, and converts the result.
+//! [`Dialect::Project`] follows Docker Compose's rules, and the other dialects follow those of `docker stack deploy`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -183,14 +184,7 @@ impl Reader {
                 .paths(&entry["project_directory"])?
                 .pop()
                 .unwrap_or_else(|| first.with_file_name(""));
-            let mut env_files = source.paths(&entry["env_file"])?;
-            let default_env_file = directory.join(".env");
-            if env_files.is_empty() && default_env_file.is_file() {
-                env_files.push(default_env_file);
-            }
-            let variables = self.variables(&env_files, source.variables)?;
-            let variable_bytes: usize = variables.values().map(String::len).sum();
-            self.expansion.count(variable_bytes).map_err(in_file(source.file))?;
+            let variables = self.variables_of_include(entry, &directory, source)?;
             self.enter(first.display().to_string())
                 .map_err(|reason| source.error("include", &reason))?;
             let mut included = self.merged(&files, &directory, Some(&variables))?;
@@ -205,6 +199,25 @@ impl Reader {
             compose::include(document, &included, self.dialect).map_err(in_file(source.file))?;
         }
         Ok(())
+    }
+
+    /// Returns the variables for an `entry` of `include`: those of its `env_file`, or else of the `.env` in its
+    /// `directory`. The including file's variables override them.
+    fn variables_of_include(
+        &mut self,
+        entry: &Value,
+        directory: &Path,
+        source: Source<'_>,
+    ) -> Result<Variables, Error> {
+        let mut env_files = source.paths(&entry["env_file"])?;
+        let default_env_file = directory.join(".env");
+        if env_files.is_empty() && default_env_file.is_file() {
+            env_files.push(default_env_file);
+        }
+        let variables = self.variables(&env_files, source.variables)?;
+        let variable_bytes: usize = variables.values().map(String::len).sum();
+        self.expansion.count(variable_bytes).map_err(in_file(source.file))?;
+        Ok(variables)
     }
 
     /// Turns each bare `NAME` in the `environment` of an included service into `NAME=VALUE`. This cannot wait, because
@@ -279,18 +292,7 @@ impl Reader {
         self.enter(format!("{name} in {}", source.file.display()))
             .map_err(|reason| invalid(&reason))?;
         let base_service = match source.paths(&extends["file"])?.pop() {
-            Some(file) => {
-                let directory = file.with_file_name("");
-                let (mut other, tags) = self.document(&file, Some(source.variables))?;
-                compose::make_absolute(&mut other, base(&directory));
-                let other_source = Source {
-                    file: &file,
-                    directory: &directory,
-                    tags: &tags,
-                    ..source
-                };
-                self.extended(&other, &base_name, other_source)?
-            }
+            Some(file) => self.extended_in_file(&file, &base_name, source.variables)?,
             None => self.extended(document, &base_name, source)?,
         };
         self.open_references.pop();
@@ -306,6 +308,20 @@ impl Reader {
             compose::merged(vec![inherited, extending])
         };
         Ok(merged["services"][name].take())
+    }
+
+    /// Like [`Self::extended`], for a service in another file. Its paths are made absolute.
+    fn extended_in_file(&mut self, file: &Path, name: &str, variables: &Variables) -> Result<Value, Error> {
+        let directory = file.with_file_name("");
+        let (mut document, tags) = self.document(file, Some(variables))?;
+        compose::make_absolute(&mut document, base(&directory));
+        let source = Source {
+            file,
+            directory: &directory,
+            variables,
+            tags: &tags,
+        };
+        self.extended(&document, name, source)
     }
 
     /// Records that a reference is being followed. The caller pops `self.open_references` when it is done. Fails with
@@ -341,6 +357,7 @@ struct Source<'a> {
     file: &'a Path,
     directory: &'a Path,
     variables: &'a Variables,
+    /// The values that the file has tagged with `!reset` or `!override`.
     tags: &'a [TagPath],
 }
 

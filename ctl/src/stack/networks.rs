@@ -21,7 +21,7 @@ use super::members::StackObjects;
 /// What precedes the name of a driver's option in a key.
 const OPTION_PREFIX: &str = "driver_opts.";
 const SUBNET: &str = "subnet";
-/// The keys that earlier releases ignored.
+/// The keys that earlier versions of Shoal ignored.
 const NEWER_KEYS: [&str; 5] = ["enable_ipv4", "enable_ipv6", "gateway", "ip_range", "aux_addresses"];
 /// The options that an overlay network can have although its request had none.
 const IMPLIED_OPTIONS: [&str; 3] = [
@@ -202,7 +202,8 @@ fn settings(ipv4: Option<bool>, ipv6: Option<bool>, subnets: &[IpamConfig], opti
 fn append_value(settings: &mut StringMap, key: &str, value: &str) {
     if !value.is_empty() {
         let list = settings.entry(key.to_owned()).or_default();
-        *list = format!("{list} {}", normalized(value)).trim_start().to_owned();
+        let extended = format!("{list} {}", normalized(value));
+        *list = extended.trim_start().to_owned();
     }
 }
 

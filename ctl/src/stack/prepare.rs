@@ -87,6 +87,7 @@ impl Preparation<'_> {
             return Ok(prepared);
         }
         let (swarm, _) = facts::gather(client, &stack, intent, prepared.known.services.clone()).await?;
+        // A plan needs *homes*, which keep each service on the node that has its data. Old nodes do not support them.
         let has_homes = swarm.nodes_before(HOMES_VERSION).is_empty();
         networks::drop_static_addresses(&mut prepared.request, &prepared.known, !has_homes);
         if has_homes {
@@ -182,7 +183,7 @@ impl Preparation<'_> {
         sender.send_edits(edits, quiet && !must_report_edits).await
     }
 
-    /// `stack deploy` and an old swarm get the mounts as they are written.
+    /// Completes the request with the mounts as the files give them, for `stack deploy` and for an old swarm.
     async fn complete_without_plan(self, stack: &Stack, part: &Stack, prepared: &mut Prepared) -> Result<(), Error> {
         self.pin_images(stack, part, prepared, VolumeLookup::Skipped).await?;
         let Prepared { request, known, .. } = prepared;
@@ -199,7 +200,7 @@ impl Preparation<'_> {
         Ok(())
     }
 
-    /// Builds the images of `part`, which has the selected services of `stack`, and pins them all.
+    /// Builds the images of `part`, which has the selected services of `stack`, and pins each image to a digest.
     async fn pin_images(
         self,
         stack: &Stack,
@@ -225,8 +226,8 @@ impl Preparation<'_> {
             return Ok(volumes);
         }
 
-        // `shoal compose` reuses some images. Their builds are removed from `part` before the others run.
-        let keeper = KeptImages {
+        // `shoal compose` reuses some images. `kept_images` clears their `build` in `part`, and the rest are built.
+        let kept_images = KeptImages {
             client,
             intent,
             flags: self.images,
@@ -235,18 +236,18 @@ impl Preparation<'_> {
             stack,
         };
         if !self.is_dry_run {
-            keeper.pull_built(part, self.quiet).await?;
+            kept_images.pull_built(part, self.quiet).await?;
         }
         let mut part = part.clone();
-        let kept = keeper.keep_deployed(&mut part).await?;
-        let mut pins = keeper.keep_built(&mut part).await?;
-        let task_build = keeper.take_default_build(&mut part).await?;
+        let kept = kept_images.keep_deployed(&mut part).await?;
+        let mut pins = kept_images.keep_built(&mut part).await?;
+        let task_build = kept_images.take_default_build(&mut part).await?;
         pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
 
         // Pin the other images from the manager where that is allowed, and ask the registries for the rest.
         part.services.retain(|service| !kept.contains(&service.spec.name));
-        keeper.pin_last_builds(&part, &mut pins).await?;
-        keeper.pin_pulled(&part, &mut pins).await?;
+        kept_images.pin_last_builds(&part, &mut pins).await?;
+        kept_images.pin_pulled(&part, &mut pins).await?;
         self.images.pin_present(client, &part, known, &mut pins).await?;
         let asked = self.images.names_to_ask(request, known, &pins, &kept);
         let volumes = self
@@ -254,14 +255,16 @@ impl Preparation<'_> {
             .pin(client, request, known, pins, &kept, with_volumes)
             .await?;
         if !self.is_dry_run {
-            keeper.record_versions(&part, request, &asked).await?;
+            kept_images.record_versions(&part, request, &asked).await?;
         }
-        keeper.keep_equal_pins(request).await?;
+        kept_images.keep_equal_pins(request).await?;
         let task_has_new_code = match task_build {
             Some(build) => build_for_task(client, stack, &build, request).await?,
             None => false,
         };
-        keeper.warn_of_other_versions(request, &kept, task_has_new_code).await?;
+        kept_images
+            .warn_of_other_versions(request, &kept, task_has_new_code)
+            .await?;
         Ok(volumes)
     }
 }

@@ -40,13 +40,14 @@ impl ProjectFlags {
         if let Some(name) = &self.project_name {
             return Ok(name.clone());
         }
-        match environment().remove("COMPOSE_PROJECT_NAME") {
-            Some(name) if !name.is_empty() && self.files()?.is_none() => Ok(name),
-            Some(_) | None => {
-                let (name, _files) = self.find()?;
-                Ok(name)
-            }
+        if let Some(name) = environment().remove("COMPOSE_PROJECT_NAME")
+            && !name.is_empty()
+            && self.files()?.is_none()
+        {
+            return Ok(name);
         }
+        let (name, _files) = self.find()?;
+        Ok(name)
     }
 
     /// Returns the value of `--remove-orphans`, or else that of `COMPOSE_REMOVE_ORPHANS`.
@@ -101,6 +102,7 @@ impl ProjectFlags {
         let mut reader = Reader::new(Dialect::Project);
         let mut variables = reader.variables(&files.env_file, &environment())?;
         variables.insert("COMPOSE_PROJECT_NAME".to_owned(), stack.clone());
+        // The first reading replaces no variables, and shows whether `include` or `extends` needs a full one.
         let mut document = reader.merged(&files.compose_file, &directory, None)?;
         let inherits_keys =
             !keys.is_empty() && compose::services(&mut document).any(|(_, service)| !service["extends"].is_null());

@@ -26,7 +26,8 @@ use crate::limits::FIRST_POLL_INTERVAL;
 const KEEP_SECRETS_VERSION: u32 = 12;
 /// The format version from which daemons apply `KeepFailed` and `Recreate`.
 const COMPOSE_OPTIONS_VERSION: u32 = 13;
-/// The pause between two polls is the time that the release has taken so far, divided by this.
+/// The pause between two polls is the time that the release has taken so far, divided by this. So the end of a short
+/// release is noticed quickly, and a long one is polled less often.
 const ELAPSED_TIME_PER_PAUSE: u32 = 16;
 
 #[derive(Args, Debug, Default)]
@@ -117,7 +118,7 @@ impl ReleaseFlags {
         })
     }
 
-    /// Returns whether a flag is about the revert of a failed release, which Compose does not have.
+    /// Returns whether a flag implies that a failed release is reverted, which Docker Compose never does.
     pub(super) fn asks_for_revert(&self) -> bool {
         self.monitor.is_some() || self.timeout.is_some() || self.keep_secrets
     }
@@ -136,6 +137,7 @@ impl ReleaseFlags {
         stack: &str,
         wait: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
+        // A timeout of 0 means no limit.
         let Some(PositiveNanoseconds(limit @ 1..)) = self.timeout else {
             return wait.await;
         };

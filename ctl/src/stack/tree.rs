@@ -222,17 +222,24 @@ fn header(kind: EntryType, mode: u32, uid: u32, gid: u32) -> Header {
     header.set_uid(uid.into());
     header.set_gid(gid.into());
     header.set_size(0);
-    header.set_mtime(TIMES_FROM);
+    header.set_mtime(EARLIEST_MTIME_SECONDS);
     header
 }
 
 /// The earliest time that this module makes up for an entry: the start of 1981. A service may put the files into a Zip
 /// archive, which cannot hold times before 1980.
-const TIMES_FROM: u64 = 347_155_200;
+const EARLIEST_MTIME_SECONDS: u64 = 347_155_200;
 
 /// Adds the local file, directory or symlink at `path` to the archive as `name`.
 fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metadata, times: Times) -> io::Result<()> {
-    let mut header = header(EntryType::Directory, metadata.mode(), metadata.uid(), metadata.gid());
+    let kind = if metadata.is_dir() {
+        EntryType::Directory
+    } else if metadata.is_symlink() {
+        EntryType::Symlink
+    } else {
+        EntryType::Regular
+    };
+    let mut header = header(kind, metadata.mode(), metadata.uid(), metadata.gid());
     if times == Times::Own {
         header.set_mtime(metadata.mtime().try_into().unwrap_or_default());
     }
@@ -240,7 +247,6 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
         return archive.append_data(&mut header, name, io::empty());
     }
     if metadata.is_symlink() {
-        header.set_entry_type(EntryType::Symlink);
         let target = fs::read_link(path)?;
         // A target that is too long for the header needs an entry of its own.
         if header.set_link_name_literal(target.as_os_str().as_bytes()).is_err() {
@@ -248,18 +254,12 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
         }
         return archive.append_data(&mut header, name, io::empty());
     }
-    header.set_entry_type(EntryType::Regular);
     header.set_size(metadata.len());
     let mut content = File::open(path)?.take(metadata.len());
     let mut head = vec![0; metadata.len().min(PROJECT_FILE_HEAD_BYTES) as usize];
     content.read_exact(&mut head)?;
     if times == Times::FromContent {
-        // Web servers and interpreters assume that a file with the same time and size is unchanged, so different
-        // contents need different times. The time is a checksum of the start of the content, cut to 30 bits so that it
-        // lies before 2016 and never in the future.
-        let mut checksum = flate2::Crc::new();
-        checksum.update(&head);
-        header.set_mtime(TIMES_FROM + u64::from(checksum.sum() >> 2));
+        header.set_mtime(mtime_from_content(&head));
     }
     archive.append_data(&mut header, name, head.as_slice().chain(&mut content))?;
     let missing_bytes = content.limit();
@@ -268,6 +268,15 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
     } else {
         Err(io::Error::other("it shrank while it was read"))
     }
+}
+
+/// Derives a modification time from the start of a file. Web servers and interpreters assume that a file with the same
+/// time and size is unchanged, so different contents need different times.
+fn mtime_from_content(head: &[u8]) -> u64 {
+    let mut checksum = flate2::Crc::new();
+    checksum.update(head);
+    // With only 30 bits, the time lies before 2016, and so never in the future.
+    EARLIEST_MTIME_SECONDS + u64::from(checksum.sum() >> 2)
 }
 
 /// Computes the SHA-256 of what is written to it.

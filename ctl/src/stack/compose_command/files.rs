@@ -166,6 +166,7 @@ impl<'a> Copies<'a> {
             .local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
         let record = remote.record(copy, update, &local).await?;
         let found = remote.examine_all(update).await?;
+        // `local`, `found` and the record are all keyed by a file's path in the volume.
         for path in update.outermost_paths().map(|path| update.volume.key(path)) {
             let Some(in_copy) = found.get(&path) else {
                 continue;
@@ -302,7 +303,7 @@ async fn download(remote: RemoteCopy<'_>, update: &CopyUpdate) -> Result<(Vec<Do
             .download(&update.volume.key(root), &download.staging, DOWNLOAD)
             .await?;
         if exists {
-            found.extend(download.describe(update)?);
+            found.extend(download.list_files(update)?);
         }
         downloads.push(download);
     }
@@ -318,7 +319,9 @@ async fn download(remote: RemoteCopy<'_>, update: &CopyUpdate) -> Result<(Vec<Do
 
 /// The swarm's version of one local path, in a temporary directory on the same file system.
 struct Download {
+    /// The local path.
     root: PathBuf,
+    /// The temporary directory, which is removed on drop.
     staging: PathBuf,
 }
 
@@ -329,7 +332,7 @@ impl Download {
         } else {
             root.parent().unwrap_or(root)
         };
-        let staging = parent.join(format!("{STAGING_PREFIX}{:016x}", RandomState::new().hash_one(0)));
+        let staging = parent.join(format!("{STAGING_PREFIX}{:016x}", random_number()));
         fs::create_dir_all(&staging).map_err(Error::file("create", &staging))?;
         Ok(Self {
             root: root.to_owned(),
@@ -345,7 +348,7 @@ impl Download {
     }
 
     /// Returns the downloaded files, by their paths in the volume.
-    fn describe(&self, update: &CopyUpdate) -> Result<RemoteFiles, Error> {
+    fn list_files(&self, update: &CopyUpdate) -> Result<RemoteFiles, Error> {
         let download_root = self.staging.join(DOWNLOAD);
         let staging = Directory {
             stack: String::new(),
@@ -384,15 +387,16 @@ impl Drop for Download {
     }
 }
 
-/// Moves local files to a new directory in the project, which is never sent.
+fn random_number() -> u64 {
+    RandomState::new().hash_one(0)
+}
+
+/// Saves local files from a fetch, by moving them to a new directory in the project. That directory is never sent.
 fn set_aside(comparison: &Comparison<'_>, paths: &[String]) -> Result<(), Error> {
     if paths.is_empty() {
         return Ok(());
     }
-    let name = format!(
-        "{STAGING_PREFIX}set-aside-{:08x}",
-        RandomState::new().hash_one(0) as u32
-    );
+    let name = format!("{STAGING_PREFIX}set-aside-{:08x}", random_number() as u32);
     let directory = comparison.directory.path.join(&name);
     note(&format!(
         "Moving the local version of {} to ./{name}",

@@ -173,17 +173,11 @@ pub(super) async fn up(
 ) -> Result<u8, Error> {
     args.check()?;
     let after_start = args.after_start(options);
+    let stop_seconds = args.stop_seconds();
+    let health_seconds = args.health_seconds();
     let mut deploy = args.deploy;
-    let mut stop_seconds = None;
-    let mut health_seconds = args.wait_timeout;
-    match args.any_timeout {
-        Some(Timeout::Stop(seconds)) => stop_seconds = Some(seconds),
-        Some(Timeout::Release(limit)) => {
-            deploy.release.timeout = Some(limit);
-            let seconds = Duration::from_nanos(limit.0.unsigned_abs()).as_secs_f64().ceil();
-            health_seconds = health_seconds.or(Some(seconds as u32));
-        }
-        None => {}
+    if let Some(Timeout::Release(limit)) = args.any_timeout {
+        deploy.release.timeout = Some(limit);
     }
     deploy.release.wait.quiet |= args.quiet_build;
     deploy.wait_timeout = args.wait_timeout;
@@ -265,6 +259,28 @@ impl ComposeUpArgs {
             ));
         }
         self.attach.check()
+    }
+
+    /// Returns how long a container may take to stop before it is killed.
+    fn stop_seconds(&self) -> Option<u32> {
+        match self.any_timeout? {
+            Timeout::Stop(seconds) => Some(seconds),
+            Timeout::Release(_) => None,
+        }
+    }
+
+    /// Returns how long to wait for the started services: `--wait-timeout`, or else a `--timeout` with a unit.
+    fn health_seconds(&self) -> Option<u32> {
+        if self.wait_timeout.is_some() {
+            return self.wait_timeout;
+        }
+        match self.any_timeout? {
+            Timeout::Stop(_) => None,
+            Timeout::Release(PositiveNanoseconds(limit)) => {
+                let seconds = Duration::from_nanos(limit.unsigned_abs()).as_secs_f64();
+                Some(seconds.ceil() as u32)
+            }
+        }
     }
 
     fn after_start(&self, options: &Options) -> AfterStart {
@@ -384,6 +400,7 @@ async fn release(
     stop_seconds: Option<u32>,
 ) -> Result<(), Error> {
     let stack = &selection.stack;
+    // Compose's `--detach` only skips the logs. It still waits for the containers to start.
     deploy.release.wait.detach = false;
     deploy.release.until_ready = true;
     deploy.release.keeps_failed = managers_are_current(client).await?;
