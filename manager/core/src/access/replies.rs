@@ -208,8 +208,10 @@ fn redact_cluster(cluster: &mut Cluster) {
 }
 
 /// Hides the previous spec if it belongs to a stack that the reader may not view, and redacts each spec for which the
-/// reader lacks `Logs`. An operator has that right, and needs it, because clients scale a service by sending its whole
-/// spec back.
+/// reader lacks `Logs`.
+///
+/// A client scales a service by sending its whole spec back, so it must not get a redacted one. That holds because the
+/// operator's role includes `Logs`.
 fn redact_service(rights: &Rights, service: &mut Service) {
     if let Some(previous) = &service.previous_spec
         && !rights.has(Right::View, previous.stack())

@@ -45,12 +45,7 @@ pub(crate) fn authorize<'a>(
     let Some(Actor { name, kind }) = actor else {
         return Ok(None);
     };
-    if let ControlRequest::Alert { request } = request
-        && matches!(
-            **request,
-            AlertRequest::Delivered { .. } | AlertRequest::DeliveryFailed { .. } | AlertRequest::RecordOutage { .. }
-        )
-    {
+    if is_delivery_report(request) {
         return Err(forbidden(format!("{DENIED}only a manager can report what it has sent")));
     }
     let rights = match kind {
@@ -71,6 +66,17 @@ pub(crate) fn authorize<'a>(
     Ok(Some(rights))
 }
 
+/// Returns whether the request records which notifications a manager has sent.
+fn is_delivery_report(request: &ControlRequest) -> bool {
+    let ControlRequest::Alert { request } = request else {
+        return false;
+    };
+    matches!(
+        **request,
+        AlertRequest::Delivered { .. } | AlertRequest::DeliveryFailed { .. } | AlertRequest::RecordOutage { .. }
+    )
+}
+
 /// Checks a user's right for a task's container. For `Exec`, returns the confinement that its node must check.
 ///
 /// # Errors
@@ -87,7 +93,7 @@ pub fn authorize_task(
     if right != Right::Exec {
         return Ok(None);
     }
-    let stack = check.deployed_stack(&task.service_name, &task.service_labels)?;
+    let stack = check.deployable_stack(&task.service_name, &task.service_labels)?;
     check.enter(stack, task)?;
     Ok(Some(confinement(tables, stack, &task.spec)))
 }
@@ -99,6 +105,7 @@ fn forbidden(text: String) -> ControlError {
 /// Checks the requests of one user. Each method is named after what it checks, and fails with the refusal.
 struct Check<'a> {
     tables: &'a Tables,
+    /// The user's name.
     name: &'a str,
     rights: &'a Rights,
 }
@@ -126,9 +133,7 @@ impl Check<'_> {
             | Request::ListProblems { .. }
             | Request::ListAlerts
             | Request::GetFloating
-            | Request::ListBackupRecords { reference: None } => {
-                self.require(self.rights.has_anywhere(Right::View), Right::View, "any stack", "")
-            }
+            | Request::ListBackupRecords { reference: None } => self.any_stack(Right::View),
             Request::UpdateCluster { .. }
             | Request::UpdateNode { .. }
             | Request::RemoveNode { .. }
@@ -184,7 +189,7 @@ impl Check<'_> {
             | Request::FindKeptImage { stack, .. }
             | Request::SetProjectDirectories { stack, .. } => self.stack(Right::Deploy, stack),
             Request::CreateNetwork { spec } => {
-                let stack = self.deployed_stack(&spec.name, &spec.labels)?;
+                let stack = self.deployable_stack(&spec.name, &spec.labels)?;
                 self.allow_list(stack, |list| list.network(spec))
             }
             Request::GetNetwork { reference } => {
@@ -197,7 +202,7 @@ impl Check<'_> {
                 self.object(Right::Deploy, "network", reference, &network.spec.labels)
             }
             Request::CreateSecretOrConfig { kind, spec } => {
-                let stack = self.deployed_stack(&spec.name, &spec.labels)?;
+                let stack = self.deployable_stack(&spec.name, &spec.labels)?;
                 self.allow_list(stack, |list| list.secret_or_config(*kind, spec))
             }
             Request::UpdateSecretOrConfig {
@@ -208,7 +213,7 @@ impl Check<'_> {
             } => {
                 let stored = &find_secret_or_config(tables, *kind, reference)?.spec;
                 self.object(Right::Deploy, kind.as_str(), reference, &stored.labels)?;
-                let stack = self.deployed_stack(reference, &stored.labels)?;
+                let stack = self.deployable_stack(reference, &stored.labels)?;
                 self.allow_list(stack, |list| {
                     list.secret_or_config(*kind, stored);
                     list.secret_or_config(*kind, spec);
@@ -268,6 +273,10 @@ impl Check<'_> {
         Err(forbidden(right.refusal(self.name, subject.trim_end())))
     }
 
+    fn any_stack(&self, right: Right) -> Checked {
+        self.require(self.rights.has_anywhere(right), right, "any stack", "")
+    }
+
     fn whole_swarm(&self, right: Right) -> Checked {
         self.require(self.rights.has(right, None), right, "the whole swarm", "")
     }
@@ -301,7 +310,7 @@ impl Check<'_> {
     }
 
     /// Returns the stack in the labels, if the user may deploy to it.
-    fn deployed_stack<'l>(&self, name: &str, labels: &'l Labels) -> Result<&'l str, ControlError> {
+    fn deployable_stack<'l>(&self, name: &str, labels: &'l Labels) -> Result<&'l str, ControlError> {
         let missing = || {
             forbidden(format!(
                 "{DENIED}{} lacks the right 'administer' for {name:?}, which is in no stack: name it STACK_NAME, and give it the label {STACK_LABEL}=STACK",
@@ -312,7 +321,8 @@ impl Check<'_> {
         self.stack(Right::Deploy, stack).map(|()| stack)
     }
 
-    /// Requires that the specs that `visit` passes to the stack's allow-list use nothing that needs an administrator.
+    /// Checks specs against the stack's allow-list. `visit` must pass each spec to the list, which collects the
+    /// problems.
     fn allow_list<'s>(&'s self, stack: &'s str, visit: impl FnOnce(&mut AllowList<'s>)) -> Checked {
         AllowList::check(self.tables, stack, visit).map_err(|problems| {
             forbidden(format!(
@@ -337,14 +347,14 @@ impl Check<'_> {
     fn start_job(&self, job: &Service) -> Checked {
         let ServiceSpec { name, labels, task, .. } = &job.spec;
         self.service(Right::Exec, job)?;
-        let stack = self.deployed_stack(name, labels)?;
+        let stack = self.deployable_stack(name, labels)?;
         let parent_name = labels.get(ONE_OFF_OF).unwrap_or(name);
         self.allow_list(stack, |list| list.task(parent_name, task))
     }
 
     /// Requires that the user may deploy to the spec's stack, and that the spec passes its allow-list.
     fn spec(&self, spec: &ServiceSpec) -> Checked {
-        let stack = self.deployed_stack(&spec.name, &spec.labels)?;
+        let stack = self.deployable_stack(&spec.name, &spec.labels)?;
         self.allow_list(stack, |list| list.service(spec))
     }
 
@@ -416,7 +426,8 @@ impl Check<'_> {
             lose,
             activate,
         } = what_if;
-        if spec.is_none() || [drain, lose, activate].iter().any(|nodes| !nodes.is_empty()) {
+        let changes_nodes = !drain.is_empty() || !lose.is_empty() || !activate.is_empty();
+        if spec.is_none() || changes_nodes {
             self.whole_swarm(Right::View)?;
         }
         let Some(spec) = spec else { return Ok(()) };
@@ -496,7 +507,7 @@ impl Check<'_> {
             return Ok(());
         }
         self.spec(&service.spec)?;
-        let stack = self.deployed_stack(&service.spec.name, &service.spec.labels)?;
+        let stack = self.deployable_stack(&service.spec.name, &service.spec.labels)?;
         for task in self.tables.service_tasks(service.id) {
             let runs_other_spec = !task.status.state.is_terminal() && *task.spec != service.spec.task;
             if runs_other_spec {

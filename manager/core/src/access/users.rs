@@ -146,17 +146,19 @@ fn check_oidc(trust: &OidcTrust) -> Result<(), ControlError> {
         .count();
     // `sub` names a workload by itself. Otherwise it takes two claims, such as a repository and a branch.
     let names_workload = claims.contains_key("sub") || identifying_claims >= 2;
-    let problem = if !issuer.starts_with("https://") || issuer.contains(['?', '#']) {
-        format!("invalid OIDC issuer {issuer:?}: give its https:// URL, without a query or a fragment")
-    } else if audience.is_empty() || claims.values().any(String::is_empty) {
-        "the OIDC audience or a claim is empty: give it a value".to_owned()
-    } else if !trust.names_owner() || !names_workload {
-        "an issuer serves all of its customers: require the claim sub, or one for the repository, such as repository_id or project_id, and one for the branch"
-            .to_owned()
-    } else {
-        return Ok(());
-    };
-    Err(invalid(problem))
+    if !issuer.starts_with("https://") || issuer.contains(['?', '#']) {
+        let text = format!("invalid OIDC issuer {issuer:?}: give its https:// URL, without a query or a fragment");
+        return Err(invalid(text));
+    }
+    if audience.is_empty() || claims.values().any(String::is_empty) {
+        let text = "the OIDC audience or a claim is empty: give it a value";
+        return Err(invalid(text.to_owned()));
+    }
+    if !trust.names_owner() || !names_workload {
+        let text = "an issuer serves all of its customers: require the claim sub, or one for the repository, such as repository_id or project_id, and one for the branch";
+        return Err(invalid(text.to_owned()));
+    }
+    Ok(())
 }
 
 #[derive(Clone, Copy, PartialEq)]

@@ -1,7 +1,8 @@
 //! Validation of the labels for backups and standby copies, and of the secret that they name.
 //!
-//! Both are made from snapshots of a service's mounts. Services that share data form a *group*, which runs on one node,
-//! its *home*, and whose mounts go into one snapshot.
+//! A *standby copy* is a copy of a task's data on another node, to which the task can fail over. Both it and backups
+//! are made from snapshots of a service's mounts. Services that share data form a *group*. A group runs on one node,
+//! its *home*, and its mounts go into one snapshot.
 
 use std::path::Path;
 
@@ -33,8 +34,8 @@ pub(super) fn check_backup_labels(
         return;
     };
     if !is_requested(&spec.labels) {
-        // The service asks for no snapshots itself. Its labels for their content still make sense if it is in a group,
-        // because another member may take the snapshots.
+        // The service asks for no snapshots itself. If it is in a group, it may still list mounts to include or skip,
+        // because another member may ask for them.
         if !settings.binds.is_empty() || !settings.skipped.is_empty() {
             problems.add_if(!spec.has_home(), || {
                 format!(
@@ -53,6 +54,7 @@ pub(super) fn check_backup_labels(
         .backup_records()
         .filter(|record| record.service != spec.name)
         .count() as u64;
+    // The replicas of a service with a home share one snapshot.
     let own_slots = if spec.has_home() { 1 } else { replicas };
     problems.add_if(other_slots.saturating_add(own_slots) > BACKED_UP_SLOTS_MAX, || {
         format!("label {label}: at most {BACKED_UP_SLOTS_MAX} replicas in a swarm can have backups or a standby copy")
@@ -82,9 +84,10 @@ fn node_without_failover<'a>(tables: &'a Tables, service: &Service) -> Option<&'
     nodes.find(|node: &&Node| node.description.format_version < FormatVersion::V9)
 }
 
-/// Checks that snapshots can hold the service's mounts. `label` is the one that asks for snapshots.
+/// Checks that snapshots can hold the service's mounts. The messages blame `label`.
 fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: &mut Problems) {
     let mounts = &spec.task.container.mounts;
+    // The sources of the listed bind mounts, and further down those of the volumes.
     let mut sources = Vec::new();
     for listed in &settings.binds {
         match mounts.iter().find_map(|mount| bind_source(mount, listed)) {
@@ -148,7 +151,7 @@ fn check_labels(
     let settings = match Settings::from_labels(labels) {
         Ok(settings) => settings,
         Err(problem) => {
-            // An earlier release stored any label, so only a change is refused.
+            // Earlier versions of Shoal stored any label, so only a change is refused.
             let is_unchanged = stored.is_some_and(|stored| are_same(stored, labels));
             problems.add_if(!is_unchanged, || problem.into());
             return None;

@@ -57,10 +57,12 @@ pub(crate) fn admit_network(
     }
     check_kind(spec, &mut problems);
     check_subnets(tables, spec, &mut problems);
-    let vni = check_options(tables, spec, &mut problems);
+    check_options(spec, &mut problems);
+    check_mtu(spec, &mut problems);
+    let requested_vni = check_requested_vni(tables, spec, &mut problems);
     problems.into_result()?;
     let subnets = choose_subnets(tables, spec)?;
-    let vni = vni.or_else(|| free_vni(tables, sequence)).ok_or_else(|| {
+    let vni = requested_vni.or_else(|| free_vni(tables, sequence)).ok_or_else(|| {
         let text = "all VXLAN IDs are in use: remove unused networks";
         ControlError::new(ControlErrorKind::FailedPrecondition, text)
     })?;
@@ -173,17 +175,18 @@ fn check_name(name: &str, problems: &mut Problems) {
 }
 
 /// Validates a network of which each host has its own instance. Only a bridge can do without a config-only network,
-/// because its addresses are private to its host. A spec `configures_each_host` if it names no config-only network.
+/// because its addresses are private to its host.
 fn check_per_host(spec: &NetworkSpec, per_host: &PerHost, problems: &mut Problems) {
     let driver = per_host.driver.name();
-    problems.add_if(spec.configures_each_host() && per_host.driver != LocalDriver::Bridge, || {
+    let has_config_network = !spec.configures_each_host();
+    problems.add_if(!has_config_network && per_host.driver != LocalDriver::Bridge, || {
         format!(
             "a swarm network with driver {driver} needs per-host addresses: run `network create --config-only` on every node, and pass that network to --config-from"
         )
     });
     let has_own_config =
         !spec.ipam.is_empty() || !spec.driver_options.is_empty() || spec.families != AddressFamilies::Ipv4;
-    problems.add_if(has_own_config && !spec.configures_each_host(), || {
+    problems.add_if(has_own_config && has_config_network, || {
         "user specified configurations are not supported if the network depends on a configuration network: set subnets and options on the configuration network"
             .to_owned()
     });
@@ -206,8 +209,8 @@ fn check_kind(spec: &NetworkSpec, problems: &mut Problems) {
     });
 }
 
-/// Validates the driver options and auxiliary addresses. Returns the VXLAN ID that the user requested, if any.
-fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -> Option<u32> {
+/// Validates the options for encryption and for bridges, and the auxiliary addresses.
+fn check_options(spec: &NetworkSpec, problems: &mut Problems) {
     // A missing option is checked like one without a value, which is valid.
     let encrypted = spec.driver_options.get(OPTION_ENCRYPTED).map_or("", String::as_str);
     problems.add_if(parse_encrypted_option(encrypted).is_none(), || {
@@ -231,17 +234,24 @@ fn check_options(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -
             format!("no matching subnet for aux-address {address}: specify one with --subnet")
         });
     }
-    if let Some(text) = spec.driver_options.get(OPTION_MTU) {
-        let fits = text.parse::<u32>().is_ok_and(|mtu| (576..=65_485).contains(&mtu));
-        problems.add_if(!fits, || {
-            format!("option {OPTION_MTU} '{text}' is invalid: use 576 to 65485 bytes")
-        });
-        let is_too_small_for_ipv6 =
-            has_family(spec, Family::Ipv6) && text.parse::<u32>().is_ok_and(|mtu| mtu < IPV6_MTU);
-        problems.add_if(is_too_small_for_ipv6, || {
-            format!("option {OPTION_MTU} '{text}' is too small for IPv6: use {IPV6_MTU} or more")
-        });
-    }
+}
+
+fn check_mtu(spec: &NetworkSpec, problems: &mut Problems) {
+    let Some(text) = spec.driver_options.get(OPTION_MTU) else {
+        return;
+    };
+    let fits = text.parse::<u32>().is_ok_and(|mtu| (576..=65_485).contains(&mtu));
+    problems.add_if(!fits, || {
+        format!("option {OPTION_MTU} '{text}' is invalid: use 576 to 65485 bytes")
+    });
+    let is_too_small_for_ipv6 = has_family(spec, Family::Ipv6) && text.parse::<u32>().is_ok_and(|mtu| mtu < IPV6_MTU);
+    problems.add_if(is_too_small_for_ipv6, || {
+        format!("option {OPTION_MTU} '{text}' is too small for IPv6: use {IPV6_MTU} or more")
+    });
+}
+
+/// Validates and returns the VXLAN ID that the user requested, if any.
+fn check_requested_vni(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -> Option<u32> {
     let text = spec.driver_options.get(OPTION_VNI)?;
     let vni = text.parse::<u32>().ok().filter(|vni| VNIS.contains(vni));
     problems.add_if(vni.is_none(), || {

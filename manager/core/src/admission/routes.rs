@@ -1,4 +1,7 @@
 //! Validation of HTTP routes, of the swarm's defaults for them, and of the proxy's settings.
+//!
+//! A *route* is a host name and a path that the swarm's built-in proxy sends to a service. The service declares it in
+//! its `shoal.route` labels. The same option labels on the swarm itself are the defaults for all routes.
 
 use shoal_proto::model::{
     ControlError, Labels, NetworkDriver, PortProtocol, ProxySettings, RevisionState, Route, RouteSpec, STACK_LABEL,
@@ -23,7 +26,7 @@ pub(super) fn check_routes(tables: &Tables, existing: Option<&Service>, spec: &S
     };
     let routes = match ServiceRoutes::from_labels(&spec.labels) {
         Ok(routes) => routes,
-        // An earlier release stored any label, and such a service must remain updatable.
+        // Earlier versions of Shoal stored any label, and such a service must remain updatable.
         Err(_) if keeps_stored_labels() => None,
         Err(problem) => return problems.add(problem),
     };
@@ -73,8 +76,8 @@ fn check_published_ports(tables: &Tables, spec: &ServiceSpec, routes: Option<&Se
     let has_routes = |next_spec: &ServiceSpec| !effective_routes(next_spec).routes.is_empty();
     let other_routed = tables
         .routed_services()
-        .find(|(other, _)| other.spec.name != spec.name && !gives_up(tables, other, spec, has_routes));
-    let user = if routes.is_some() {
+        .find(|(other, _)| other.spec.name != spec.name && !is_about_to_give_up(tables, other, spec, has_routes));
+    let routed_service = if routes.is_some() {
         &spec.name
     } else if let Some((other, _)) = other_routed {
         &other.spec.name
@@ -82,7 +85,7 @@ fn check_published_ports(tables: &Tables, spec: &ServiceSpec, routes: Option<&Se
         return;
     };
     problems.add(format!(
-        "port '{port}' is in use by the routes of service {user}: publish another port, or {MOVE_PORTS}"
+        "port '{port}' is in use by the routes of service {routed_service}: publish another port, or {MOVE_PORTS_ADVICE}"
     ));
 }
 
@@ -124,7 +127,9 @@ fn check_hosts(tables: &Tables, spec: &ServiceSpec, routes: &ServiceRoutes, prob
                     "host {} belongs to {owner}: choose another host, or remove its route first",
                     route.host
                 ));
-            } else if has_host_and_path(other_routes, route) && !gives_up(tables, other, spec, still_has_route) {
+            } else if has_host_and_path(other_routes, route)
+                && !is_about_to_give_up(tables, other, spec, still_has_route)
+            {
                 problems.add(format!(
                     "route {route} belongs to service {name}: choose another path, or remove its route first"
                 ));
@@ -138,7 +143,7 @@ fn has_host_and_path(routes: &ServiceRoutes, route: &Route) -> bool {
     known_routes.any(|known| known.host == route.host && known.path == route.path)
 }
 
-const MOVE_PORTS: &str =
+const MOVE_PORTS_ADVICE: &str =
     "move the routes to other ports with `shoal swarm update --proxy-http-port PORT --proxy-https-port PORT`";
 
 /// Returns whether `holder` is about to give up a route or a port that `claimant` wants. This lets one release pass
@@ -146,7 +151,7 @@ const MOVE_PORTS: &str =
 ///
 /// It is true if a release of the claimant's stack will remove the holder, or give it a spec for which `still_holds` is
 /// false.
-fn gives_up(
+fn is_about_to_give_up(
     tables: &Tables,
     holder: &Service,
     claimant: &ServiceSpec,
@@ -191,19 +196,21 @@ fn check_ports_free(
         };
         let is_freed = claimant.is_some_and(|spec| {
             spec.name == holder.spec.name
-                || gives_up(tables, holder, spec, |next| proxy_port_of(next, settings).is_some())
+                || is_about_to_give_up(tables, holder, spec, |next| proxy_port_of(next, settings).is_some())
         });
         problems.add_if(!is_freed, || {
             format!(
-                "routes need port {port}, which service {} publishes: stop publishing it, or {MOVE_PORTS}",
+                "routes need port {port}, which service {} publishes: stop publishing it, or {MOVE_PORTS_ADVICE}",
                 holder.spec.name
             )
         });
     }
 }
 
-/// Returns the defaults that are in effect once the swarm has these labels. A label that an earlier release stored, and
-/// ignored, stays without effect until its value changes, so that an upgrade changes no route.
+/// Validates the route defaults among the swarm's new labels, and returns those that will be in effect.
+///
+/// An earlier version of Shoal may have stored a label and ignored it. That label stays without effect until its value
+/// changes, so that an upgrade changes no route.
 pub(crate) fn admit_route_defaults(tables: &Tables, labels: &Labels) -> Result<Labels, ControlError> {
     let in_effect = tables.route_defaults();
     let stored = |key: &String| tables.cluster().and_then(|cluster| cluster.spec.labels.get(key));
@@ -225,20 +232,22 @@ pub(crate) fn admit_route_defaults(tables: &Tables, labels: &Labels) -> Result<L
         Ok(_) => problems.add_error(check_serving_nodes(tables, "these defaults")),
     }
     if let Some(name) = defaults.get(label::ROUTE_ERROR_PAGE).filter(|name| *name != "off") {
-        match tables.secret_or_config_named(SecretOrConfigKind::Config, name) {
-            Some(page) if page.spec.labels.contains_key(STACK_LABEL) => {
-                let fix = "a stack's deployers could put scripts on every host: create the config outside any stack";
-                problems.add(LabelError::invalid(label::ROUTE_ERROR_PAGE, name, fix));
-            }
-            Some(page) => check_content(&page.spec, Content::ErrorPage, &mut problems),
-            None => problems.add(LabelError::invalid(
-                label::ROUTE_ERROR_PAGE,
-                name,
-                "create that config first",
-            )),
-        }
+        check_default_error_page(tables, name, &mut problems);
     }
     problems.into_result().map(|()| defaults)
+}
+
+/// Checks the config that holds the error page for all routes.
+fn check_default_error_page(tables: &Tables, name: &str, problems: &mut Problems) {
+    let Some(page) = tables.secret_or_config_named(SecretOrConfigKind::Config, name) else {
+        let fix = "create that config first";
+        return problems.add(LabelError::invalid(label::ROUTE_ERROR_PAGE, name, fix));
+    };
+    if page.spec.labels.contains_key(STACK_LABEL) {
+        let fix = "a stack's deployers could put scripts on every host: create the config outside any stack";
+        return problems.add(LabelError::invalid(label::ROUTE_ERROR_PAGE, name, fix));
+    }
+    check_content(&page.spec, Content::ErrorPage, problems);
 }
 
 /// Checks the swarm's labels for the proxy and for ACME.

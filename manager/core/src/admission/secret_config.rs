@@ -1,4 +1,7 @@
 //! Validation of the creation, update and removal of secrets and configs.
+//!
+//! Unlike Docker, Shoal lets an update change the content. The old content remains as a superseded *version*, with the
+//! label [`VERSION_OF`], for as long as a task or a rollback needs it.
 
 use shoal_proto::model::{
     ControlError, ControlErrorKind, SecretDriver, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, Service,
@@ -89,6 +92,7 @@ pub(crate) fn check_secret_or_config_change(
         }));
     }
     if has_other_data || spec.template != stored.template || spec.driver != stored.driver {
+        // The new content must suit the routes and the backups that use it.
         check_new_content(tables, object, spec, &mut problems);
         let backup_problem =
             backup_users(tables, object).find_map(|(_, location)| credentials::environment(spec, location).err());

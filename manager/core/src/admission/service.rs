@@ -132,6 +132,7 @@ fn check_reschedule_after(spec: &ServiceSpec, problems: &mut Problems) {
     });
 }
 
+/// Checks a service that must never run two tasks at once.
 fn check_at_most_one(spec: &ServiceSpec, problems: &mut Problems) {
     if !spec.is_at_most_one() {
         return;
@@ -158,13 +159,13 @@ fn check_update(kind: &str, config: &UpdateConfig, problems: &mut Problems) {
 fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) {
     let has_ingress_ports = spec.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress);
     let mut seen = BTreeSet::new();
-    let mut local_networks = 0;
-    let mut overlays = 0;
+    let mut predefined_count = 0;
+    let mut user_defined_count = 0;
     for attachment in &spec.task.networks {
         let target = attachment.target.as_str();
         let network = tables.resolve_network(target);
-        let is_local = matches!(target, "host" | "bridge" | "none");
-        if network.is_none() && !is_local {
+        let has_predefined_name = matches!(target, "host" | "bridge" | "none");
+        if network.is_none() && !has_predefined_name {
             problems.add(format!(
                 "network {target} not found: create it first with `network create --driver overlay {target}`"
             ));
@@ -186,10 +187,10 @@ fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) 
         problems.add_if(is_host && has_ingress_ports, || {
             format!("network '{name}' can't be combined with ports in ingress mode: publish them with mode=host")
         });
-        if !is_local && network.is_some_and(|network| network.is_user_defined()) {
-            overlays += 1;
+        if !has_predefined_name && network.is_some_and(|network| network.is_user_defined()) {
+            user_defined_count += 1;
         } else {
-            local_networks += 1;
+            predefined_count += 1;
             problems.add_if(!attachment.driver_options.is_empty(), || {
                 format!("network '{name}' takes no driver options: remove them, or use a user-defined network")
             });
@@ -199,13 +200,13 @@ fn check_networks(tables: &Tables, spec: &ServiceSpec, problems: &mut Problems) 
             format!("network '{name}' is specified twice: specify each network once")
         });
     }
-    let has_several = local_networks + overlays > 1;
-    problems.add_if(local_networks > 0 && has_several, || {
+    let has_several = predefined_count + user_defined_count > 1;
+    problems.add_if(predefined_count > 0 && has_several, || {
         "the networks host, bridge and none can't be combined with any other network: specify one of them alone, or only other networks"
             .to_owned()
     });
-    problems.add_if(overlays > OVERLAYS_MAX, || {
-        format!("a task can be attached to at most {OVERLAYS_MAX} networks: {overlays} were specified")
+    problems.add_if(user_defined_count > OVERLAYS_MAX, || {
+        format!("a task can be attached to at most {OVERLAYS_MAX} networks: {user_defined_count} were specified")
     });
     problems.add_if(has_ingress_ports && tables.ingress().is_none(), || {
         "service needs ingress network, but no ingress network is present: publish with mode=host".to_owned()

@@ -1,4 +1,7 @@
 //! Validates and allocates the subnets of a new network.
+//!
+//! In a dual-stack network, each IPv6 address embeds the IPv4 address of the same endpoint. That limits the IPv6
+//! subnets and ranges that a user can choose.
 
 use std::net::IpAddr;
 
@@ -50,7 +53,15 @@ pub(super) fn has_family(spec: &NetworkSpec, family: Family) -> bool {
     };
     let needed_by_ingress =
         spec.ingress && (family == Family::Ipv4 || requested_mtu(spec).is_none_or(|mtu| mtu >= IPV6_MTU));
-    is_requested || needed_by_ingress || spec.ipam.iter().any(|config| Family::of(&config.subnet) == family)
+    is_requested || needed_by_ingress || specifies_subnet(spec, family)
+}
+
+fn specifies_subnet(spec: &NetworkSpec, family: Family) -> bool {
+    spec.ipam.iter().any(|config| Family::of(&config.subnet) == family)
+}
+
+fn needs_default_subnet(spec: &NetworkSpec, family: Family) -> bool {
+    has_family(spec, family) && !specifies_subnet(spec, family)
 }
 
 /// Validates the subnets that the user specified.
@@ -88,10 +99,7 @@ pub(super) fn choose_subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<
         );
         ControlError::new(ControlErrorKind::FailedPrecondition, text)
     };
-    let lacks = |subnets: &[Cidr], family: Family| {
-        has_family(spec, family) && !subnets.iter().any(|subnet| Family::of(subnet) == family)
-    };
-    if lacks(&subnets, Family::Ipv4) {
+    if needs_default_subnet(spec, Family::Ipv4) {
         let free = if spec.ingress {
             ingress_subnet(tables)
         } else {
@@ -99,7 +107,7 @@ pub(super) fn choose_subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<
         };
         subnets.push(free.ok_or_else(|| exhausted("address pools"))?);
     }
-    if lacks(&subnets, Family::Ipv6) {
+    if needs_default_subnet(spec, Family::Ipv6) {
         subnets.push(free_ipv6_subnet(tables).ok_or_else(|| exhausted("IPv6 addresses"))?);
     }
     subnets.sort_by_key(|subnet| subnet.address.is_ipv6());

@@ -49,7 +49,7 @@ pub struct Due {
 
 impl Due {
     /// Returns whether the time has come, and otherwise asks to be woken then.
-    fn has_come(&mut self, at: Timestamp, now: Timestamp) -> bool {
+    fn is_due_or_wake(&mut self, at: Timestamp, now: Timestamp) -> bool {
         self.wake_at(at, now);
         at <= now
     }
@@ -91,9 +91,11 @@ impl From<String> for SendError {
 
 /// The state of the deliveries to one channel.
 #[derive(Debug, Default)]
-struct Pace {
+struct ChannelState {
     is_sending: bool,
+    /// The earliest time for the next message, by the rate limit and the backoff.
     next_send: Timestamp,
+    /// The number of failed deliveries since the last success.
     failures: u32,
     /// Since when there has been news.
     due_since: Option<Timestamp>,
@@ -105,9 +107,9 @@ struct Pace {
 /// Decides which notifications one manager sends, and when.
 #[derive(Debug)]
 pub struct Planner {
-    own: NodeId,
+    node_id: NodeId,
     describe: DescribeOutage,
-    channels: BTreeMap<AlertChannelId, Pace>,
+    channels: BTreeMap<AlertChannelId, ChannelState>,
     leaderless_since: Option<Timestamp>,
     /// Set from when this manager announces an outage until a leader has stored it.
     outage: Option<Outage>,
@@ -115,17 +117,17 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// Creates the planner of the node `own`. `describe` is `problems::without_leader`.
+    /// Creates the planner of the node `node_id`. `describe` builds the problem that announces an outage.
     ///
     /// `previous` is the planner of the manager that this one replaces, as after `--force-new-cluster`. If it ran on
     /// the same node, the new planner takes over its outage.
     #[must_use]
-    pub fn new(own: NodeId, describe: DescribeOutage, previous: Option<Self>) -> Self {
+    pub fn new(node_id: NodeId, describe: DescribeOutage, previous: Option<Self>) -> Self {
         let outage = previous
-            .filter(|previous| previous.own == own)
+            .filter(|previous| previous.node_id == node_id)
             .and_then(|previous| previous.outage);
         Self {
-            own,
+            node_id,
             describe,
             channels: BTreeMap::new(),
             leaderless_since: None,
@@ -151,15 +153,15 @@ impl Planner {
             }
         }
         for channel in tables.alert_channels() {
-            let pace = self.channels.entry(channel.id).or_default();
+            let state = self.channels.entry(channel.id).or_default();
             let message = match standing {
-                Standing::Leader => pace.next_message(tables, channel, now, &mut due),
+                Standing::Leader => state.next_message(tables, channel, now, &mut due),
                 Standing::Follower => {
-                    pace.hand_over(now, &mut due);
+                    state.hand_over(now, &mut due);
                     None
                 }
                 Standing::Leaderless(_) => {
-                    let may_send = announces_outage && pace.is_ready(now, &mut due);
+                    let may_send = announces_outage && state.is_ready(now, &mut due);
                     match &self.outage {
                         Some(outage) if may_send => outage.message(tables, channel, now),
                         Some(_) | None => None,
@@ -167,8 +169,8 @@ impl Planner {
                 }
             };
             if let Some(message) = message {
-                pace.is_sending = true;
-                pace.next_send = now + interval(tables, channel.spec.kind);
+                state.is_sending = true;
+                state.next_send = now + interval(tables, channel.spec.kind);
                 due.messages.push(message);
             }
         }
@@ -182,20 +184,23 @@ impl Planner {
             self.leaderless_since = None;
             // The report lists the channels that have heard of the outage, so it waits for the result of a message in
             // flight. It does not wait for a channel that has been failing.
-            let awaits_result = self.channels.values().any(|pace| pace.is_sending && pace.failures == 0);
+            let awaits_result = self
+                .channels
+                .values()
+                .any(|state| state.is_sending && state.failures == 0);
             if !awaits_result && let Some(outage) = &self.outage {
                 due.report(outage.report(), &mut self.next_outage_report, now);
             }
             return false;
         };
         let since = *self.leaderless_since.get_or_insert(now);
-        let Some(announce_at) = speaks_at(tables, self.own, reachable, since) else {
+        let Some(announce_at) = speaks_at(tables, self.node_id, reachable, since) else {
             return false;
         };
-        let announces_outage = due.has_come(announce_at, now);
+        let announces_outage = due.is_due_or_wake(announce_at, now);
         if announces_outage && self.outage.is_none() {
-            let problem = (self.describe)(tables, self.own, since);
-            self.outage = Some(Outage::new(self.own, problem));
+            let problem = (self.describe)(tables, self.node_id, since);
+            self.outage = Some(Outage::new(self.node_id, problem));
         }
         announces_outage
     }
@@ -203,14 +208,14 @@ impl Planner {
     /// Notes the result of sending a message.
     pub fn sent(&mut self, message: Message, result: Result<(), SendError>, now: Timestamp) {
         let channel = message.channel.id;
-        let Some(pace) = self.channels.get_mut(&channel) else {
+        let Some(state) = self.channels.get_mut(&channel) else {
             return;
         };
-        pace.is_sending = false;
+        state.is_sending = false;
         let is_delivered = result.is_ok();
         let report = match result {
             Ok(()) => {
-                pace.failures = 0;
+                state.failures = 0;
                 AlertRequest::Delivered {
                     channel,
                     records: message.records,
@@ -220,24 +225,26 @@ impl Planner {
                 message: error,
                 retry_after,
             }) => {
-                // A heartbeat does not back off, because its monitor would take a long pause for the loss of the swarm.
+                // A heartbeat does not back off, because after a long pause its monitor would report the swarm as down.
                 let backoff = if message.purpose == Purpose::Heartbeat {
                     DELIVERY_BACKOFF.first
                 } else {
-                    DELIVERY_BACKOFF.delay(pace.failures)
+                    DELIVERY_BACKOFF.delay(state.failures)
                 };
-                let asked = retry_after.unwrap_or_default().min(DELIVERY_RETRY_AFTER_MAX);
-                pace.next_send = pace.next_send.max(now + backoff.max(asked));
-                pace.failures = pace.failures.saturating_add(1);
+                let requested_pause = retry_after.unwrap_or_default().min(DELIVERY_RETRY_AFTER_MAX);
+                let pause = backoff.max(requested_pause);
+                state.next_send = state.next_send.max(now + pause);
+                state.failures = state.failures.saturating_add(1);
                 AlertRequest::DeliveryFailed {
                     channel,
                     message: error,
                 }
             }
         };
+        // During an outage no leader can store a result, so the deliveries are collected for the outage's own report.
         if message.purpose != Purpose::Outage {
-            pace.report = Some(report);
-            pace.next_report = now;
+            state.report = Some(report);
+            state.next_report = now;
         } else if is_delivered && let Some(outage) = &mut self.outage {
             outage.told.push(channel);
         }
@@ -248,18 +255,18 @@ impl Planner {
         if self.outage.as_ref().is_some_and(|outage| outage.report() == *report) {
             self.outage = None;
         }
-        for pace in self.channels.values_mut() {
-            if pace.report.as_ref() == Some(report) {
-                pace.report = None;
+        for state in self.channels.values_mut() {
+            if state.report.as_ref() == Some(report) {
+                state.report = None;
             }
         }
     }
 }
 
-impl Pace {
+impl ChannelState {
     /// Returns whether the channel may get a message now. If it is only too early, this asks `due` for a wake-up.
     fn is_ready(&self, now: Timestamp, due: &mut Due) -> bool {
-        !self.is_sending && due.has_come(self.next_send, now)
+        !self.is_sending && due.is_due_or_wake(self.next_send, now)
     }
 
     /// Asks for the last result to be stored, if there is one.
@@ -316,7 +323,7 @@ impl Pace {
         }
         // Wait briefly, so that problems that begin together share a message.
         let since = *self.due_since.get_or_insert(now);
-        if !due.has_come(since + MESSAGE_GATHER, now) {
+        if !due.is_due_or_wake(since + MESSAGE_GATHER, now) {
             return None;
         }
         Some(compose(tables, channel, due_news))
@@ -343,7 +350,8 @@ fn compose(
     mut due_news: Vec<(Arc<ProblemRecord>, Announced)>,
 ) -> Message {
     if matches!(channel.spec.kind, ChannelKind::PagerDuty | ChannelKind::Webhook) {
-        // A program gets each problem on its own, and one occurrence's end before the next one's start.
+        // These receivers are programs, which get one problem per message. If a problem recurs, the end of the earlier
+        // occurrence is sent before the start of the next.
         due_news.sort_by_key(|(record, _)| (record.meta.created_at, record.end.is_none()));
         due_news.truncate(1);
     } else {
