@@ -147,8 +147,10 @@ fn merge_value(key: &str, base: Value, overlay: Value, rules: Rules) -> Value {
         (base, overlay) if key == "args" && base.is_array() != overlay.is_array() => {
             merge_value("environment", base, overlay, rules)
         }
-        (base, overlay) if PAIRS.contains(&key) => merge_strings(pair_list(base), pair_list(overlay), pair_key),
-        (base, overlay) if ONE_OR_MORE.contains(&key) => {
+        (base, overlay) if KEYS_WITH_PAIRS.contains(&key) => {
+            merge_strings(pair_list(base), pair_list(overlay), pair_key)
+        }
+        (base, overlay) if KEYS_WITH_STRING_OR_LIST.contains(&key) => {
             merge_strings(one_or_more(base), one_or_more(overlay), whole_text)
         }
         (base @ Value::Array(_), overlay @ Value::Object(_)) if matches!(key, "networks" | "depends_on") => {
@@ -171,7 +173,7 @@ fn merge_value(key: &str, base: Value, overlay: Value, rules: Rules) -> Value {
 
 fn merge_mappings(key: &str, mut base: Map<String, Value>, overlay: Map<String, Value>, rules: Rules) -> Value {
     // A name that the user has chosen must not select a rule.
-    let has_names = NAMED.contains(&key) || key == "depends_on";
+    let has_names = KEYS_WITH_USER_NAMES.contains(&key) || key == "depends_on";
     for (inner_key, value) in overlay {
         if let Some(earlier) = base.get_mut(&inner_key) {
             let rule = if has_names { NO_RULE } else { &inner_key };
@@ -196,9 +198,7 @@ fn merge_stack_lists(key: &str, base: Vec<Value>, overlay: Vec<Value>) -> Value 
 fn merge_project_lists(key: &str, mut base: Vec<Value>, overlay: Vec<Value>) -> Value {
     match key {
         "command" | "entrypoint" | "test" => Value::Array(overlay),
-        "ports" => merge_lists(base, overlay, |port| {
-            Some(format!("{} {}", address(port), published_port(port)?))
-        }),
+        "ports" => merge_lists(base, overlay, address_and_published_port),
         "volumes" | "secrets" | "configs" | "devices" => merge_lists(base, overlay, |entry| target(key, entry)),
         "pre_start" | "post_start" | "pre_stop" => {
             base.extend(overlay);
@@ -217,6 +217,12 @@ fn merge_subnets(base: &[Value], overlay: Vec<Value>) -> Value {
         subnets.push(merge_projects(earlier.cloned().unwrap_or_default(), later));
     }
     Value::Array(subnets)
+}
+
+/// The identity of a port in Compose, where the same port can be published on several addresses.
+fn address_and_published_port(port: &Value) -> Option<String> {
+    let published = published_port(port)?;
+    Some(format!("{} {published}", address(port)))
 }
 
 /// Returns the address that a port is published on. It is empty for all addresses.
@@ -321,12 +327,21 @@ fn merge_strings(base: Vec<Value>, overlay: Vec<Value>, identity: fn(&str) -> Op
     merge_lists(base, overlay, |entry| entry.as_str().and_then(identity))
 }
 
+/// What two list entries must have in common for one to replace the other.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum EntryKey {
+    Identity(String),
+    WholeEntry(String),
+}
+
 /// Appends `overlay` to the entries of `base` that it does not replace. An entry without an identity is compared as a
 /// whole.
 fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Value) -> Option<String>) -> Value {
-    // The key is `Ok` with an identity, or `Err` with the whole entry, so that the two kinds never match each other.
+    let key = |entry: &Value| match identity(entry) {
+        Some(text) => EntryKey::Identity(text),
+        None => EntryKey::WholeEntry(entry.to_string()),
+    };
     // Only `base` is filtered, so entries of the same file never replace each other.
-    let key = |entry: &Value| identity(entry).ok_or_else(|| entry.to_string());
     let replaced: BTreeSet<_> = overlay.iter().map(key).collect();
     base.retain(|known| !replaced.contains(&key(known)));
     base.extend(overlay);
@@ -334,7 +349,7 @@ fn merge_lists(mut base: Vec<Value>, overlay: Vec<Value>, identity: impl Fn(&Val
 }
 
 /// Keys whose values are maps with user-chosen names, which must not be interpreted as schema keys.
-const NAMED: &[&str] = &[
+const KEYS_WITH_USER_NAMES: &[&str] = &[
     "services",
     "networks",
     "volumes",
@@ -346,7 +361,7 @@ const NAMED: &[&str] = &[
 ];
 
 /// Keys whose values can be either a map or a list of `KEY=VALUE`, possibly differing between files.
-const PAIRS: &[&str] = &["environment", "labels", "sysctls", "extra_hosts"];
+const KEYS_WITH_PAIRS: &[&str] = &["environment", "labels", "sysctls", "extra_hosts"];
 
 /// Keys whose values are a string or a list of strings.
-const ONE_OR_MORE: &[&str] = &["dns", "dns_search", "tmpfs", "env_file", "label_file"];
+const KEYS_WITH_STRING_OR_LIST: &[&str] = &["dns", "dns_search", "tmpfs", "env_file", "label_file"];

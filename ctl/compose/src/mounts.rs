@@ -28,17 +28,9 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
     match kind {
         MountType::Bind => {
             mount.source = scope.path(&file.source).display().to_string();
-            let mut options = BindOptions::default();
             if let Some(bind) = file.bind {
-                options.propagation = bind.propagation;
-                if scope.context.dialect == Dialect::Project {
-                    // This only records the wish. `ctl/plan` decides later whether and where the path is created.
-                    options.create_mountpoint = bind.create_host_path.unwrap_or(true);
-                } else if bind.create_host_path.is_some() {
-                    ignore("create_host_path");
-                }
+                mount.bind_options = unless_default(bind_options(bind, scope.context.dialect, ignore));
             }
-            mount.bind_options = unless_default(options);
         }
         MountType::Volume => {
             let options = VolumeOptions {
@@ -76,6 +68,21 @@ pub(super) fn mount(file: MountFile, service: &str, scope: &Scope<'_>) -> Result
         }
     }
     Ok(mount)
+}
+
+/// Converts a mount's `bind` key. An option that the dialect does not support is passed to `ignore`.
+fn bind_options(bind: BindFile, dialect: Dialect, ignore: impl Fn(&str)) -> BindOptions {
+    let mut options = BindOptions {
+        propagation: bind.propagation,
+        ..BindOptions::default()
+    };
+    if dialect == Dialect::Project {
+        // This is only a request. `ctl/plan` decides later whether and where the path is created.
+        options.create_mountpoint = bind.create_host_path.unwrap_or(true);
+    } else if bind.create_host_path.is_some() {
+        ignore("create_host_path");
+    }
+    options
 }
 
 /// Returns `None` for options in which nothing is set, so that the spec omits them.

@@ -29,14 +29,14 @@ const STARTED: &str = "";
 const HEALTHY: &str = ":healthy";
 const COMPLETED: &str = ":completed";
 
-/// Reads `depends_on` and `links` from the late keys of all `services`. Earlier releases of Shoal ignored `depends_on`,
+/// Reads `depends_on` and `links` from the late keys of all `services`. Earlier versions of Shoal ignored `depends_on`,
 /// so an invalid one is an error only in an atomic dialect. Otherwise, its problems are added to `ignored`.
 pub(super) fn read(
     services: &Map<String, Value>,
     dialect: Dialect,
     ignored: &mut BTreeSet<String>,
 ) -> Result<Dependencies, StackError> {
-    let mut all = Dependencies::new();
+    let mut graph = Dependencies::new();
     let mut problems = Vec::new();
     for (name, keys) in services.iter().filter(|(_, keys)| !keys["depends_on"].is_null()) {
         let path = format!("services.{name}.depends_on");
@@ -57,24 +57,24 @@ pub(super) fn read(
             value = list_to_map(value);
         }
         for (needed, options) in entries(&value) {
-            if let Err(reason) = add_dependency(&mut all, services, name, needed, options) {
+            if let Err(reason) = add_dependency(&mut graph, services, name, needed, options) {
                 problems.push(StackError::at(&path, reason));
             }
         }
     }
-    add_links(&mut all, services);
+    add_links(&mut graph, services);
     for problem in problems {
         if dialect.is_atomic() {
             return Err(problem);
         }
         ignored.insert(problem.with_causes());
     }
-    Ok(all)
+    Ok(graph)
 }
 
 /// Records that the service `name` waits for `needed`, or says why it cannot.
 fn add_dependency(
-    all: &mut Dependencies,
+    graph: &mut Dependencies,
     services: &Map<String, Value>,
     name: &str,
     needed: &str,
@@ -89,7 +89,7 @@ fn add_dependency(
             "{needed} is not among the active services: add it or its --profile, or set required: false"
         ));
     }
-    if let Some(chain) = dependency_chain(all, needed, name) {
+    if let Some(chain) = dependency_chain(graph, needed, name) {
         return Err(format!(
             "the services depend on each other in a cycle: {name} -> {chain}; remove one of these dependencies"
         ));
@@ -99,27 +99,28 @@ fn add_dependency(
         Some("service_completed_successfully") => COMPLETED,
         _ => STARTED,
     };
-    all.entry(name.to_owned())
+    graph
+        .entry(name.to_owned())
         .or_default()
         .insert(needed.to_owned(), condition);
     Ok(())
 }
 
-/// Makes each link a dependency. Earlier releases accepted any link, so one to an unknown service or in a cycle is
+/// Makes each link a dependency. Earlier versions accepted any link, so one to an unknown service or in a cycle is
 /// skipped.
-fn add_links(all: &mut Dependencies, services: &Map<String, Value>) {
+fn add_links(graph: &mut Dependencies, services: &Map<String, Value>) {
     for (name, keys) in services {
         for link in texts(&keys["links"]) {
             let needed = link.split(':').next().unwrap_or_default();
-            if services.contains_key(needed) && dependency_chain(all, needed, name).is_none() {
-                let dependencies = all.entry(name.clone()).or_default();
+            if services.contains_key(needed) && dependency_chain(graph, needed, name).is_none() {
+                let dependencies = graph.entry(name.clone()).or_default();
                 dependencies.entry(needed.to_owned()).or_insert(STARTED);
             }
         }
     }
 }
 
-/// Returns the full names of the services for which a `depends_on` gives an option this value.
+/// Returns the full names of the dependencies that have `option: value`, such as `restart: true`.
 pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: bool) -> BTreeSet<String> {
     let has_value = |options: &Value| options[option] == value || flag(&options[option]) == Some(value);
     entries(depends_on)
@@ -129,17 +130,17 @@ pub(super) fn with_option(depends_on: &Value, stack: &str, option: &str, value: 
 }
 
 /// Returns a chain of dependencies from one service to another, such as `web -> api -> db`, if there is one.
-fn dependency_chain(all: &Dependencies, from: &str, to: &str) -> Option<String> {
+fn dependency_chain(graph: &Dependencies, from: &str, to: &str) -> Option<String> {
     let mut to_visit = vec![(from, from.to_owned())];
     let mut seen = BTreeSet::new();
-    while let Some((name, route)) = to_visit.pop() {
+    while let Some((name, chain)) = to_visit.pop() {
         if name == to {
-            return Some(route);
+            return Some(chain);
         }
-        for next in all.get(name).into_iter().flat_map(BTreeMap::keys) {
+        for next in graph.get(name).into_iter().flat_map(BTreeMap::keys) {
             let is_new = seen.insert(next);
             if is_new {
-                to_visit.push((next, format!("{route} -> {next}")));
+                to_visit.push((next, format!("{chain} -> {next}")));
             }
         }
     }
@@ -152,9 +153,9 @@ fn flag(value: &Value) -> Option<bool> {
 }
 
 /// Lists the service's dependencies in the label by which the managers order a release.
-pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, stack: &str) {
+pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, graph: &Dependencies, stack: &str) {
     let prefix = format!("{stack}_");
-    let Some(dependencies) = all.get(name) else { return };
+    let Some(dependencies) = graph.get(name) else { return };
     for (other, condition) in dependencies {
         let label = spec.labels.entry(label::DEPENDS_ON.to_owned()).or_default();
         if !label.is_empty() {
@@ -164,15 +165,20 @@ pub(super) fn set_label(name: &str, spec: &mut ServiceSpec, all: &Dependencies, 
         // already begins with it, so such a name must be written in full.
         let full = service_name(stack, other);
         let short = &full[prefix.len()..];
-        label.push_str(if short.starts_with(&prefix) { &full } else { short });
+        let name_in_label = if short.starts_with(&prefix) {
+            full.as_str()
+        } else {
+            short
+        };
+        label.push_str(name_in_label);
         label.push_str(condition);
     }
 }
 
 /// Sets the defaults of a service that another one waits for with `service_completed_successfully`. Unless the file
 /// says otherwise, it is not restarted, as in Compose, and it becomes a job. Returns whether this made it a job.
-pub(super) fn set_defaults(name: &str, service: &mut Value, all: &Dependencies) -> bool {
-    if !all.values().any(|needed| needed.get(name) == Some(&COMPLETED)) {
+pub(super) fn set_defaults(name: &str, service: &mut Value, graph: &Dependencies) -> bool {
+    if !graph.values().any(|needed| needed.get(name) == Some(&COMPLETED)) {
         return false;
     }
     if service.get("restart").is_none() && service.pointer("/deploy/restart_policy").is_none() {

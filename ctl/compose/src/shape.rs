@@ -35,7 +35,7 @@ pub(super) fn check_part(mut document: Value, dialect: Dialect) -> Result<(), St
 /// Like [`normalize`], for the part of a document at `path`.
 pub(super) fn normalize_at(path: &str, value: &mut Value, shape: &Shape) -> Result<BTreeSet<String>, StackError> {
     let mut checker = Checker::default();
-    checker.value(path, value, shape)?;
+    checker.check_value(path, value, shape)?;
     Ok(checker.ignored)
 }
 
@@ -46,7 +46,7 @@ fn check_document(document: &mut Value, mut checker: Checker) -> Result<BTreeSet
     if checker.dialect != Dialect::Project {
         check_version(&document["version"])?;
     }
-    checker.value("", document, &FILE)?;
+    checker.check_value("", document, &FILE)?;
     Ok(checker.ignored)
 }
 
@@ -73,7 +73,7 @@ struct Checker {
 
 impl Checker {
     /// Checks the value at `path` against `shape`, and normalizes it in place.
-    fn value(&mut self, path: &str, value: &mut Value, shape: &Shape) -> Result<(), StackError> {
+    fn check_value(&mut self, path: &str, value: &mut Value, shape: &Shape) -> Result<(), StackError> {
         let Some(form) = shape.form_of(value) else {
             return Err(StackError::at(
                 path,
@@ -83,40 +83,49 @@ impl Checker {
         match (form, &mut *value) {
             (Shape::List(shape), Value::Array(elements)) => {
                 for (index, element) in elements.iter_mut().enumerate() {
-                    self.value(&format!("{path}[{index}]"), element, shape)?;
+                    self.check_value(&format!("{path}[{index}]"), element, shape)?;
                 }
             }
-            (Shape::Named(shape), Value::Object(entries)) => self.named_entries(path, entries, shape)?,
+            (Shape::Named(shape), Value::Object(entries)) => self.check_named_entries(path, entries, shape)?,
             (Shape::Variables, Value::Object(entries)) => {
                 for (name, entry) in entries.iter_mut().filter(|(_, entry)| !entry.is_null()) {
-                    self.value(&child(path, name), entry, &Shape::Text)?;
+                    self.check_value(&child(path, name), entry, &Shape::Text)?;
                 }
                 *value = map_to_list(value.take());
             }
-            (Shape::Fields(fields), Value::Object(entries)) => self.fields(path, entries, fields)?,
-            (_, single) => {
-                let mut text = scalar(single).unwrap_or_default();
-                if self.dialect == Dialect::Project && path.ends_with(".restart_policy.condition") {
-                    // Compose also takes the values of `restart` here.
-                    match text.as_str() {
-                        "always" | "unless-stopped" => "any".clone_into(&mut text),
-                        "no" => "none".clone_into(&mut text),
-                        _ => {}
-                    }
-                }
-                let invalid = |reason: String| StackError::at(path, format!("invalid value {text:?}: {reason}"));
-                *single = normalize_text(&text, form).map_err(invalid)?;
-            }
+            (Shape::Fields(fields), Value::Object(entries)) => self.check_fields(path, entries, fields)?,
+            (_, single) => self.check_scalar(path, single, form)?,
         }
         Ok(())
     }
 
+    /// Checks a string, a number or a boolean, and replaces it with its normalized text.
+    fn check_scalar(&self, path: &str, value: &mut Value, shape: &Shape) -> Result<(), StackError> {
+        let mut text = scalar(value).unwrap_or_default();
+        if self.dialect == Dialect::Project && path.ends_with(".restart_policy.condition") {
+            // Compose also takes the values of `restart` here.
+            match text.as_str() {
+                "always" | "unless-stopped" => "any".clone_into(&mut text),
+                "no" => "none".clone_into(&mut text),
+                _ => {}
+            }
+        }
+        let invalid = |reason: String| StackError::at(path, format!("invalid value {text:?}: {reason}"));
+        *value = normalize_text(&text, shape).map_err(invalid)?;
+        Ok(())
+    }
+
     /// Checks a mapping whose keys the user chooses, and whose values all have this `shape`.
-    fn named_entries(&mut self, path: &str, entries: &mut Map<String, Value>, shape: &Shape) -> Result<(), StackError> {
+    fn check_named_entries(
+        &mut self,
+        path: &str,
+        entries: &mut Map<String, Value>,
+        shape: &Shape,
+    ) -> Result<(), StackError> {
         if matches!(path, "networks" | "volumes") {
             // Here, a name that starts with `x-` can be a real declaration, or an extension that only holds a YAML
             // anchor. An entry that is not a valid declaration is taken for an extension, and removed.
-            let is_valid = |entry: &Value| Self::default().value("", &mut entry.clone(), shape).is_ok();
+            let is_valid = |entry: &Value| Self::default().check_value("", &mut entry.clone(), shape).is_ok();
             entries.retain(|name, entry| !name.starts_with("x-") || entry.is_null() || is_valid(entry));
         }
         // Unlike a label or a driver option, an entry of these mappings means nothing without a value.
@@ -136,13 +145,18 @@ impl Checker {
                     Map::new().into()
                 };
             }
-            self.value(&child(path, name), entry, shape)?;
+            self.check_value(&child(path, name), entry, shape)?;
         }
         Ok(())
     }
 
     /// Checks a mapping with fixed keys. It empties the mapping, and puts back only the keys that have an effect.
-    fn fields(&mut self, path: &str, entries: &mut Map<String, Value>, fields: &[Field]) -> Result<(), StackError> {
+    fn check_fields(
+        &mut self,
+        path: &str,
+        entries: &mut Map<String, Value>,
+        fields: &[Field],
+    ) -> Result<(), StackError> {
         let is_project = self.dialect == Dialect::Project;
         let project_fields = if is_project && is_service(fields) {
             PROJECT_KEYS
@@ -153,7 +167,7 @@ impl Checker {
             let mut known_fields = fields.iter().chain(project_fields);
             let Some((_, shape)) = known_fields.find(|(name, _)| *name == key) else {
                 if !key.starts_with("x-") {
-                    self.other_key(path, key, fields)?;
+                    self.check_other_key(path, key, fields)?;
                 }
                 continue;
             };
@@ -166,7 +180,7 @@ impl Checker {
             if value.is_null() || value.as_array().is_some_and(Vec::is_empty) {
                 continue;
             }
-            self.value(&child(path, &key), &mut value, shape)?;
+            self.check_value(&child(path, &key), &mut value, shape)?;
             entries.insert(key, value);
         }
         let is_missing = |(name, shape): &&Field| matches!(shape, Shape::Required(_)) && !entries.contains_key(*name);
@@ -177,7 +191,7 @@ impl Checker {
     }
 
     /// Fails for a key that is not among `fields`, unless it is a service key that a swarm is known to ignore.
-    fn other_key(&mut self, path: &str, key: String, fields: &[Field]) -> Result<(), StackError> {
+    fn check_other_key(&mut self, path: &str, key: String, fields: &[Field]) -> Result<(), StackError> {
         let location = path.to_owned();
         let is_service = is_service(fields);
         if is_service && IGNORED_KEYS.contains(&key.as_str()) {
@@ -221,7 +235,8 @@ fn normalize_text(text: &str, shape: &Shape) -> Result<Value, String> {
 }
 
 impl Shape {
-    /// Returns the alternative that is written like `value`: as a single value, a list or a mapping.
+    /// Unwraps `Either`, `Required` and `InProject` to the shape whose kind `value` has: a single value, a list or a
+    /// mapping. Returns `None` if the schema does not allow that kind.
     fn form_of(&self, value: &Value) -> Option<&Self> {
         let fits = match self {
             Self::Either(first, second) => return first.form_of(value).or_else(|| second.form_of(value)),

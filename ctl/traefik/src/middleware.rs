@@ -1,4 +1,5 @@
-//! Converts Traefik's middlewares to the options of a Shoal route. A setting that is not known here is an error.
+//! Converts Traefik's middlewares to the options of a Shoal route. Each converter passes the settings that it knows to
+//! [`check_known`], separated by spaces. Any other setting is an error.
 //!
 //! Middlewares are applied in order. `route.term.path` is the path prefix that the route matches, and `route.prefix` is
 //! what the middlewares so far have rewritten it to.
@@ -97,8 +98,8 @@ fn strip_prefix(route: &mut Route, settings: &Settings) -> Result<(), Obstacle> 
         if prefix == route.term.path {
             return route.set(label::ROUTE_STRIP_PREFIX, "true");
         }
-        // The `router` module later turns `route.prefix` into a replace-prefix option. That leaves the header that
-        // Traefik would add.
+        // The `router` module later turns `route.prefix` into a replace-prefix option. So only the header that
+        // Traefik would add is set here.
         let header = format!("{ROUTE_OPTION_PREFIX}request-header.x-forwarded-prefix");
         return route.set(&header, &prefix);
     }

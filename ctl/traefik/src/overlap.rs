@@ -53,14 +53,18 @@ fn first_obstacle(routers: &[Router]) -> Option<(usize, Obstacle)> {
 
 /// Fails if the router must be left out: one of its routes would take a rival's requests, or it only redirects to an
 /// HTTPS route that does not exist.
-fn check(router: &Router, converted: &Converted, all: &[Router]) -> Result<(), Obstacle> {
+fn check(router: &Router, converted: &Converted, routers: &[Router]) -> Result<(), Obstacle> {
     let only_redirects = converted.routes.is_empty();
-    if only_redirects && !has_https_route(router, all) {
+    if only_redirects && !has_https_route(router, routers) {
         return Err("it only redirects to HTTPS, and no HTTPS router of its host is converted".into());
     }
-    for route in converted.routes.iter().filter(|route| !is_replaced(route, all)) {
-        for rival in all.iter().filter(|other| is_rival(other, router)) {
-            if rival.terms.iter().any(|term| takes_requests(&route.term, term, all)) {
+    for route in converted.routes.iter().filter(|route| !is_replaced(route, routers)) {
+        for rival in routers.iter().filter(|other| is_rival(other, router)) {
+            if rival
+                .terms
+                .iter()
+                .any(|term| takes_requests(&route.term, term, routers))
+            {
                 let state = if rival.outcome.is_ok() {
                     "has no lower priority"
                 } else {
@@ -77,9 +81,9 @@ fn check(router: &Router, converted: &Converted, all: &[Router]) -> Result<(), O
 }
 
 /// Returns whether any converted HTTPS route serves a host of this router.
-fn has_https_route(router: &Router, all: &[Router]) -> bool {
+fn has_https_route(router: &Router, routers: &[Router]) -> bool {
     let shares_host = |route: &Route| router.terms.iter().any(|term| term.shares_host(&route.term));
-    routes(all).any(|(_, route)| route.is_tls && shares_host(route))
+    routes(routers).any(|(_, route)| route.is_tls && shares_host(route))
 }
 
 /// Returns whether Traefik may prefer `other` for a request that both routers match.
@@ -94,7 +98,8 @@ fn is_rival(other: &Router, router: &Router) -> bool {
 
 /// Returns whether Shoal would send a request that matches `rival` to the route for `own`. Each term is a host and a
 /// path prefix.
-fn takes_requests(own: &Term, rival: &Term, all: &[Router]) -> bool {
+fn takes_requests(own: &Term, rival: &Term, routers: &[Router]) -> bool {
+    // Traefik matches the rival's prefix as plain text, but Shoal matches a route's path by whole segments.
     let paths_overlap = own.path.starts_with(&rival.path) || is_below(&rival.path, &own.path);
     if !own.shares_host(rival) || !paths_overlap {
         return false;
@@ -105,8 +110,9 @@ fn takes_requests(own: &Term, rival: &Term, all: &[Router]) -> bool {
     } else {
         own.covers(&rival.host)
     };
-    let has_route = routes(all).any(|(_, route)| route.term.has_same_address(rival));
-    !(is_more_specific && has_route)
+    let has_route = routes(routers).any(|(_, route)| route.term.has_same_address(rival));
+    let rival_keeps_requests = is_more_specific && has_route;
+    !rival_keeps_requests
 }
 
 /// Warns of each guard that covers fewer paths than it did in Traefik. Traefik's `PathPrefix(/admin)` also matches
@@ -133,7 +139,7 @@ fn lacks_guard_of(parent: &Route, route: &Route) -> bool {
     })
 }
 
-/// Warns of each sign-in service whose port has no converted route.
+/// Warns of each sign-in service, the target of a `forwardauth` middleware, whose port has no converted route.
 fn sign_in_warnings(routers: &[Router]) -> Vec<String> {
     let mut warnings = Vec::new();
     for (_, route) in routes(routers) {

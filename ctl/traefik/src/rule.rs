@@ -1,4 +1,5 @@
-//! Parses a router's rule into its alternatives, called *terms*, each of which is a host and a path prefix.
+//! Parses a Traefik router's rule into its alternatives, called *terms*, each of which is a host and a path prefix. For
+//! example, ``(Host(`a`) || Host(`b`)) && PathPrefix(`/api`)`` has the terms `a/api` and `b/api`.
 //!
 //! Shoal lacks some of Traefik's matchers, such as `Method`. Each of those becomes a broader term, which is marked with
 //! a `problem`. The terms therefore cover every request that the router can get, even if it cannot be converted.
@@ -6,6 +7,8 @@
 use shoal_compose::STACK_DEPTH_MAX;
 
 use crate::limits::ITEMS_MAX;
+
+const ANY_HOST: &str = "*";
 
 /// One alternative of a rule: the requests with this host and this path prefix.
 #[derive(Clone, Debug)]
@@ -23,7 +26,7 @@ impl Term {
     /// Returns the term that matches every request.
     fn any(problem: Option<String>) -> Self {
         Self {
-            host: "*".to_owned(),
+            host: ANY_HOST.to_owned(),
             path: String::new(),
             problem,
         }
@@ -64,13 +67,13 @@ impl Term {
     fn and(&self, other: &Self) -> Self {
         let mut term = self.clone();
         term.problem = term.problem.or_else(|| other.problem.clone());
-        let has_two_hosts = term.host != "*" && other.host != "*";
+        let has_two_hosts = term.host != ANY_HOST && other.host != ANY_HOST;
         let has_two_paths = !term.path.is_empty() && !other.path.is_empty();
         if has_two_hosts || has_two_paths {
             term.problem
                 .get_or_insert_with(|| "its rule requires two hosts or two paths at once".to_owned());
         }
-        if term.host == "*" {
+        if term.host == ANY_HOST {
             term.host.clone_from(&other.host);
         }
         if term.path.is_empty() {
@@ -125,7 +128,7 @@ fn literal_domain(regex: &str) -> String {
 /// Returns the rule's alternatives. An invalid rule gives one that matches every request, and has a problem.
 pub(crate) fn parse(rule: &str) -> Vec<Term> {
     let mut rest = rule;
-    match alternatives(&mut rest, 0) {
+    match parse_alternatives(&mut rest, 0) {
         Some(terms) if rest.trim().is_empty() => terms,
         _ => {
             let problem = format!("its rule is invalid, or has more than {ITEMS_MAX} alternatives");
@@ -135,27 +138,29 @@ pub(crate) fn parse(rule: &str) -> Vec<Term> {
 }
 
 /// Advances `rest` past `token` if that comes next, and returns whether it did.
-fn skip(rest: &mut &str, token: &str) -> bool {
-    let after = rest.trim_start().strip_prefix(token);
-    *rest = after.unwrap_or(rest);
-    after.is_some()
+fn consume(rest: &mut &str, token: &str) -> bool {
+    let Some(after) = rest.trim_start().strip_prefix(token) else {
+        return false;
+    };
+    *rest = after;
+    true
 }
 
 /// Parses operands joined by `&&` and `||`, and multiplies out each `&&`. Returns `None` for a syntax error, or beyond
 /// the limits.
-fn alternatives(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
+fn parse_alternatives(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     let mut all = Vec::new();
     loop {
-        let mut terms = operand(rest, depth)?;
-        while skip(rest, "&&") && terms.len() <= ITEMS_MAX {
-            let right = operand(rest, depth)?;
+        let mut terms = parse_operand(rest, depth)?;
+        while consume(rest, "&&") && terms.len() <= ITEMS_MAX {
+            let right = parse_operand(rest, depth)?;
             terms = all_combinations(&terms, &right);
         }
         all.append(&mut terms);
         if all.len() > ITEMS_MAX {
             return None;
         }
-        if !skip(rest, "||") {
+        if !consume(rest, "||") {
             return Some(all);
         }
     }
@@ -173,33 +178,33 @@ fn all_combinations(left: &[Term], right: &[Term]) -> Vec<Term> {
 }
 
 /// Parses a negation, an expression in parentheses, or a matcher with its arguments.
-fn operand(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
+fn parse_operand(rest: &mut &str, depth: usize) -> Option<Vec<Term>> {
     if depth == STACK_DEPTH_MAX {
         return None;
     }
-    if skip(rest, "!") {
-        operand(rest, depth + 1)?;
+    if consume(rest, "!") {
+        parse_operand(rest, depth + 1)?;
         let problem = "Shoal has no equivalent of ! in a rule".to_owned();
         return Some(vec![Term::any(Some(problem))]);
     }
-    let terms = if skip(rest, "(") {
-        alternatives(rest, depth + 1)?
+    let terms = if consume(rest, "(") {
+        parse_alternatives(rest, depth + 1)?
     } else {
-        matcher(rest)?
+        parse_matcher(rest)?
     };
     // Both forms end with a parenthesis, which neither call has consumed.
-    let is_closed = skip(rest, ")");
+    let is_closed = consume(rest, ")");
     if is_closed { Some(terms) } else { None }
 }
 
 /// Parses a matcher up to its closing parenthesis. Each of its arguments is an alternative.
-fn matcher(rest: &mut &str) -> Option<Vec<Term>> {
+fn parse_matcher(rest: &mut &str) -> Option<Vec<Term>> {
     let (name, arguments) = rest.trim_start().split_once('(')?;
     *rest = arguments;
     let mut terms = Vec::new();
     loop {
-        terms.push(Term::of(name.trim_end(), quoted(rest)?));
-        let has_more = skip(rest, ",");
+        terms.push(Term::of(name.trim_end(), parse_quoted(rest)?));
+        let has_more = consume(rest, ",");
         if !has_more || terms.len() >= ITEMS_MAX {
             return Some(terms);
         }
@@ -207,9 +212,9 @@ fn matcher(rest: &mut &str) -> Option<Vec<Term>> {
 }
 
 /// Parses a string in backticks or double quotes.
-fn quoted<'a>(rest: &mut &'a str) -> Option<&'a str> {
+fn parse_quoted<'a>(rest: &mut &'a str) -> Option<&'a str> {
     for quote in ["`", "\""] {
-        if skip(rest, quote) {
+        if consume(rest, quote) {
             let (value, after) = rest.split_once(quote)?;
             *rest = after;
             return Some(value);
