@@ -42,6 +42,7 @@ pub async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<
         if status.remaining.is_empty() && !is_handing_over(client, &node.id).await {
             return Ok(());
         }
+        // Without remaining tasks, only a floating address is left, which is always waited for.
         let is_stuck = !status.remaining.is_empty() && status.is_stuck();
         if is_stuck {
             // Wait a while before failing, because a suitable node may be about to return.
@@ -60,8 +61,8 @@ pub async fn wait_for_drain(client: &Client, node: &Node, name: &str) -> Result<
     }
 }
 
-/// Returns whether the node is still handing a floating address over to another. A swarm with older managers refuses
-/// the request, and has no floating addresses.
+/// Returns whether the node is still handing over a floating address, a virtual IP address that one node holds at a
+/// time. An error counts as no, because older managers refuse the request and have no such addresses.
 async fn is_handing_over(client: &Client, id: &str) -> bool {
     let call = client.get("/shoal/swarm/addresses", "read the floating addresses");
     let status: FloatingStatus = call.fetch().await.unwrap_or_default();
@@ -181,7 +182,7 @@ impl DrainStatus {
                 .iter()
                 .filter(|other| is_same_slot(other, task) && other.created_at > task.created_at)
         };
-        // A task that is waiting for its restart delay has the desired state Ready.
+        // A task that is waiting for its restart delay has the desired state `Ready`, and so is not in progress.
         let is_in_progress = |task: &Task| task.desired_state == TaskState::Running && !has_exited(task);
         if replacements().any(is_in_progress) {
             return false;

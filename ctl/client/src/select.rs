@@ -58,6 +58,7 @@ struct SelectedDaemon {
     address: String,
     origin: AddressOrigin,
     tls: Option<TlsSettings>,
+    /// The other managers to try over TLS.
     managers: Option<Arc<Managers>>,
     swarm: Option<Arc<SwarmContext>>,
 }
@@ -231,23 +232,28 @@ impl Selection {
                 selected_by: "--context",
             }));
         }
-        match (self.given_address(), variable("DOCKER_CONTEXT")) {
-            (Some((AddressOrigin::DockerHost, _)), Some(name)) if name != DEFAULT_CONTEXT => {
+        let context_variable = variable("DOCKER_CONTEXT");
+        if let Some((origin, _address)) = self.given_address() {
+            if matches!(origin, AddressOrigin::DockerHost)
+                && let Some(name) = context_variable
+                && name != DEFAULT_CONTEXT
+            {
                 note(&format!(
                     "WARNING: DOCKER_HOST overrides DOCKER_CONTEXT; not using context {name:?}"
                 ));
-                Ok(None)
             }
-            (Some(_), _) => Ok(None),
-            (None, Some(name)) => Ok(Some(SelectedContext {
+            return Ok(None);
+        }
+        if let Some(name) = context_variable {
+            return Ok(Some(SelectedContext {
                 name,
                 selected_by: "DOCKER_CONTEXT",
-            })),
-            (None, None) => Ok(config.current_context()?.map(|name| SelectedContext {
-                name,
-                selected_by: "`docker context use`",
-            })),
+            }));
         }
+        Ok(config.current_context()?.map(|name| SelectedContext {
+            name,
+            selected_by: "`docker context use`",
+        }))
     }
 
     /// Returns the address from `--host`, `SHOAL_HOST` or `DOCKER_HOST`, in that order.

@@ -261,6 +261,11 @@ fn request<'a>(args: &BuildArgs, secrets: &Secrets, client: &'a Client) -> Resul
     for entry in &args.add_host {
         call = call.query("extrahosts", format!("{}:{}", entry.name, entry.address));
     }
+    with_secrets(call, secrets)
+}
+
+/// Adds the header with the build's secrets. Fails if they are too large for it.
+fn with_secrets<'a>(mut call: Call<'a>, secrets: &Secrets) -> Result<Call<'a>, Error> {
     let bytes: u64 = secrets.values().map(|value| value.len() as u64).sum();
     let secrets: BTreeMap<_, _> = secrets.iter().map(|(id, value)| (id, STANDARD.encode(value))).collect();
     if bytes > BUILD_SECRETS_BYTES_MAX {

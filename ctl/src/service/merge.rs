@@ -130,7 +130,7 @@ impl MergeFlags {
         self.apply_generic_resources(&mut spec.task_template)?;
         if !self.publish_add.is_empty() || !self.publish_rm.is_empty() {
             let ports = &mut spec.endpoint_spec.get_or_insert_default().ports;
-            *ports = self.ports(std::mem::take(ports));
+            *ports = self.merged_ports(std::mem::take(ports));
         }
         let container = container(&mut spec.task_template);
         self.apply_container(container)?;
@@ -156,13 +156,13 @@ impl MergeFlags {
         self.apply_env(&mut container.env);
         merge_sorted(&mut container.groups, &self.group_add, &self.group_rm);
         if !self.mount_add.is_empty() || !self.mount_rm.is_empty() {
-            container.mounts = self.mounts(std::mem::take(&mut container.mounts))?;
+            container.mounts = self.merged_mounts(std::mem::take(&mut container.mounts))?;
         }
         if !self.ulimit_add.is_empty() || !self.ulimit_rm.is_empty() {
-            container.ulimits = self.ulimits(std::mem::take(&mut container.ulimits));
+            container.ulimits = self.merged_ulimits(std::mem::take(&mut container.ulimits));
         }
         if !self.host_add.is_empty() || !self.host_rm.is_empty() {
-            container.hosts = self.hosts(&container.hosts);
+            container.hosts = self.merged_hosts(&container.hosts);
         }
         let dns_flags = [
             &self.dns_add,
@@ -258,7 +258,7 @@ impl MergeFlags {
     }
 
     /// Updates the mounts. An added mount replaces the existing one with the same target.
-    fn mounts(&self, current: Vec<Mount>) -> Result<Vec<Mount>, FlagError> {
+    fn merged_mounts(&self, current: Vec<Mount>) -> Result<Vec<Mount>, FlagError> {
         let mut by_target = BTreeMap::new();
         for MountFlag(mount) in &self.mount_add {
             if by_target.insert(mount.target.clone(), mount.clone()).is_some() {
@@ -274,7 +274,7 @@ impl MergeFlags {
         Ok(mounts)
     }
 
-    fn ulimits(&self, current: Vec<Ulimit>) -> Vec<Ulimit> {
+    fn merged_ulimits(&self, current: Vec<Ulimit>) -> Vec<Ulimit> {
         let mut by_name: BTreeMap<String, Ulimit> =
             current.into_iter().map(|limit| (limit.name.clone(), limit)).collect();
         by_name.retain(|name, _| !self.ulimit_rm.contains(name));
@@ -293,7 +293,7 @@ impl MergeFlags {
 
     /// Updates the lines for `/etc/hosts`, each an address followed by names. Removes names from the existing lines,
     /// appends the new lines, and drops duplicates.
-    fn hosts(&self, current: &[String]) -> Vec<String> {
+    fn merged_hosts(&self, current: &[String]) -> Vec<String> {
         let mut lines: Vec<String> = Vec::new();
         for line in current {
             let mut words = line.split_whitespace();
@@ -314,7 +314,7 @@ impl MergeFlags {
     }
 
     /// Updates the ports. Removal matches on protocol, target port and mode, regardless of the published port.
-    fn ports(&self, mut current: Vec<PortConfig>) -> Vec<PortConfig> {
+    fn merged_ports(&self, mut current: Vec<PortConfig>) -> Vec<PortConfig> {
         // A range can have tens of thousands of ports, so look them up in sets.
         let removed: BTreeSet<_> = all_ports(&self.publish_rm).iter().map(removal_key).collect();
         current.retain(|port| !removed.contains(&removal_key(port)));

@@ -56,7 +56,7 @@ fn write_service(out: &mut String, service: &Service) -> fmt::Result {
     write_container(out, service)?;
     write_files(out, service)?;
     write_health(out, service)?;
-    write_limits(out, service)?;
+    write_kernel_settings(out, service)?;
     if let Some(driver) = &spec.task_template.log_driver {
         writeln!(out, "Log Driver:\n Name:\t\t{}", driver.name)?;
         write_pairs(out, " LogOpts:", &driver.options)?;
@@ -244,7 +244,7 @@ fn write_health(out: &mut String, service: &Service) -> fmt::Result {
 }
 
 /// Writes the capabilities, sysctls and ulimits.
-fn write_limits(out: &mut String, service: &Service) -> fmt::Result {
+fn write_kernel_settings(out: &mut String, service: &Service) -> fmt::Result {
     let container = service.spec.task_template.container_spec.clone().unwrap_or_default();
     let add = container.capability_add;
     let drop = container.capability_drop;

@@ -129,7 +129,8 @@ impl Progress {
     /// Processes one poll. `now` is measured from any fixed point in time.
     pub(crate) fn observe(&mut self, now: Duration, poll: &ServicePoll) -> (Vec<Line>, Verdict) {
         let counts = count_tasks(poll);
-        // While there is a canary, the managers' message replaces the task lines, unless the service wants no tasks.
+        // A canary runs the new spec beside the old one, on a share of the traffic. Meanwhile the managers' message
+        // replaces the task lines, unless the service wants no tasks.
         if let Some(canary) = &poll.service.canary
             && counts.desired != Some(0)
         {
@@ -165,7 +166,8 @@ impl Progress {
                 lines.push(Line::new("verify", text));
             }
         }
-        (lines, self.check_failures(poll, &counts))
+        self.record_failures(poll, &counts);
+        (lines, self.failure_verdict(poll, &counts))
     }
 
     /// Returns the verdict if the managers have paused the update, or rolled it back against the goal.
@@ -214,8 +216,8 @@ impl Progress {
         }
     }
 
-    /// Returns `Failed` if tasks have failed repeatedly at one position, and otherwise `Wait`.
-    fn check_failures(&mut self, poll: &ServicePoll, counts: &TaskCounts<'_>) -> Verdict {
+    /// Adds the newly failed tasks to `self.failures`, and clears the positions that have recovered.
+    fn record_failures(&mut self, poll: &ServicePoll, counts: &TaskCounts<'_>) {
         let already_ended = self.already_ended.get_or_insert_with(|| ids_of_ended_tasks(poll));
         for task in poll.tasks.iter().filter(|task| !already_ended.contains(&task.id)) {
             if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
@@ -230,6 +232,10 @@ impl Progress {
                 self.failures.remove(position);
             }
         }
+    }
+
+    /// Returns `Failed` if tasks have failed repeatedly at one position, and otherwise `Wait`.
+    fn failure_verdict(&self, poll: &ServicePoll, counts: &TaskCounts<'_>) -> Verdict {
         let exceeds_limit = |ids: &BTreeSet<String>| ids.len() >= FAILURES_MAX;
         let Some((position, ids)) = self.failures.iter().find(|(_, ids)| exceeds_limit(ids)) else {
             return Verdict::Wait;
@@ -408,13 +414,7 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
     if counts.positions.values().filter(|task| is_live(task)).count() >= desired {
         return None;
     }
-    let mut newest: BTreeMap<TaskPosition, &Task> = BTreeMap::new();
-    for task in poll.tasks.iter().filter(|task| is_relevant(poll, task, job)) {
-        let known = newest.entry(task_position(service, task)).or_insert(task);
-        if task.created_at > known.created_at {
-            *known = task;
-        }
-    }
+    let mut newest = newest_tasks(poll);
     // Keep the positions whose newest task has exited on its own. For a job, completing is the goal, and does not
     // count.
     newest.retain(|_, task| match task.status.state {
@@ -428,6 +428,19 @@ pub(crate) fn ended_tasks(poll: &ServicePoll) -> Option<EndedTasks<'_>> {
         .into_values()
         .max_by_key(|task| task.status.state)
         .map(|task| EndedTasks { task, all_ended })
+}
+
+/// Returns the most recently created task at each position.
+fn newest_tasks(poll: &ServicePoll) -> BTreeMap<TaskPosition, &Task> {
+    let job = is_job(&poll.service);
+    let mut by_position: BTreeMap<TaskPosition, &Task> = BTreeMap::new();
+    for task in poll.tasks.iter().filter(|task| is_relevant(poll, task, job)) {
+        let newest = by_position.entry(task_position(&poll.service, task)).or_insert(task);
+        if task.created_at > newest.created_at {
+            *newest = task;
+        }
+    }
+    by_position
 }
 
 /// Returns how long the service must stay converged.

@@ -97,10 +97,10 @@ impl Selection {
 
     /// Orders tasks from the best to the worst. Of two in the same slot, the newer is better.
     fn preference(&self, left: &Task, right: &Task) -> Ordering {
-        // `false` sorts before `true`, so a task without a drawback comes first.
-        let drawbacks = |task: &Task| (!self.is_node_ready(task), !is_wanted(task));
-        drawbacks(left)
-            .cmp(&drawbacks(right))
+        let ready_node_first = self.is_node_ready(right).cmp(&self.is_node_ready(left));
+        let wanted_first = is_wanted(right).cmp(&is_wanted(left));
+        ready_node_first
+            .then(wanted_first)
             .then_with(|| natural(&self.slot(left), &self.slot(right)))
             .then_with(|| right.created_at.cmp(&left.created_at))
             .then_with(|| left.id.cmp(&right.id))
