@@ -5,7 +5,8 @@
 //!
 //! A *tree* is a volume or a host directory that is copied, and the *home* is the node with a slot's current data. A
 //! *switch* is a restore or a failover. An *activity* is what a job is for, such as a backup or a verification.
-//! Services that share data form a *group*, which is copied as a whole.
+//! Services that share data form a *group*, which is copied as a whole. A *follow-up* job has no activity: it carries
+//! out a decision that is already committed, such as publishing or deleting a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +38,7 @@ pub(crate) struct Controller {
     due: BTreeSet<BackupRecordId>,
     poll_at: Timestamp,
     /// Every slot that needs a record has one.
-    is_complete: bool,
+    has_all_records: bool,
 }
 
 impl Controller {
@@ -57,7 +58,7 @@ impl Controller {
             _ => false,
         };
         if was_member || labels.is_some_and(is_requested) {
-            self.is_complete = false;
+            self.has_all_records = false;
         }
     }
 
@@ -85,27 +86,28 @@ impl Controller {
         }
     }
 
-    /// Examines the records that are due, until the log entry is full.
+    /// Makes all records due, and forgets the reports on jobs that no longer exist.
+    fn poll(&mut self, tables: &Tables) {
+        self.due.extend(tables.backup_records().map(|record| record.id));
+        let jobs = tables.backup_records().flat_map(|record| &record.jobs);
+        let job_ids: BTreeSet<DataJobId> = jobs.map(|job| job.id).collect();
+        self.reports.retain(|id, _| job_ids.contains(id));
+    }
+
+    /// Examines the records that are due, until the Raft log entry is full. `wall` is the wall-clock time, which backup
+    /// schedules follow.
     pub(crate) fn advance(&mut self, pending: &mut PendingState, random: &mut Random, wall: Timestamp) {
         // Managers of earlier format versions cannot read backup records.
         if in_use(pending.tables()) < FormatVersion::V9 {
             return;
         }
-        if !self.is_complete {
-            self.is_complete = create_records(pending, random);
+        if !self.has_all_records {
+            self.has_all_records = create_records(pending, random);
             self.poll_at = pending.now();
         }
         if pending.now() >= self.poll_at {
             self.poll_at = pending.now() + BACKUP_POLL;
-            self.due
-                .extend(pending.tables().backup_records().map(|record| record.id));
-            let jobs: BTreeSet<DataJobId> = pending
-                .tables()
-                .backup_records()
-                .flat_map(|record| &record.jobs)
-                .map(|job| job.id)
-                .collect();
-            self.reports.retain(|id, _| jobs.contains(id));
+            self.poll(pending.tables());
         }
         for id in std::mem::take(&mut self.due) {
             if pending.weight() >= BATCH_WEIGHT {
@@ -202,6 +204,7 @@ fn is_obsolete(draft: &Draft<'_>) -> bool {
     let Draft { record, slot, .. } = draft;
     // The swarm's own state (slot 0) and a service's first slot always exist. Other slots need data or a task.
     let exists = record.slot <= 1 || record.home.is_some() || slot.has_live_task();
+    // `is_needed_by_group` returns `None` for a slot without a group.
     let is_wanted = slot
         .is_needed_by_group(record)
         .unwrap_or(exists && slot.labels.is_some_and(is_requested));
@@ -227,12 +230,11 @@ fn end_jobs(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timestamp) {
 
 /// Returns the job's result, or `None` while the job goes on. A job fails if one of its nodes becomes unusable.
 ///
-/// A job that follows a decision cannot fail: it is retried until it succeeds, and counts as done if its node is
-/// removed.
+/// A follow-up job cannot fail: it is retried until it succeeds, and counts as done if its node is removed.
 fn job_result(tables: &Tables, reports: &DataJobReports, job: &DataJob) -> Option<Result<DataJobSuccess, String>> {
     let reported = reports.get(&job.id).and_then(|report| report.result.clone());
     let has_succeeded = matches!(reported, Some(Ok(_)));
-    if !has_succeeded && follows_decision(job) {
+    if !has_succeeded && is_follow_up(job) {
         let is_node_removed = tables.node(job.node).is_none();
         return is_node_removed.then(|| Ok(DataJobSuccess::default()));
     }
@@ -243,8 +245,7 @@ fn job_result(tables: &Tables, reports: &DataJobReports, job: &DataJob) -> Optio
     }
 }
 
-/// Returns whether the job carries out what is committed already, such as publishing or deleting a copy.
-fn follows_decision(job: &DataJob) -> bool {
+fn is_follow_up(job: &DataJob) -> bool {
     job.work.activity().is_none()
 }
 
@@ -268,6 +269,7 @@ fn on_result(draft: &mut Draft<'_>, job: DataJob, result: Result<DataJobSuccess,
             DataWork::Publish { .. } | DataWork::SetAside { .. } | DataWork::Discard { .. } | DataWork::Release { .. },
         ) => {}
     }
+    // A failover may be waiting for this snapshot. Without a switch, this does nothing.
     if activity == Activity::Standby {
         switch::on_last_sync(draft, error);
     }
@@ -293,7 +295,7 @@ fn issue_jobs(draft: &mut Draft<'_>) {
 ///
 /// - A job waits while an earlier one has yet to rename trees on its node.
 /// - A job that locks or reads the repository waits for the jobs that conflict with it.
-/// - A node gets the jobs that follow a decision one at a time.
+/// - A node gets its follow-up jobs one at a time.
 fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
     let on_same_node = || earlier.iter().filter(|other| other.node == job.node);
     if awaits_other_record(draft, job) || on_same_node().any(|other| other.work.renames_trees()) {
@@ -303,13 +305,13 @@ fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
     } else if matches!(job.work, DataWork::Restore { .. }) {
         is_repository_busy(draft, &job.work)
     } else {
-        follows_decision(job) && on_same_node().any(follows_decision)
+        is_follow_up(job) && on_same_node().any(is_follow_up)
     }
 }
 
 /// Returns whether the switch of another record, such as one of the same group, has yet to rename the job's trees.
 fn awaits_other_record(draft: &Draft<'_>, job: &DataJob) -> bool {
-    if follows_decision(job) {
+    if is_follow_up(job) {
         return false;
     }
     let has_same_tree = |other: &DataJob| other.trees.iter().any(|tree| has_tree(&job.trees, tree.name()));

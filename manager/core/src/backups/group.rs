@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    BackupRecord, Confinement, Mount, MountKind, ServiceSpec, Switch, SwitchCause, SwitchStage, Tree,
+    BackupRecord, Confinement, Mount, MountKind, NodeId, ServiceSpec, Switch, SwitchCause, SwitchStage, Tree,
 };
 use shoal_syntax::label::{self, COMPOSE_CONTAINER, SNAPSHOT_BINDS, SNAPSHOT_SKIP};
 
@@ -78,6 +78,7 @@ impl<'a> BackedUpSlot<'a> {
 
     /// Describes data of the group that its snapshots leave out, although the user has not chosen that.
     pub(super) fn left_out_of_group(&self) -> Option<String> {
+        // `foreign` lists the members that the user who deployed this service has no right to copy.
         if let Some(name) = self.foreign.first() {
             return Some(format!(
                 "snapshots leave out service {name}, which a deployer's labels cannot act on: ask an administrator to set them"
@@ -160,6 +161,12 @@ impl<'a> BackedUpSlot<'a> {
         if switch.stage == SwitchStage::LastSync {
             return Ok(());
         }
+        self.check_copy_is_complete(switch, home)
+    }
+
+    /// Checks that the copy to which the group switches has every tree that the group has on its home.
+    fn check_copy_is_complete(&self, switch: &Switch, home: NodeId) -> Result<(), String> {
+        let tables = self.tables;
         let trees = self.trees_on(home);
         let volumes = self.needed_volumes();
         let mut names = trees

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Activity, BackupAction, BackupRecord, ControlError, ControlErrorKind, ControlReply, DataJobReports, DataWork, Id,
-    NodeId, RecoveryPoint, Switch, SwitchCause, SwitchStage, Timestamp,
+    Activity, BackupAction, BackupRecord, ControlError, ControlErrorKind, ControlReply, DataJob, DataJobReports,
+    DataWork, Id, NodeId, RecoveryPoint, Switch, SwitchCause, SwitchStage, Timestamp,
 };
 use shoal_syntax::label::{BACKUP_TO, STANDBY};
 
@@ -145,39 +145,18 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
             switch.activity()
         ));
     }
-    let can_serve = |record: &BackupRecord| match request {
-        BackupAction::Failover { .. } => record.standby.is_some(),
-        BackupAction::Cancel => {
-            record.switch.is_some() || record.job(Activity::Backup).is_some() || record.job(Activity::Verify).is_some()
-        }
-        BackupAction::Backup | BackupAction::Verify | BackupAction::Restore { .. } => record.repository.is_some(),
-    };
     // In a group, another member's record may have the copy or the job that the request needs. Point the user to it.
-    if !can_serve(&draft.record) {
+    if !can_serve(&draft.record, request) {
         let other_records = draft.slot.other_records(&draft.record);
-        if let Some(other) = other_records.into_iter().find(|other| can_serve(other)) {
+        if let Some(other) = other_records.into_iter().find(|other| can_serve(other, request)) {
             return Err(format!("{} does that for its group: name that service", other.service));
         }
     }
     match request {
-        BackupAction::Backup => {
-            repository(draft.tables, &draft.record)?;
-            let node = draft.snapshot_node()?;
-            // Replace a backup that is only queued. One that is already running lacks the latest writes, so it stays,
-            // and the new backup follows it.
-            draft
-                .record
-                .jobs
-                .retain(|job| job.issued_at.is_some() || job.work.activity() != Some(Activity::Backup));
-            let work = DataWork::Backup {
-                may_begin_series: true,
-                is_scheduled: false,
-            };
-            draft.add_job(node, work, draft.slot.trees_on(node));
-        }
+        BackupAction::Backup => begin_backup(draft)?,
         BackupAction::Verify if draft.record.job(Activity::Verify).is_some() => {}
         BackupAction::Verify => {
-            repository(draft.tables, &draft.record)?;
+            check_repository(draft)?;
             schedule::begin_verification(draft)?;
         }
         BackupAction::Restore { at, node } => begin_restore(draft, *at, node.as_deref())?,
@@ -199,13 +178,44 @@ fn begin(draft: &mut Draft<'_>, request: &BackupAction) -> Result<(), String> {
     Ok(())
 }
 
+/// Returns whether the record has the standby copy, the work in progress or the repository that the request acts on.
+fn can_serve(record: &BackupRecord, request: &BackupAction) -> bool {
+    match request {
+        BackupAction::Failover { .. } => record.standby.is_some(),
+        BackupAction::Cancel => {
+            record.switch.is_some() || record.job(Activity::Backup).is_some() || record.job(Activity::Verify).is_some()
+        }
+        BackupAction::Backup | BackupAction::Verify | BackupAction::Restore { .. } => record.repository.is_some(),
+    }
+}
+
+fn check_repository(draft: &Draft<'_>) -> Result<(), String> {
+    repository(draft.tables, &draft.record)?;
+    Ok(())
+}
+
+/// Queues a backup, in place of one that is only queued. One that is already running lacks the latest writes, so the
+/// new backup follows it.
+fn begin_backup(draft: &mut Draft<'_>) -> Result<(), String> {
+    check_repository(draft)?;
+    let node = draft.snapshot_node()?;
+    let is_queued_backup = |job: &DataJob| job.issued_at.is_none() && job.work.activity() == Some(Activity::Backup);
+    draft.record.jobs.retain(|job| !is_queued_backup(job));
+    let work = DataWork::Backup {
+        may_begin_series: true,
+        is_scheduled: false,
+    };
+    draft.add_job(node, work, draft.slot.trees_on(node));
+    Ok(())
+}
+
 /// Begins a restore on the node that the user has named, or else on the home, or else on the best other node.
 fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str>) -> Result<(), String> {
     let is_swarm_state = draft.record.service.is_empty();
     if is_swarm_state {
         return Err("use restic dump and shoal swarm restore".to_owned());
     }
-    repository(draft.tables, &draft.record)?;
+    check_repository(draft)?;
     if draft.record.jobs.len() >= DATA_JOBS_MAX {
         return Err("too many old copies wait for nodes that are down: remove those nodes".to_owned());
     }

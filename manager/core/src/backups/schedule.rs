@@ -5,7 +5,7 @@
 //! is the node with the slot's current data.
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, SwitchStage, Timestamp, Tree};
+use shoal_proto::model::{Activity, DataJob, DataJobSuccess, DataWork, NodeId, SwitchStage, Timestamp, Tree};
 
 use super::credentials;
 use super::draft::Draft;
@@ -89,7 +89,16 @@ fn wall_time(draft: &Draft<'_>, at: Timestamp, wall: Timestamp) -> Timestamp {
     Timestamp(at.0 - wall_lag_nanos)
 }
 
-/// Queues the check of the repository until one has succeeded, and the backup that is due.
+/// Queues a check until one has succeeded, so that a missing restic or a wrong password shows before a backup is due.
+fn schedule_check(draft: &mut Draft<'_>, node: NodeId) {
+    let last_check = draft.record.outcomes.get(&Activity::Check);
+    let has_succeeded = last_check.is_some_and(|outcome| outcome.failures == 0);
+    if !has_succeeded && draft.may_begin(Activity::Check, DATA_JOB_BACKOFF) {
+        draft.add_job(node, DataWork::Check, Vec::new());
+    }
+}
+
+/// Queues the check of the repository and the backup, if they are due.
 fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
     let schedule = draft
         .slot
@@ -97,8 +106,9 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         .backup
         .as_ref()
         .and_then(|backup| backup.schedule.as_ref());
-    // The schedule starts when the slot first has both a schedule and data; the default timestamp means that it has not
-    // started. It starts again if the clock has been set back.
+    // The next backup is due at the first scheduled time after `scheduled_until`. That stays at the default timestamp
+    // until the slot has both a schedule and data. It then starts at the current time, as it does again if the clock
+    // has been set back.
     let until = &mut draft.record.scheduled_until;
     if schedule.is_none() || draft.record.home.is_none() {
         *until = Timestamp::default();
@@ -112,15 +122,7 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
         return;
     }
     let Ok(node) = draft.snapshot_node() else { return };
-    // Check the repository early, so that a missing restic or a wrong password shows before a backup is due.
-    let is_checked = draft
-        .record
-        .outcomes
-        .get(&Activity::Check)
-        .is_some_and(|outcome| outcome.failures == 0);
-    if !is_checked && draft.may_begin(Activity::Check, DATA_JOB_BACKOFF) {
-        draft.add_job(node, DataWork::Check, Vec::new());
-    }
+    schedule_check(draft, node);
     // The pause lets a client see that the previous backup has ended.
     let has_paused = draft
         .record
@@ -143,7 +145,7 @@ fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
     }
 }
 
-/// Returns whether a scheduled backup may be of other data than the backups before it.
+/// Returns whether a scheduled backup may go ahead even if its data has another identity than the earlier backups.
 ///
 /// Each volume and directory has an *identity*, which tells it from other data with the same name. A node refuses to
 /// continue a series of backups with another identity. A restore or a failover gives a directory a new identity and

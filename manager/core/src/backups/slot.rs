@@ -32,8 +32,8 @@ impl<'a> BackedUpSlot<'a> {
         self.check_complete(record)
     }
 
-    /// Returns the tasks that may be writing to the trees on a node, including those of other slots, and all of a
-    /// group.
+    /// Returns the tasks that may be writing to the trees on a node, including those of other slots. In a group, every
+    /// member's task counts as a writer.
     pub(super) fn writers_on(&self, record: &BackupRecord, node: NodeId) -> Vec<&'a Arc<Task>> {
         let mut trees = self.trees();
         // The standby copy may have the volumes of a service that has since left the group.
@@ -41,7 +41,8 @@ impl<'a> BackedUpSlot<'a> {
             trees.extend(standby.point.trees.iter().cloned());
         }
         let is_member = |task: &Task| self.slots.is_group() && self.slots.has_task(task);
-        let may_write = |task: &Task| is_member(task) || mounts(self.tables, task, &trees, Access::Write);
+        let may_write = |task: &Task| is_member(task) || mounts_a_tree(self.tables, task, &trees, Access::Write);
+        // An orphaned task is terminal, but its node has never confirmed that it stopped.
         let may_run = |task: &Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
         self.tables
             .node_tasks(node)
@@ -117,16 +118,17 @@ impl<'a> BackedUpSlot<'a> {
         }
     }
 
-    /// Returns the phase of the move that has yet to decide where the data is.
+    /// Returns the phase of the slot's move to another node, or `None` if no move is in progress.
     pub(super) fn move_phase(&self) -> Option<MovePhase> {
-        let phase = self.tables.move_holding(self.next()?)?.phase;
+        let next_task = self.next()?;
+        let phase = self.tables.move_holding(next_task)?.phase;
         if phase.is_outcome() { None } else { Some(phase) }
     }
 }
 
 /// Returns whether an assigned task mounts one of the trees on its node.
 pub(super) fn uses(tables: &Tables, task: &Task, trees: &[Tree]) -> bool {
-    mounts(tables, task, trees, Access::Any)
+    mounts_a_tree(tables, task, trees, Access::Any)
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -136,7 +138,7 @@ enum Access {
 }
 
 /// Returns whether the task mounts one of the trees with this access, as a volume or as a bind mount.
-fn mounts(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool {
+fn mounts_a_tree(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool {
     let Some(node) = task.node else { return false };
     let has_access = |is_writable: bool| is_writable || access == Access::Any;
     let has_volume = local_mounts(&task.spec)
@@ -154,7 +156,8 @@ fn binds_a_tree(task: &Task, mount: &Mount, trees: &[Tree]) -> bool {
     has_path(trees.iter(), &path)
 }
 
-/// Returns whether a task must not be sent to its node yet, because the node has to rename its data first.
+/// Returns whether a task must not be sent to its node yet, because a restore or a failover has yet to put its data
+/// in place there.
 pub(crate) fn is_withheld(tables: &Tables, task: &Task) -> bool {
     let Some(node) = task.node else { return false };
     let is_unstarted = is_live(task) && task.status.state == TaskState::Assigned;

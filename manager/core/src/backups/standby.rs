@@ -33,6 +33,7 @@ const DOMAIN_LABELS: [&str; 4] = [
 
 /// Retires the copies that are no longer wanted, and sends a snapshot if one is due.
 pub(super) fn decide(draft: &mut Draft<'_>) {
+    // A switch is a restore or a failover. While one is in progress, `super::switch` manages the copies.
     if draft.record.switch.is_some() {
         return;
     }
@@ -59,25 +60,24 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         return;
     }
     choose_successor(draft, home);
-    let reachable: Vec<StagedCopy> = draft
-        .record
-        .copies()
-        .filter(|copy| check_node(draft.tables, copy.node).is_ok())
-        .collect();
-    // A successor that keeps failing takes turns with the standby, which would otherwise grow old.
-    let is_standbys_turn = draft
-        .record
-        .outcomes
-        .get(&Activity::Standby)
-        .is_some_and(|last| last.failures % 2 == 1);
-    // The standby comes first in the list, and its successor last.
-    let to = if is_standbys_turn {
-        reachable.first()
-    } else {
-        reachable.last()
-    };
-    if let Some(&to) = to {
+    if let Some(to) = snapshot_target(draft) {
         draft.add_job(home, DataWork::Sync { to }, draft.slot.trees_on(home));
+    }
+}
+
+/// Returns the copy that gets the next snapshot. The successor has priority, but while attempts fail, every second one
+/// goes to the standby, so that a broken successor does not leave the standby outdated.
+fn snapshot_target(draft: &Draft<'_>) -> Option<StagedCopy> {
+    let record = &draft.record;
+    let is_reachable = |copy: &StagedCopy| check_node(draft.tables, copy.node).is_ok();
+    let standby = record.standby.as_ref().map(|standby| standby.copy).filter(is_reachable);
+    let successor = record.next_standby.filter(is_reachable);
+    let last_outcome = record.outcomes.get(&Activity::Standby);
+    let prefers_standby = last_outcome.is_some_and(|outcome| outcome.failures % 2 == 1);
+    if prefers_standby {
+        standby.or(successor)
+    } else {
+        successor.or(standby)
     }
 }
 
@@ -87,6 +87,7 @@ fn lacks_a_tree(draft: &Draft<'_>, snapshot: &RecoveryPoint, home: NodeId) -> bo
     trees.iter().any(|tree| !has_tree(&snapshot.trees, tree.name()))
 }
 
+/// Deletes or releases the copies that must get no more snapshots.
 fn retire_unwanted(draft: &mut Draft<'_>) {
     for copy in draft.record.copies().collect::<Vec<_>>() {
         let is_incomplete = draft.record.next_standby == Some(copy);
@@ -104,7 +105,7 @@ fn retire_unwanted(draft: &mut Draft<'_>) {
     };
     if is_unwanted(draft, copy) {
         confirm_or_release(draft, copy, point);
-    } else if is_settled(draft) && is_of_other_data(draft, &point) {
+    } else if is_home_stable(draft) && has_data_that_home_lacks(draft, &point) {
         draft.release_standby();
     }
 }
@@ -126,20 +127,21 @@ fn confirm_or_release(draft: &mut Draft<'_>, copy: StagedCopy, point: RecoveryPo
     }
 }
 
-/// Returns whether the home is up and no move is deciding on another. Otherwise a failover to the copy may yet be
-/// needed.
-fn is_settled(draft: &Draft<'_>) -> bool {
+/// Returns false if the home is unreachable, or the slot is being moved to another node. A failover to the copy may
+/// then still be needed.
+fn is_home_stable(draft: &Draft<'_>) -> bool {
     draft.record.home.is_none_or(|home| is_up(draft.tables, home)) && draft.slot.move_phase().is_none()
 }
 
 fn is_unwanted(draft: &Draft<'_>, copy: StagedCopy) -> bool {
     let is_turned_off = draft.slot.settings.standby.is_none();
     let is_on_home = draft.record.home == Some(copy.node);
-    is_settled(draft) && (is_turned_off || is_on_home)
+    is_home_stable(draft) && (is_turned_off || is_on_home)
 }
 
-/// Returns whether the copy has data that the home has since replaced or given up. The next snapshot would destroy it.
-fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
+/// Returns whether the copy's snapshot, `point`, has a tree that the home has since replaced or deleted. The next
+/// snapshot would destroy that data.
+fn has_data_that_home_lacks(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
     let Some(home) = draft.record.home else { return false };
     let mounted = draft.slot.trees();
     for tree in &point.trees {
@@ -153,8 +155,8 @@ fn is_of_other_data(draft: &Draft<'_>, point: &RecoveryPoint) -> bool {
             // Nothing tells whether the host still has a directory that the service no longer mounts.
             Tree::Directory { .. } => false,
         };
-        let is_given_up = !is_present && !mounted.contains(tree);
-        if is_replaced || is_given_up {
+        let is_deleted = !is_present && !mounted.contains(tree);
+        if is_replaced || is_deleted {
             return true;
         }
     }
@@ -196,11 +198,10 @@ fn can_stay(draft: &Draft<'_>, copy: StagedCopy, home: NodeId, best: &Node) -> b
     };
     let is_lost = !is_up(draft.tables, node.id) && draft.now >= node.status.since + STANDBY_PATIENCE;
     let is_drained = node.spec.availability == Availability::Drain;
-    let is_allowed = slot
-        .slots
-        .next
+    let next_tasks = &slot.slots.next;
+    let is_allowed = next_tasks
         .iter()
-        .all(|next| satisfies_all(&next.spec.placement.constraints, node));
+        .all(|task| satisfies_all(&task.spec.placement.constraints, node));
     let is_far_enough = shared_domains(slot, home, node) <= shared_domains(slot, home, best);
     !is_lost && !is_drained && is_allowed && is_far_enough && slot.check_names_free(node, &slot.trees()).is_ok()
 }
@@ -243,10 +244,8 @@ pub(super) fn check_fit(slot: &BackedUpSlot<'_>, node: &Node) -> Result<(), Stri
 /// Returns, for each kind of failure domain, whether the node may be in the same one as `home`. The widest kind comes
 /// first, so of two results the smaller one belongs to the more distant node.
 fn shared_domains(slot: &BackedUpSlot<'_>, home: NodeId, node: &Node) -> Vec<bool> {
-    let preferences = slot
-        .next()
-        .into_iter()
-        .flat_map(|next| &next.spec.placement.preferences);
+    let next_task: Option<&Task> = slot.next();
+    let preferences = next_task.into_iter().flat_map(|task| &task.spec.placement.preferences);
     let is_shared = |label: &str| {
         let home_value = slot.tables.node(home).and_then(|home| label_value(label, home));
         match (home_value, label_value(label, node)) {

@@ -127,7 +127,8 @@ pub(super) fn plan_automatic(
     Ok(switch)
 }
 
-/// Returns when the home became unreachable, if it is and the slot has a task that fails over automatically.
+/// Returns when the home became unreachable. Returns `None` if it is reachable or in maintenance, or if the slot has no
+/// task that fails over automatically.
 pub(super) fn failover_wanted_since(
     slot: &BackedUpSlot<'_>,
     record: &BackupRecord,
@@ -205,7 +206,13 @@ fn check_can_leave_home(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: 
     if needs_last_writes {
         return Err(format!("node {} has returned", node_name(tables, home)));
     }
-    // From here on, the failover goes without the last writes. That leaves the question whether the home still writes.
+    check_fenced(slot, record, switch, home)
+}
+
+/// Checks that the home cannot go on writing during a failover that goes without its last writes. With `--force`, the
+/// user vouches for that, which is accepted unless the host is known to be running.
+fn check_fenced(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch, home: NodeId) -> Result<(), String> {
+    let tables = slot.tables;
     let Some(reason) = fence_reason(slot, record) else {
         return Ok(());
     };
@@ -249,6 +256,7 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         stop_tasks(draft, slot_tasks(draft));
     }
     match switch.stage {
+        // `on_last_sync` and `on_prepared` end the first two stages when their jobs finish.
         SwitchStage::LastSync => {
             let is_sending = draft.record.job(Activity::Standby).is_some();
             if !is_sending
@@ -381,10 +389,10 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     queue_renames(draft, &switch, source);
     // Publishing moves the data out of the copy, and this deletes the manifest that remains.
     draft.discard(switch.to);
-    leave_old_data(draft, &switch);
+    retire_old_copies(draft, &switch);
     for record in draft.slot.other_records(&draft.record) {
         let mut other = draft.other(record);
-        leave_old_data(&mut other, &switch);
+        retire_old_copies(&mut other, &switch);
         let steps = other.finish();
         draft.steps.extend(steps);
     }
@@ -443,8 +451,8 @@ fn queue_renames(draft: &mut Draft<'_>, switch: &Switch, source: Option<NodeId>)
     }
 }
 
-/// Retires a record's copies and jobs, which are of data that is no longer current.
-fn leave_old_data(draft: &mut Draft<'_>, switch: &Switch) {
+/// Retires a record's copies and its backup job, whose data the switch has replaced, and records the new home.
+fn retire_old_copies(draft: &mut Draft<'_>, switch: &Switch) {
     // Keep the standby copy as volumes. It is newer than a restored backup, and may be the last copy of the old data,
     // whose loss may have gone unnoticed.
     draft.release_standby();

@@ -168,7 +168,8 @@ fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestam
     let home = record.home?;
     let Some(settings) = slot.settings.standby else {
         // Without the label, there is a problem only if a copy remains because the home is unusable.
-        let age = age(now, record.standby.as_ref()?.point.at);
+        let remaining_copy = record.standby.as_ref()?;
+        let age = age(now, remaining_copy.point.at);
         let reason = check_node(slot.tables, home).err()?;
         return Some(format!(
             "the label {STANDBY} was removed, but the copy is kept because {reason}; it is {age} old"
@@ -214,6 +215,7 @@ pub(crate) fn notes(tables: &Tables, service: &Service, now: Timestamp) -> Vec<S
     let mut notes = Vec::new();
     let name = &service.spec.name;
     let records = if service.spec.has_home() {
+        // The service shares its data with a group of services, whose records count too.
         backup_records_of(tables, name, 1)
     } else {
         tables.service_backup_records(name).collect()

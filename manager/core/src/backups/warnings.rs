@@ -32,7 +32,7 @@ pub fn of_spec(spec: &ServiceSpec) -> Vec<String> {
 /// Warns about the writable mounts that snapshots leave out. Only the node knows the volumes that the image declares,
 /// so each snapshot warns again.
 fn left_out(spec: &ServiceSpec, settings: &Settings) -> Option<String> {
-    let is_held = |mount: &Mount| {
+    let is_in_snapshots = |mount: &Mount| {
         local_mounts(&spec.task).any(|local| local.target == mount.target)
             || settings.binds.iter().any(|listed| bind_source(mount, listed).is_some())
     };
@@ -42,7 +42,7 @@ fn left_out(spec: &ServiceSpec, settings: &Settings) -> Option<String> {
         .container
         .mounts
         .iter()
-        .filter(|mount| has_data(mount) && !is_held(mount));
+        .filter(|mount| has_data(mount) && !is_in_snapshots(mount));
     SnapshotOptions::left_out_warning(&settings.skipped, mounts.map(|mount| mount.target.as_str()).collect())
 }
 
@@ -128,7 +128,7 @@ fn keeps_fewer(old: &[String], new: &[String]) -> bool {
     old_rules.any(|(period, amount)| !is_covered(period, amount))
 }
 
-/// Splits a rule of retention into its period and its amount, which is a count or a number of hours.
+/// Splits a rule of retention, `PERIOD=AMOUNT`. The amount is a count, or a duration such as `2d`, returned in hours.
 fn parse_keep_rule(rule: &str) -> Option<(&str, u32)> {
     let (period, value) = rule.split_once('=')?;
     let number: u32 = value.trim_end_matches(['h', 'd']).parse().ok()?;

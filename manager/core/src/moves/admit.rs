@@ -133,14 +133,11 @@ pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<Ad
         }
         let slots = SlotSet::around(tables, next.clone());
         if slots.is_group() {
+            // `admit_drained_groups` has handled it.
             continue;
         }
         let chosen = check_has_task(tables, &next).and_then(|()| choose_target(tables, &slots, source, &mut targets));
-        // A failure is ignored if the slot can do without the volume: no service mounts it, the service may start
-        // without its data, or it is a host directory and the task uses the same directory on its new node.
-        let is_optional = !records::is_in_use(tables, &record)
-            || service.is_some_and(|service| may_leave_data(service))
-            || (record.device.is_some() && !waits_for_data(tables, &next));
+        let is_optional = may_stay_behind(tables, &record, service.map(AsRef::as_ref), &next);
         match chosen {
             Ok(chosen) => {
                 admitted_volumes.extend(chosen.subject.volumes().iter().cloned());
@@ -152,6 +149,15 @@ pub(crate) fn admit_drain_moves(tables: &Tables, source: &Node) -> Result<Vec<Ad
     }
     check_count(tables, admitted.len())?;
     Ok(admitted)
+}
+
+/// Returns whether the slot's next task can do without the volume: no service mounts it, the service may start without
+/// its data, or it is a host directory and the task uses the same directory on its new node.
+fn may_stay_behind(tables: &Tables, record: &VolumeRecord, service: Option<&Service>, next: &Task) -> bool {
+    if !records::is_in_use(tables, record) || service.is_some_and(may_leave_data) {
+        return true;
+    }
+    record.device.is_some() && !waits_for_data(tables, next)
 }
 
 /// Chooses a move for each group whose home is the node.
@@ -175,7 +181,8 @@ fn admit_drained_groups(
         let service = tables
             .service_named(name)
             .map_or(ServiceId::from_random(0), |service| service.id);
-        let slots = SlotSet::around(tables, next_task(tables, service, name, 1));
+        let first_slot = 1;
+        let slots = SlotSet::around(tables, next_task(tables, service, name, first_slot));
         seen.extend(slots.members.iter().cloned());
         if !slots.is_group() {
             continue;
@@ -366,6 +373,7 @@ pub(super) fn is_same_subject(one: &MoveSubject, other: &MoveSubject) -> bool {
     }
 }
 
+/// Checks that `new` more moves stay within the limit of unfinished moves.
 fn check_count(tables: &Tables, new: usize) -> Result<(), ControlError> {
     if tables.moves().filter(|other| !other.is_finished()).count() + new <= MOVES_MAX {
         return Ok(());

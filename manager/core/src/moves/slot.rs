@@ -3,7 +3,10 @@
 //! These checks run at admission, before the task is stopped, and at the commit. Errors are messages for the user.
 //!
 //! A *group* is a set of services, its *members*, that share data and move together. A *copy* is a volume's data on one
-//! node, and a volume record ties a copy to a slot that uses it.
+//! node, and a volume record ties a copy to a slot that uses it. A group runs on one node, its *home*.
+//!
+//! A [`SlotSet`] is the slot or the group's slots. Its `next` lists the task that each slot would get now, beginning
+//! with the slot whose move was requested.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,16 +71,7 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         .filter(|record| record.is_current)
     {
         let is_mounted = slots.next.iter().any(|next| is_mounted(tables, next, record));
-        // A volume that the members no longer mount stays with a service that does.
-        let is_mounted_by_other = || {
-            tables
-                .copy_records(source.id, &record.name)
-                .any(|other| records::is_in_use(tables, other))
-        };
-        // A removed service has no spec, so it may need any of its volumes when it is deployed again.
-        let may_be_needed = record.is_written || tables.service(slots.next[0].service).is_none();
-        let is_own_unmounted = || may_be_needed && slots.has_user(record) && !is_mounted_by_other();
-        if !is_mounted && !is_own_unmounted() {
+        if !is_mounted && !takes_unmounted(tables, slots, source, record) {
             continue;
         }
         if let Some(problem) = advice::problem(tables, record) {
@@ -97,6 +91,18 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         ));
     }
     Ok(volumes.into_iter().collect())
+}
+
+/// Returns whether a group takes a volume along that none of its members mounts.
+fn takes_unmounted(tables: &Tables, slots: &SlotSet, source: &Node, record: &VolumeRecord) -> bool {
+    // A removed service has no spec, so it may need any of its volumes when it is deployed again.
+    let may_be_needed = record.is_written || tables.service(slots.next[0].service).is_none();
+    if !may_be_needed || !slots.has_user(record) {
+        return false;
+    }
+    // The volume stays if another service mounts it.
+    let mut users = tables.copy_records(source.id, &record.name);
+    !users.any(|other| records::is_in_use(tables, other))
 }
 
 /// Refuses a member that needs a host path of its home, because a move copies only volumes.
@@ -230,16 +236,16 @@ pub(crate) fn check_target(tables: &Tables, slots: &SlotSet, volumes: &[String],
 }
 
 /// Checks that the slot has the group and the home with which the move began.
-pub(super) fn check_group(tables: &Tables, object: &Move) -> Result<(), String> {
+pub(super) fn check_group(tables: &Tables, this_move: &Move) -> Result<(), String> {
     let MoveSubject::Task {
         service_name,
         members: moved,
         ..
-    } = &object.subject
+    } = &this_move.subject
     else {
         return Ok(());
     };
-    let is_on_source = |name: &String| tables.home_of(name).is_some_and(|home| home.node == object.source);
+    let is_on_source = |name: &String| tables.home_of(name).is_some_and(|home| home.node == this_move.source);
     if members(tables, service_name) == *moved && moved.iter().all(is_on_source) {
         return Ok(());
     }
@@ -247,21 +253,21 @@ pub(super) fn check_group(tables: &Tables, object: &Move) -> Result<(), String> 
 }
 
 /// Checks that nothing has changed since admission that would make the move wrong.
-pub(super) fn recheck(tables: &Tables, object: &Move) -> Result<(), String> {
+pub(super) fn recheck(tables: &Tables, this_move: &Move) -> Result<(), String> {
     let MoveSubject::Task {
         service,
         service_name,
         slot,
         volumes,
         ..
-    } = &object.subject
+    } = &this_move.subject
     else {
         return Ok(());
     };
     let slots = SlotSet::around(tables, next_task(tables, *service, service_name, *slot));
-    let target = tables.node(object.target).ok_or("the target node was removed")?;
-    if let Some(source) = tables.node(object.source)
-        && subject(tables, &slots, source)? != object.subject
+    let target = tables.node(this_move.target).ok_or("the target node was removed")?;
+    if let Some(source) = tables.node(this_move.source)
+        && subject(tables, &slots, source)? != this_move.subject
     {
         return Err("the service's volumes changed during the move".to_owned());
     }
@@ -269,13 +275,17 @@ pub(super) fn recheck(tables: &Tables, object: &Move) -> Result<(), String> {
 }
 
 /// Returns the tasks of each slot that the move holds, oldest first.
-pub(super) fn moved_slots<'a>(tables: &'a Tables, object: &Move) -> Vec<Vec<&'a Arc<Task>>> {
-    let mut tasks = match (object.subject.slot(), object.subject.members()) {
+pub(super) fn moved_slots<'a>(tables: &'a Tables, this_move: &Move) -> Vec<Vec<&'a Arc<Task>>> {
+    let mut tasks = match (this_move.subject.slot(), this_move.subject.members()) {
         (None, _) => Vec::new(),
         (Some((service, slot)), []) => tables.slot_tasks((service, Slot::Number(slot))),
-        (Some(_), members) => member_tasks(tables, members, &[object.source, object.target]),
+        (Some(_), members) => member_tasks(tables, members, &[this_move.source, this_move.target]),
     };
-    tasks.retain(|task| tables.move_holding(task).is_some_and(|holder| holder.id == object.id));
+    tasks.retain(|task| {
+        tables
+            .move_holding(task)
+            .is_some_and(|holder| holder.id == this_move.id)
+    });
     tasks
         .chunk_by(|task, next| task.service == next.service && task.slot == next.slot)
         .map(<[_]>::to_vec)
@@ -284,14 +294,14 @@ pub(super) fn moved_slots<'a>(tables: &'a Tables, object: &Move) -> Vec<Vec<&'a 
 
 /// Returns whether the move must still wait for this slot: it has a live task, and none has run on the target yet. A
 /// move never waits for the task of a job.
-pub(super) fn is_awaited(object: &Move, tasks: &[&Arc<Task>]) -> bool {
+pub(super) fn is_awaited(this_move: &Move, tasks: &[&Arc<Task>]) -> bool {
     tasks.iter().any(|task| is_live(task) && task.job_iteration.is_none())
-        && !tasks.iter().any(|task| has_run(object, task))
+        && !tasks.iter().any(|task| has_run(this_move, task))
 }
 
 /// Returns whether the task has run on the target since the move began.
-pub(super) fn has_run(object: &Move, task: &Task) -> bool {
-    task.node == Some(object.target) && task.status.running_since() >= Some(object.meta.created_at)
+pub(super) fn has_run(this_move: &Move, task: &Task) -> bool {
+    task.node == Some(this_move.target) && task.status.running_since() >= Some(this_move.meta.created_at)
 }
 
 /// Names a task of another slot that uses the record's copy, or that is about to.
