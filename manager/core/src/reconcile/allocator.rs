@@ -4,7 +4,8 @@
 //! record of its own, so nothing can leak. Values are allocated round-robin so that a freed one is not reused at once.
 //! Subnets are chosen when the network is created, in [`super::subnet`].
 //!
-//! A published port of 0 in a spec asks for a *dynamic* port, which the allocator chooses.
+//! A published port of 0 in a spec asks for a *dynamic* port, which the allocator chooses. `service.spec.endpoint` is
+//! what a service requests now. `service.endpoint` is what was last allocated, with that request in its `spec`.
 
 mod attachments;
 mod pool;
@@ -174,18 +175,20 @@ pub(crate) fn port_allocation_error(tables: &Tables, service: &Service) -> Optio
 /// Docker, which writes the numbers that Docker had allocated into the specs.
 fn previously_allocated_port(service: &Service, requested: &PortConfig) -> Option<u16> {
     let previous_ports = || service.endpoint.spec.ports.iter().zip(&service.endpoint.ports);
-    let was_explicit = |config: &PortConfig| {
-        DYNAMIC_PORTS.contains(&config.published_port)
-            && PortConfig {
-                published_port: 0,
-                ..config.clone()
-            } == *requested
-            && !service.spec.endpoint.ports.contains(config)
+    let was_explicit = |old: &PortConfig| {
+        if !DYNAMIC_PORTS.contains(&old.published_port) {
+            return false;
+        }
+        let as_dynamic = PortConfig {
+            published_port: 0,
+            ..old.clone()
+        };
+        as_dynamic == *requested && !service.spec.endpoint.ports.contains(old)
     };
-    let unchanged = previous_ports().find(|(config, _)| *config == requested);
+    let unchanged = previous_ports().find(|(old, _)| *old == requested);
     unchanged
-        .or_else(|| previous_ports().find(|(config, _)| was_explicit(config)))
-        .map(|(_, port)| port.published_port)
+        .or_else(|| previous_ports().find(|(old, _)| was_explicit(old)))
+        .map(|(_, allocated)| allocated.published_port)
         .filter(|number| *number != 0)
 }
 
@@ -315,7 +318,10 @@ fn attachments(
     let mut allocated = Vec::new();
     // A task that continues a Compose container inherits its addresses if they are free. The names of a Compose service
     // resolve to its tasks, and programs such as nginx resolve them only once.
-    let earlier = predecessor(tables, task).map_or(&[][..], |last| &last.attachments);
+    let earlier: &[NetworkAttachment] = match predecessor(tables, task) {
+        Some(earlier_task) => &earlier_task.attachments,
+        None => &[],
+    };
     for (network, aliases) in networks {
         let previous = earlier.iter().find(|held| held.network == network.id);
         let inherited = previous.and_then(|held| pools.claim(network, held.address.address).ok());

@@ -147,8 +147,8 @@ fn set_state(node: &mut Node, state: NodeState, message: &str, now: Timestamp) {
         node.status.since = now;
     }
     node.status.state = state;
-    // This step follows a heartbeat timeout, so an announced shutdown has finished. `Restart` then stands for any
-    // announced absence, until the node's next session clears it.
+    // `departure` is the restart or shutdown that the node has announced. This step follows a heartbeat timeout, so the
+    // node is no longer shutting down. `Restart` records only that its absence was announced, until its next session.
     if node.status.departure.is_some() {
         node.status.departure = Some(Departure::Restart);
     }
@@ -233,6 +233,7 @@ fn assign(pending: &mut PendingState, random: &mut Random, id: TaskId, node: Nod
     for (volume, volume_user) in scheduler::chosen_volumes(pending.tables(), &task, node) {
         pending.change(volume, |volume| drop(volume.users.insert(id, volume_user)));
     }
+    // If the task must run under a lease for automatic failover, this label tells its worker.
     if let Some(delay) = task_lease(pending.tables(), &task, node).cloned() {
         task.service_labels.insert(FAILOVER_AFTER.to_owned(), delay);
     }
@@ -249,7 +250,8 @@ fn generic_share(tables: &Tables, wanted: &Resources, node: NodeId) -> Option<Ge
     tables.load(node).pick_generic(tables.node(node)?, wanted)
 }
 
-/// Stores a job's cron state. A run that is starting takes the version of this write as its iteration.
+/// Stores a job's cron state. A run that is starting still has the default iteration, and takes the version of this
+/// write instead.
 fn store_cron_state(pending: &mut PendingState, service: ServiceId, mut cron_state: CronState) {
     let version = pending.version();
     pending.change(service, |service| {
@@ -267,11 +269,11 @@ fn store_cron_state(pending: &mut PendingState, service: ServiceId, mut cron_sta
 
 /// Completes a root CA rotation: the new root and its join tokens replace the old ones.
 fn complete_ca_rotation(cluster: &mut Cluster, fingerprint: &str) {
-    if let Some(next) = cluster
+    let next_root = cluster
         .root_ca
         .next_root
-        .take_if(|next| next.fingerprint == fingerprint)
-    {
+        .take_if(|next| next.fingerprint == fingerprint);
+    if let Some(next) = next_root {
         let NextRootCa {
             certificate_pem,
             key_pem,

@@ -87,13 +87,20 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
         Err(_) if is_at_home(group, reports, name) => {}
         Err(NoHome::Conflict(text) | NoHome::NoRoom(text) | NoHome::NoReport(text)) => error = truncate_middle(text),
     }
+    update_errors(tables, waiting, &error, &mut plan);
+    plan
+}
+
+/// Stores in the `waiting` tasks why their group has no home. An empty `error` clears an earlier one, which lets the
+/// scheduler place them.
+fn update_errors(tables: &Tables, waiting: &[TaskId], error: &str, plan: &mut Plan) {
     for task in waiting.iter().filter_map(|id| tables.task(*id)) {
         let was_undecided = task.status.reason() == Some(TaskReason::NoHome);
         if !error.is_empty() && task.status.error != error {
             plan.push(Step::SetError {
                 task: task.id,
                 reason: TaskReason::NoHome,
-                error: error.clone(),
+                error: error.to_owned(),
             });
         } else if error.is_empty() && was_undecided {
             plan.push(Step::SetError {
@@ -103,7 +110,6 @@ pub(crate) fn decide(tables: &Tables, reports: &ReportedVolumes, name: &str, wai
             });
         }
     }
-    plan
 }
 
 /// Returns whether the member `name` finds everything that it mounts on its recorded home. It can then start even if
@@ -123,7 +129,8 @@ fn is_obsolete(tables: &Tables, home: &Arc<Home>) -> bool {
 }
 
 /// Replaces the service's tasks that run on another node than its home, and those that must gain or lose a lease
-/// because of the group's labels. The tasks of a job may finish.
+/// because of the group's labels. A task with a *lease* stops if its node loses contact with the managers, which makes
+/// a failover safe. The tasks of a job may finish.
 fn evict(tables: &Tables, name: &str) -> Vec<Step> {
     let Some(service) = tables.service_named(name) else {
         return Vec::new();

@@ -57,6 +57,7 @@ impl<'a> Migrations<'a> {
         let Self { tables, service, .. } = *self;
         let mut live = tasks.iter().rev().filter(|task| is_live(task));
         let Some(newest) = live.next() else { return };
+        // During a migration, `newest` is the replacement, and `earlier` has the original.
         let mut earlier = live.peekable();
         if earlier.peek().is_none() {
             self.consider_migration(slot, tasks, newest, plan);
@@ -76,7 +77,8 @@ impl<'a> Migrations<'a> {
             }
             let is_leaving = should_migrate(tables, service, task);
             let unreachable = is_replaceable_unreachable(tables, service, task);
-            if !is_leaving && !unreachable && !is_current(tables, service, task) && !is_paused(service) {
+            let can_stay = !is_leaving && !unreachable;
+            if can_stay && !is_current(tables, service, task) && !is_paused(service) {
                 // The updater handles this task.
                 continue;
             }
@@ -85,9 +87,10 @@ impl<'a> Migrations<'a> {
                     task: task.id,
                     state: TaskState::Shutdown,
                 });
-            } else if is_leaving || (is_progressing(newest) && !unreachable) {
+            } else if is_leaving || (can_stay && is_progressing(newest)) {
+                // The replacement of a task that is only unreachable does not count against the parallelism.
                 self.in_progress += 1;
-            } else if !unreachable {
+            } else if can_stay {
                 // The original need not leave any more, and its replacement is stuck, so cancel the migration.
                 plan.push(Step::SetDesired {
                     task: newest.id,
@@ -110,6 +113,7 @@ impl<'a> Migrations<'a> {
                 .filter(|last| is_current(tables, service, last))
                 .map(|last| backoff::retry_at(last));
             match retry_at {
+                // The policy allows no further attempt.
                 Some(_) if is_finished(service, tasks) => {}
                 Some(due) if self.now < due => plan.wake_at(due),
                 _ => self.waiting.push(slot),

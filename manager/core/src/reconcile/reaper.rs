@@ -64,7 +64,7 @@ struct SlotCleanup<'a> {
 }
 
 impl SlotCleanup<'_> {
-    /// Ends the tasks on which no worker will report, and deletes the removed tasks that have stopped.
+    /// Ends the tasks that have no worker to report their end, and deletes the removed tasks that have stopped.
     fn finish_tasks(&self, plan: &mut Plan) {
         for task in &self.tasks {
             let state = task.status.state;
@@ -106,7 +106,7 @@ impl SlotCleanup<'_> {
         let Some(mut limit) = self.history_limit(service) else {
             return;
         };
-        // A release must see a task that failed.
+        // A release (a stack deployment) that monitors the service finds failed tasks in the history.
         let release = self.tables.watching_release(&service.spec).map(AsRef::as_ref);
         if release.is_some() {
             limit = limit.max(WATCHED_HISTORY);

@@ -38,7 +38,8 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
             dead.insert(slot);
         }
     }
-    // The slots of a canary do not count as replicas.
+    // A canary runs the new spec in extra slots. They do not count as replicas, except that scaling to zero removes
+    // them too.
     if let Some(canary) = &service.canary
         && replicas > 0
     {
@@ -58,6 +59,7 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     let is_replica = |slot: &Slot| replicas == 0 || !service.is_canary_slot(slot.number());
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     if kept >= wanted {
+        // No slot needs filling, so these containers will not be resumed.
         for slot in &resumable {
             remove_all(&tables.slot_tasks((service.id, *slot)), &mut plan);
         }
@@ -67,17 +69,7 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
         let replica_slots = tables
             .service_slots(service.id)
             .filter(|(slot, _)| !dead.contains(slot) && is_replica(slot));
-        let by_number: Vec<_> = replica_slots.collect();
-        // As in Compose, the containers with the lowest numbers stay, because others may use their names.
-        let has_numbered_names = service.spec.compose_container().is_some();
-        let by_preference = if has_numbered_names {
-            by_number
-        } else {
-            scale_down_order(tables, by_number)
-        };
-        for (_, tasks) in by_preference.into_iter().skip(staying) {
-            remove_all(&tasks, &mut plan);
-        }
+        scale_down(tables, service, replica_slots.collect(), staying, &mut plan);
         return plan;
     }
     let missing = (wanted - kept).min(max_created);
@@ -115,11 +107,9 @@ fn free_slots(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, kept: u
             .filter(move |slot| !dead.contains(slot))
     };
     // If no slot number exceeds the slot count, there are no gaps to search for.
-    let first_candidate = if taken_from(kept as u64 + 1).next().is_none() {
-        kept as u64 + 1
-    } else {
-        1
-    };
+    let after_kept = kept as u64 + 1;
+    let has_gaps = taken_from(after_kept).next().is_some();
+    let first_candidate = if has_gaps { 1 } else { after_kept };
     // Both sequences are in ascending order, so one pass over the taken slots yields the free numbers.
     let mut taken = taken_from(first_candidate).peekable();
     (first_candidate..).map(Slot::Number).filter(move |slot| {
@@ -129,7 +119,8 @@ fn free_slots(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, kept: u
     })
 }
 
-/// Returns the empty slots in which the service was stopped or went to sleep. They need not have the lowest numbers.
+/// Returns the empty slots that the service had when it was stopped or autoscaled to zero. They need not have the
+/// lowest numbers.
 fn slots_with_data(tables: &Tables, service: &Service, dead: &BTreeSet<Slot>, kept: usize) -> BTreeSet<Slot> {
     let mut slots = BTreeSet::new();
     if !service.spec.task.container.mounts.is_empty() {
@@ -164,6 +155,20 @@ fn writes_lasting_data(task: &Task) -> bool {
 }
 
 type SlotTasks<'a> = (Slot, Vec<&'a Arc<Task>>);
+
+/// Removes the tasks of all but `staying` of the slots, which are given in the order of their numbers.
+fn scale_down(tables: &Tables, service: &Service, slots: Vec<SlotTasks<'_>>, staying: usize, plan: &mut Plan) {
+    // As in Compose, the containers with the lowest numbers stay, because others may use their names.
+    let has_numbered_names = service.spec.compose_container().is_some();
+    let by_preference = if has_numbered_names {
+        slots
+    } else {
+        scale_down_order(tables, slots)
+    };
+    for (_, tasks) in by_preference.into_iter().skip(staying) {
+        remove_all(&tasks, plan);
+    }
+}
 
 /// Orders slots by preference for keeping them: running ones first, spread across nodes.
 ///

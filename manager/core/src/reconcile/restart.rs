@@ -4,6 +4,9 @@
 //! in its slot with desired state `Ready`. It becomes `Running` once the delay has passed and the slot's other tasks
 //! have stopped. The restart count comes from the slot's task history. `backoff` computes the delay if the service sets
 //! none.
+//!
+//! A *live* task is one that is still desired to run, even if it has exited. An *at-most-one* service must never run
+//! two tasks at once, so its replacements wait for proof that the other tasks have stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -191,7 +194,11 @@ impl SlotView<'_> {
                 .all(|other| other.id == task.id || is_live(other) || is_stopped(self.tables, other))
         };
         let at_once = stopped && self.restarts_immediately(task) && others_have_stopped();
-        let wanted_state = if at_once { self.final_state() } else { TaskState::Ready };
+        let wanted_state = if at_once {
+            self.started_state()
+        } else {
+            TaskState::Ready
+        };
         let desired = initial_desired_state(self.service, wanted_state);
         let run = task.job_iteration;
         plan.push(Step::Create {
@@ -234,11 +241,11 @@ impl SlotView<'_> {
             match self.hold(index, now) {
                 Some(hold) => {
                     plan.wake_at(hold.until);
-                    self.explain(task, &hold, plan);
+                    self.record_hold(task, &hold, plan);
                 }
                 None => plan.push(Step::SetDesired {
                     task: task.id,
-                    state: self.final_state(),
+                    state: self.started_state(),
                 }),
             }
         }
@@ -254,7 +261,7 @@ impl SlotView<'_> {
     }
 
     /// Records in the task's status why an at-most-one task is waiting, because the wait can last as long as a lease.
-    fn explain(&self, task: &Task, hold: &StartHold, plan: &mut Plan) {
+    fn record_hold(&self, task: &Task, hold: &StartHold, plan: &mut Plan) {
         if !self.service.spec.is_at_most_one() {
             return;
         }
@@ -287,28 +294,29 @@ impl SlotView<'_> {
         let stopping_tasks = self.tasks[..index]
             .iter()
             .filter(|other| is_stopping(self.tables, other));
-        let grace = stopping_tasks
-            .clone()
-            .filter_map(|other| other.spec.container.stop_grace_period);
-        // Count the wait from the last change of the stopping tasks, which may have been told to stop long after this
-        // task was created.
-        let since = stopping_tasks
-            .clone()
-            .map(|other| other.meta.updated_at)
-            .fold(task.meta.created_at, Timestamp::max);
-        // A routed task gets two grace periods: one to finish its open requests, and one to exit.
-        let periods = if self.tables.route_spec(self.service.id).is_some() {
-            2
-        } else {
-            1
-        };
-        let longest_grace = grace.fold(STOP_GRACE, Duration::max);
-        let until = since + longest_grace.saturating_mul(periods) + STOP_WAIT_MARGIN;
+        let until = self.stop_deadline(task, stopping_tasks.clone().copied());
         let stopping: Vec<TaskId> = stopping_tasks.map(|other| other.id).collect();
         if now >= until || stopping.is_empty() {
             return None;
         }
         Some(StartHold { until, stopping })
+    }
+
+    /// Returns the time at which `task` starts even if the `stopping` tasks have not exited.
+    fn stop_deadline<'t>(&self, task: &Task, stopping: impl Iterator<Item = &'t Arc<Task>>) -> Timestamp {
+        let mut wait_from = task.meta.created_at;
+        let mut longest_grace = STOP_GRACE;
+        for other in stopping {
+            // The other task may have been told to stop long after this one was created.
+            wait_from = wait_from.max(other.meta.updated_at);
+            if let Some(grace) = other.spec.container.stop_grace_period {
+                longest_grace = longest_grace.max(grace);
+            }
+        }
+        // A routed task gets two grace periods: one to finish its open requests, and one to exit.
+        let is_routed = self.tables.route_spec(self.service.id).is_some();
+        let periods = if is_routed { 2 } else { 1 };
+        wait_from + longest_grace.saturating_mul(periods) + STOP_WAIT_MARGIN
     }
 
     /// Holds an at-most-one task, without a time limit, while any other task of the service or of a removed service
@@ -319,12 +327,12 @@ impl SlotView<'_> {
             .tables
             .service_tasks(self.service.id)
             .filter(|other| other.id != task.id);
-        let former = self
+        let of_removed_service = self
             .tables
             .leased_tasks(&self.service.spec.name)
             .filter(|other| other.service != task.service);
         let mut stopping = Vec::new();
-        for other in others.chain(former) {
+        for other in others.chain(of_removed_service) {
             // A task that was never told to run is itself being held.
             if other.desired <= TaskState::Ready {
                 continue;
@@ -378,7 +386,7 @@ impl SlotView<'_> {
     }
 
     /// Returns the desired state that makes a task of this service start.
-    fn final_state(&self) -> TaskState {
+    fn started_state(&self) -> TaskState {
         if self.service.spec.mode.is_job() {
             TaskState::Complete
         } else {

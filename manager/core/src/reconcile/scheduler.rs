@@ -65,9 +65,9 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
             continue;
         }
         if !task.has_cluster_volumes() {
-            confirm(task, &mut node_set, &mut plan);
+            confirm_preassigned(task, &mut node_set, &mut plan);
         } else if !volume_task_placed {
-            volume_task_placed = plan.assigns_any(|plan| confirm(task, &mut node_set, plan));
+            volume_task_placed = plan.assigns_any(|plan| confirm_preassigned(task, &mut node_set, plan));
         }
     }
     let mut waiting = tables.unassigned_tasks().peekable();
@@ -86,6 +86,7 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
         tasks.retain(|task| !awaits_handover(&former_writers, task, &mut plan));
         node_set.select_service(tables, service, &cache.failures(service, version, now));
         if first.has_cluster_volumes() {
+            // `assigns_any` runs the closure, and returns whether that has added an assignment to the plan.
             for task in tasks {
                 if volume_task_placed {
                     break;
@@ -124,7 +125,7 @@ fn awaits_handover(former_writers: &FormerWriters<'_>, task: &Task, plan: &mut P
 }
 
 /// Confirms that a global service's task fits on its preassigned node.
-fn confirm<'a>(task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan) {
+fn confirm_preassigned<'a>(task: &'a Arc<Task>, node_set: &mut NodeSet<'a>, plan: &mut Plan) {
     match node_set.confirm(task) {
         None => {}
         Some(Ok(node)) => {
@@ -161,7 +162,7 @@ fn place_with_data<'a>(
             let error = if remedy.is_empty() {
                 reason
             } else {
-                with_pointer(&reason, task)
+                with_explain_hint(&reason, task)
             };
             wait_for_data(tables, task, &error, plan);
             return true;
@@ -170,7 +171,9 @@ fn place_with_data<'a>(
     if data.is_takeover && data.copies.iter().any(|copy| taken_over.contains(&copy.name)) {
         return true;
     }
-    if node_set.place_unless(data.node.id, task, |reason| !data.overrides(reason)) {
+    // Only the rejections that the data does not override keep the task off its node.
+    let is_placed = node_set.place_unless(data.node.id, task, |reason| !data.overrides(reason));
+    if is_placed {
         if data.is_takeover {
             taken_over.extend(data.copies.iter().map(|copy| copy.name.clone()));
         }
@@ -183,7 +186,7 @@ fn place_with_data<'a>(
     }
     if data.is_required {
         let error = format!("{}; {}", data.reason(tables, task), data.safe_remedy(tables, task));
-        wait_for_data(tables, task, &with_pointer(&error, task), plan);
+        wait_for_data(tables, task, &with_explain_hint(&error, task), plan);
     }
     data.is_required
 }
@@ -203,7 +206,7 @@ fn wait_for_data(tables: &Tables, task: &Task, error: &str, plan: &mut Plan) {
     set_error(task, reason, error, plan);
 }
 
-/// Places a task that continues a container on the node that has its files. Returns whether it fits there.
+/// Places a task that resumes a Compose container on the node that has that container's files. Returns whether it did.
 fn place_with_files<'a>(tables: &Tables, task: &'a Task, node_set: &mut NodeSet<'a>, plan: &mut Plan) -> bool {
     let last = predecessor(tables, task).filter(|last| task.shares_container_with(last));
     let Some(node) = last.and_then(|last| last.node) else {
@@ -269,7 +272,7 @@ fn place_rebalanced<'a>(
 
 /// Appends a pointer to `shoal explain` to an error. Commands that lose data are suggested only there, because task
 /// lists show the error to users who have not asked for advice.
-fn with_pointer(error: &str, task: &Task) -> String {
+fn with_explain_hint(error: &str, task: &Task) -> String {
     format!("{error}; see shoal explain {}", task_name(task))
 }
 

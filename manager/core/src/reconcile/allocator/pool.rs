@@ -30,10 +30,10 @@ pub(super) struct Pools<'a> {
     allocated: BTreeSet<(NetworkId, IpAddr)>,
     /// Exhausted ranges, keyed by their first address. They are cached because searching a large range takes
     /// milliseconds.
-    full: BTreeSet<(NetworkId, u128)>,
+    exhausted: BTreeSet<(NetworkId, u128)>,
     /// The virtual IPs that services have chosen with a label. They are skipped even if their services do not hold them
     /// yet. Only a subnet that the user has configured can contain them, so this is `None` until one is searched.
-    chosen: Option<BTreeSet<IpAddr>>,
+    static_vips: Option<BTreeSet<IpAddr>>,
 }
 
 /// The allocatable addresses of one subnet, as integers.
@@ -48,8 +48,8 @@ impl<'a> Pools<'a> {
         Self {
             tables,
             allocated: BTreeSet::new(),
-            full: BTreeSet::new(),
-            chosen: None,
+            exhausted: BTreeSet::new(),
+            static_vips: None,
         }
     }
 
@@ -57,8 +57,8 @@ impl<'a> Pools<'a> {
     /// one.
     pub(super) fn take(&mut self, network: NetworkId, cursor: &mut AllocatorCursor) -> Option<Cidr> {
         let stored = self.tables.network(network)?;
-        if self.chosen.is_none() && !stored.spec.ipam.is_empty() {
-            self.chosen = Some(
+        if self.static_vips.is_none() && !stored.spec.ipam.is_empty() {
+            self.static_vips = Some(
                 self.tables
                     .services()
                     .flat_map(|service| chosen_ips(&service.spec))
@@ -68,11 +68,11 @@ impl<'a> Pools<'a> {
         let ranges = allocatable_ranges(stored);
         let reserved_tails: Vec<u32> = reserved_addresses(stored).map(address_tail).collect();
         for range in &ranges {
-            if self.full.contains(&(network, range.first)) {
+            if self.exhausted.contains(&(network, range.first)) {
                 continue;
             }
             let Some(address) = self.next_free(network, range, &ranges, &reserved_tails, cursor) else {
-                self.full.insert((network, range.first));
+                self.exhausted.insert((network, range.first));
                 continue;
             };
             cursor.addresses.insert(network, address);
@@ -97,7 +97,7 @@ impl<'a> Pools<'a> {
         let is_held = |address: IpAddr| {
             self.tables.addresses().is_held(network, address)
                 || self.allocated.contains(&(network, address))
-                || self.chosen.as_ref().is_some_and(|chosen| chosen.contains(&address))
+                || self.static_vips.as_ref().is_some_and(|vips| vips.contains(&address))
         };
         let last_allocated = cursor.addresses.get(&network).copied();
         for address in range.after(last_allocated) {

@@ -1,7 +1,8 @@
 //! Decides whether a service is ready by the rules of `docker compose up`.
 //!
 //! A container counts as started even if it has exited since. If other services need it to be healthy, they fail as
-//! soon as it exits or becomes unhealthy.
+//! soon as it exits or becomes unhealthy. The parent module's [`readiness`] has the ordinary swarm rules. A *release*
+//! is one deployment of a stack or a Compose project.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ const POST_START_FAILED: &str = "task: post_start failed";
 /// Returns whether each slot has started a container with the service's spec, even if that has exited since.
 /// Its `post_start` commands are part of the start.
 pub(crate) fn started(tables: &Tables, service: &Service) -> Readiness {
-    if is_judged_as_usual(service) {
+    if uses_swarm_rules(service) {
         return readiness(tables, service, Condition::Started);
     }
     let mut count = 0;
@@ -80,7 +81,7 @@ fn has_completed_start(task: &Task) -> bool {
 pub(super) fn dependency(tables: &Tables, service: &Service, condition: Condition, since: Timestamp) -> Readiness {
     match condition {
         Condition::Started => started(tables, service),
-        Condition::Healthy if !service.spec.mode.is_job() && !is_judged_as_usual(service) => {
+        Condition::Healthy if !service.spec.mode.is_job() && !uses_swarm_rules(service) => {
             healthy(tables, service, since)
         }
         Condition::Healthy | Condition::Completed => readiness(tables, service, condition),
@@ -122,8 +123,8 @@ fn healthy(tables: &Tables, service: &Service, since: Timestamp) -> Readiness {
         // An exit from before the release is no failure if the task has a replacement, which may still become healthy.
         let is_replaced = slot.live().any(|task| task.id != ended.id);
         let has_recovered = slot.live().any(|task| task.status.state == TaskState::Running);
-        let gets_chance = is_replaced && ended.meta.updated_at < since;
-        if has_recovered || gets_chance {
+        let may_recover = is_replaced && ended.meta.updated_at < since;
+        if has_recovered || may_recover {
             continue;
         }
         if ended.status.state == TaskState::Complete {
@@ -145,7 +146,7 @@ fn failed(task: &Task, reason: &str) -> Readiness {
 
 /// Returns whether Compose's rules do not apply, because the service starts no task now, or has a canary that judges
 /// itself.
-fn is_judged_as_usual(service: &Service) -> bool {
+fn uses_swarm_rules(service: &Service) -> bool {
     service.spec.is_stopped()
         || service.is_held
         || service.skips_tasks()

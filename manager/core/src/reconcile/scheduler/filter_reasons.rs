@@ -1,10 +1,11 @@
-//! The reasons why filters reject nodes. They are either counted over all nodes with swarm mode's messages, or detailed
-//! for one node with what is needed, what is free and a suggested fix.
+//! Explains why the scheduler's filters reject nodes.
+//!
+//! A [`FilterReason`] describes one node: what is needed, what is free, and a suggested fix. A [`RejectionSummary`]
+//! counts the reasons over all nodes, with swarm mode's messages. It adds the *nearest* fix: the one for the node that
+//! is easiest to make fit.
 //!
 //! Suggested fixes contain no figures that change as tasks come and go. The nearest fix is part of a task's status, so
 //! every placement elsewhere would otherwise rewrite every pending task.
-//!
-//! The *nearest* fix is that of the node which is the easiest to make fit.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -50,7 +51,7 @@ pub(super) enum FilterReason<'a> {
         free: u64,
         all: u64,
     },
-    /// A unit that the task reserves by name is in use or, unless `exists`, is not on this node.
+    /// A unit that the task reserves by name is unavailable: in use if `exists`, and otherwise not on this node.
     NamedGeneric {
         kind: &'a str,
         name: &'a str,
@@ -91,11 +92,16 @@ pub(super) enum FilterReason<'a> {
 /// The kind of work that a fix takes, from easiest to hardest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Effort {
+    /// Make the node available with one command.
     Command,
+    /// Change the node's labels.
     Label,
     FreeCapacity,
+    /// Change the service's spec.
     Spec,
+    /// Bring the node or its daemon back.
     Repair,
+    /// Provide what the node lacks, such as a driver, a device or a newer release.
     Install,
 }
 
@@ -496,6 +502,7 @@ fn cpus(nano_cpus: i64) -> String {
     counted(Cpus(nano_cpus), "CPU")
 }
 
+/// Returns Docker's wording for a filter that has rejected `count` nodes.
 fn swarm_text(filter: PlacementFilter, count: usize) -> String {
     let nodes = counted(count, "node");
     match filter {

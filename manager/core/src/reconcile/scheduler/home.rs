@@ -25,7 +25,7 @@ use crate::volumes::reports::ReportedVolumes;
 /// Why a home is chosen now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occasion {
-    /// A release is being admitted, and can still be refused.
+    /// A release (a stack deployment) is being admitted, and can still be refused.
     Release,
     /// A task needs a node. Only this makes a group leave its data.
     Task,
@@ -78,11 +78,12 @@ pub(crate) fn choose_home(
         needs.locate(&evidence)?
     } else if let Some(home) = group
         .homes()
-        .find(|home| evidence.allows(home.node) && needs.is_matched_by(home.node))
+        .find(|home| evidence.allows(home.node) && needs.allows_node(home.node))
     {
         home.node
     } else {
-        return Ok(group.set_home(needs.best_node(&|node| evidence.allows(node))?));
+        let new_home = needs.best_node(&|node| evidence.allows(node))?;
+        return Ok(group.set_home(new_home));
     };
     let node = tables.node(home_id);
     // The group gives up its data only if its policy allows that, and the node is removed or cannot run it.
@@ -94,6 +95,7 @@ pub(crate) fn choose_home(
         if occasion != Occasion::Task {
             return Ok(Vec::new());
         }
+        // Any node qualifies now. If none has room, the group stays with its data.
         if let Ok(next) = needs.best_node(&|_| true) {
             return Ok([group.leave(home_id), group.set_home(next)].concat());
         }
@@ -105,7 +107,7 @@ pub(crate) fn choose_home(
 
 /// Returns whether every member could be placed on the node now.
 pub(crate) fn can_host(group: &Group<'_>, node: &Node) -> bool {
-    Needs::new(group).obstacle(node, |_| true).is_none()
+    Needs::new(group).obstacle(node, any_reason).is_none()
 }
 
 /// Returns whether the specs rule the node out, whatever else runs on it.
@@ -114,6 +116,10 @@ fn is_mismatch(reason: &FilterReason<'_>) -> bool {
         reason,
         FilterReason::Constraint { .. } | FilterReason::Platform { .. } | FilterReason::Outdated { .. }
     )
+}
+
+fn any_reason(_: &FilterReason<'_>) -> bool {
+    true
 }
 
 fn is_lasting(reason: &FilterReason<'_>) -> bool {
@@ -150,7 +156,7 @@ impl<'a, 'g> Needs<'a, 'g> {
     }
 
     /// Returns whether the node exists, and no member's spec rules it out.
-    fn is_matched_by(&self, node: NodeId) -> bool {
+    fn allows_node(&self, node: NodeId) -> bool {
         self.group
             .tables
             .node(node)
@@ -176,7 +182,7 @@ impl<'a, 'g> Needs<'a, 'g> {
         let mut load = tables.load(node.id);
         for task in tables
             .node_tasks(node.id)
-            .filter(|task| occupies(task) && self.gives_way(task))
+            .filter(|task| occupies(task) && self.frees_its_resources(task))
         {
             load.subtract(task);
         }
@@ -187,6 +193,7 @@ impl<'a, 'g> Needs<'a, 'g> {
             if let Some(reason) = rejections(task, &candidate).find(applies) {
                 return Some(describe(task, node, &reason));
             }
+            // The members must fit together, so this task counts against the node for the next ones.
             if spec.mode.replicas().is_some_and(|replicas| replicas > 0) {
                 candidate.add_task(task);
                 candidate.reset_service();
@@ -196,7 +203,7 @@ impl<'a, 'g> Needs<'a, 'g> {
     }
 
     /// Returns whether the task is the group's own or is about to stop, so that its ports and reservations are free.
-    fn gives_way(&self, task: &Task) -> bool {
+    fn frees_its_resources(&self, task: &Task) -> bool {
         let tables = self.group.tables;
         let Some(service) = tables.service(task.service) else {
             return true;
@@ -211,8 +218,8 @@ impl<'a, 'g> Needs<'a, 'g> {
         if let Some(home) = self.group.homes().find(|home| nodes.contains(&home.node)) {
             return Ok(home.node);
         }
-        if nodes.iter().any(|node| self.is_matched_by(*node)) {
-            nodes.retain(|node| self.is_matched_by(*node));
+        if nodes.iter().any(|node| self.allows_node(*node)) {
+            nodes.retain(|node| self.allows_node(*node));
         }
         let remedy = match nodes[..] {
             [node] => return Ok(node),
@@ -286,7 +293,7 @@ impl<'a, 'g> Needs<'a, 'g> {
         for node in ranked.into_iter().filter_map(|rank| tables.node(rank.id)) {
             if let Some(mismatch) = self.mismatch(node) {
                 first_mismatch.get_or_insert(mismatch);
-            } else if let Some(obstacle) = self.obstacle(node, |_| true) {
+            } else if let Some(obstacle) = self.obstacle(node, any_reason) {
                 first_obstacle.get_or_insert(obstacle);
             } else {
                 return Ok(node.id);

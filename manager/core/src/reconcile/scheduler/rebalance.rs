@@ -2,9 +2,12 @@
 //!
 //! Rebalancing is off unless a label enables it, or a planned reboot has just emptied a node.
 //!
-//! A move must improve the service's spread by a whole task, by placement preference first and then by node. If the
-//! service's spread stays the same, it must improve the overall spread. Tasks that write to a local volume do not move.
-//! A migrating task counts on its destination. Every move therefore makes progress, and none is undone.
+//! A *move* creates a replacement task, and the original stops once that runs. Tasks with local data do not move.
+//!
+//! A *branch* is a set of nodes with the same values for the labels in the service's spread preferences. A move must
+//! even out one of these counts without worsening an earlier one: the service's tasks per branch, its tasks per node,
+//! and all tasks per node. A moving task counts on its destination. Every move therefore makes progress, and none is
+//! undone.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,7 +133,8 @@ fn assess_stability<'a>(tables: &'a Tables, service: &Service, now: Timestamp) -
         is_stable &= !slot_tasks.last().is_some_and(|last| failed_recently(last, now));
         let mut live = slot_tasks.into_iter().filter(|task| is_live(task));
         let Some(oldest) = live.next() else { continue };
-        if live.next().is_some() {
+        let has_replacement = live.next().is_some();
+        if has_replacement {
             leaving.push(oldest);
         }
         is_stable &= is_movable(tables, service, oldest);
@@ -182,9 +186,8 @@ fn best_move<'a>(
     let index_of = |task: &Task| nodes.iter().position(|node| Some(node.node.id) == task.node);
     let mut placed: Vec<_> = tasks.iter().filter_map(|task| Some((*task, index_of(task)?))).collect();
     // Among equally placed tasks, the newest has the least to lose.
-    placed.sort_by_key(|(task, index)| Reverse((&scores[*index].weights, task.meta.created_at, task.id)));
-    // A branch is the set of nodes with the same values for the spread labels. If its worst-placed task cannot move,
-    // neither can its others, so only the first task of each branch is tried.
+    placed.sort_by_key(|(task, index)| Reverse((&scores[*index].task_counts, task.meta.created_at, task.id)));
+    // If the worst-placed task of a branch cannot move, neither can its others, so only that one is tried.
     let mut branches = BTreeSet::new();
     for (task, from) in placed {
         let is_first_of_branch = branches.insert(&scores[from].path);
@@ -203,10 +206,9 @@ pub(super) fn rebalance_source(tables: &Tables, next: &Task) -> Option<NodeId> {
     }
     let service = tables.service(next.service)?;
     let tasks = tables.slot_tasks((service.id, Slot::of(next)));
-    let is_being_moved = |task: &&&Arc<Task>| {
-        is_live(task) && task.status.state == TaskState::Running && is_current(tables, service, task)
-    };
-    let original = tasks.iter().find(is_being_moved)?;
+    let is_being_moved =
+        |task: &Task| is_live(task) && task.status.state == TaskState::Running && is_current(tables, service, task);
+    let original = tasks.iter().find(|task| is_being_moved(task))?;
     let node = tables.node(original.node?)?;
     accepts_tasks(node).then_some(node.id)
 }
@@ -236,7 +238,7 @@ fn better_node(
     let better = (0..nodes.len()).filter(|index| scores[from].is_worse_than(&scores[*index]));
     better
         .filter(fits)
-        .min_by_key(|index| (&scores[*index].weights, nodes[*index].node.id))
+        .min_by_key(|index| (&scores[*index].task_counts, nodes[*index].node.id))
 }
 
 /// The task counts around a node, from the outermost spread preference down to the node itself.
@@ -246,10 +248,11 @@ struct SpreadScore {
     path: Vec<String>,
     /// The service's task count for each prefix of the path, then its count on the node, then the node's total task
     /// count.
-    weights: Vec<u64>,
+    task_counts: Vec<u64>,
 }
 
 impl SpreadScore {
+    /// Returns the score of each node, in the order of `nodes`.
     fn all(spec: &TaskSpec, nodes: &[Candidate<'_>]) -> Vec<Self> {
         let labels = &spec.placement.preferences;
         let path = |node: &Node| -> Vec<String> {
@@ -265,21 +268,21 @@ impl SpreadScore {
                 *counts.entry(&path[..length]).or_default() += node.service_tasks;
             }
         }
-        let mut weights: Vec<Vec<u64>> = Vec::with_capacity(nodes.len());
+        let mut task_counts: Vec<Vec<u64>> = Vec::with_capacity(nodes.len());
         for (path, node) in paths.iter().zip(nodes) {
             let branch_counts = (1..=path.len()).map(|length| counts[&path[..length]]);
-            weights.push(branch_counts.chain([node.service_tasks, node.load.active]).collect());
+            task_counts.push(branch_counts.chain([node.service_tasks, node.load.active]).collect());
         }
         paths
             .into_iter()
-            .zip(weights)
-            .map(|(path, weights)| Self { path, weights })
+            .zip(task_counts)
+            .map(|(path, task_counts)| Self { path, task_counts })
             .collect()
     }
 
     /// Returns whether moving a task from this node to `other` evens out some level without worsening an outer one.
     fn is_worse_than(&self, other: &Self) -> bool {
-        for (level, (here, there)) in self.weights.iter().zip(&other.weights).enumerate() {
+        for (level, (here, there)) in self.task_counts.iter().zip(&other.task_counts).enumerate() {
             // A move within one branch does not change that branch's count.
             if level < self.path.len() && self.path[..=level] == other.path[..=level] {
                 continue;

@@ -2,10 +2,10 @@
 //!
 //! A task goes to the node that has the volumes which its slot has written. If the slot has none, the task takes over a
 //! copy that no service uses. `shoal.wait-for-volumes` says whether the task waits if that node cannot take it. A
-//! service with a home runs only there.
+//! *group* is a set of services that share data. Its tasks run only on one recorded node, the group's *home*.
 //!
-//! A move that *holds* the slot overrides all this: the task may run only on the node that has the move's authoritative
-//! copy (`Move::home`), even if that node is drained.
+//! A *move* transfers a slot's volumes to another node. While it *holds* the slot, it overrides all this: the task may
+//! run only on the node that has the move's authoritative copy (`Move::home`), even if that node is drained.
 //!
 //! A task always waits for its data on a node in maintenance, and starts there as soon as the node is back.
 
@@ -64,11 +64,11 @@ pub(super) struct DataNode<'a> {
     tie: Tie<'a>,
 }
 
-/// What ties a task to a node, besides the copies of its volumes.
+/// What ties a task to a node.
 #[derive(Debug, Clone, Copy)]
 enum Tie<'a> {
-    /// Host paths. This is also the value if only the copies tie the task.
-    Binds,
+    /// The named volumes in [`DataNode::copies`], or bind mounts if there are none.
+    Mounts,
     /// The anonymous volumes of the slot's last task, which this task takes over.
     AnonymousVolumes,
     /// The home of the task's group.
@@ -114,8 +114,8 @@ impl<'a> VolumeAffinity<'a> {
             policy: wait_policy(tables, service, &task.spec),
         };
         let found = match held_by {
-            Some(holder) => search.at_home_of(holder),
-            None if service.spec.has_home() => search.at_home(),
+            Some(holder) => search.find_data_of_move(holder),
+            None if service.spec.has_home() => search.find_home(),
             None => search.find_data(),
         };
         found
@@ -139,24 +139,27 @@ struct Search<'a, 't> {
     policy: WaitForVolumes,
 }
 
+/// The error of a search: always a [`VolumeAffinity::Blocked`].
+type Blocked<'a> = Box<VolumeAffinity<'a>>;
+
 /// The node with the task's data, `None` if no node has any, or `Err` if the task must wait.
-type Found<'a> = Result<Option<DataNode<'a>>, Box<VolumeAffinity<'a>>>;
+type Found<'a> = Result<Option<DataNode<'a>>, Blocked<'a>>;
 
 impl<'a> Search<'a, '_> {
     /// Returns whether the task waits for the node that has its data, instead of starting elsewhere without it.
-    fn waits(&self) -> bool {
+    fn waits_for_data(&self) -> bool {
         self.policy != WaitForVolumes::No
     }
 
     /// Removes the copies on removed nodes, unless the task waits for those too.
-    fn awaited(&self, mut copies: Records) -> Records {
+    fn relevant_copies(&self, mut copies: Records) -> Records {
         copies.retain(|copy| self.policy == WaitForVolumes::Always || self.tables.node(copy.node).is_some());
         copies
     }
 
     /// Blocks a task that would start with an empty volume although its slot has a standby copy. The volume was removed
     /// or forgotten, so the standby copy may be all that is left of its data.
-    fn check_no_standby(&self) -> Result<(), Box<VolumeAffinity<'a>>> {
+    fn check_no_standby(&self) -> Result<(), Blocked<'a>> {
         if wants_standby(self.tables, self.task)
             && let Some(remedy) = advice::standby_remedy(self.tables, self.task)
         {
@@ -174,7 +177,7 @@ impl<'a> Search<'a, '_> {
     /// own volumes, its bind mounts and host paths, unused copies, its anonymous volumes, and its volumes that this
     /// spec does not mount.
     fn find_data(&self) -> Found<'a> {
-        let slot_copies = self.awaited(records::needed_by(self.tables, self.task));
+        let slot_copies = self.relevant_copies(records::needed_by(self.tables, self.task));
         if let Some(found) = self.node_of_migration(&slot_copies) {
             return Ok(Some(found));
         }
@@ -195,14 +198,14 @@ impl<'a> Search<'a, '_> {
             }
             let Some(node) = self.tables.node(home) else {
                 let reason = format!("its bind mounts are on the removed node {home}");
-                return Err(VolumeAffinity::blocked(reason, self.give_up(&slot_copies)));
+                return Err(VolumeAffinity::blocked(reason, self.give_up_advice(&slot_copies)));
             };
-            return Ok(Some(DataNode::new(node, slot_copies, Tie::Binds)));
+            return Ok(Some(DataNode::new(node, slot_copies, Tie::Mounts)));
         }
         if let Some(node) = node_of_paths(self.tables, self.task).and_then(|node| self.tables.node(node))
             && (is_awaited(node) || self.will_fit(node))
         {
-            return Ok(Some(DataNode::new(node, slot_copies, Tie::Binds)));
+            return Ok(Some(DataNode::new(node, slot_copies, Tie::Mounts)));
         }
         let unused = self.unused_copies();
         if !unused.is_empty() {
@@ -214,7 +217,7 @@ impl<'a> Search<'a, '_> {
         }
         self.check_no_standby()?;
         if let Some(node) = self.node_of_anonymous_volumes() {
-            let is_required = self.waits() || is_awaited(node) || self.will_fit(node);
+            let is_required = self.waits_for_data() || is_awaited(node) || self.will_fit(node);
             return Ok(Some(DataNode {
                 is_required,
                 ..DataNode::new(node, slot_copies, Tie::AnonymousVolumes)
@@ -263,11 +266,13 @@ impl<'a> Search<'a, '_> {
         }
         let last = records::last_started(tables, (task.service, Slot::of(task)))?;
         let node = tables.node(last.node?)?;
-        (!has_anonymous_volume(&last.spec) && satisfies_all(&task.spec.placement.constraints, node)).then_some(node)
+        let is_first_takeover = !has_anonymous_volume(&last.spec);
+        let can_take_over = is_first_takeover && satisfies_all(&task.spec.placement.constraints, node);
+        can_take_over.then_some(node)
     }
 
     /// Returns the home of the task's group, once no member runs on another node.
-    fn at_home(&self) -> Found<'a> {
+    fn find_home(&self) -> Found<'a> {
         let Self { tables, task, .. } = *self;
         if lacks_home(tables, task) {
             // The reconciler of homes has stored its problem and its remedy in the task's error, separated by a
@@ -293,18 +298,7 @@ impl<'a> Search<'a, '_> {
                 format!("if the host still has the data, join it again first; {remedy}"),
             ));
         };
-        // A service that the running release removes must not create a volume here. The services that remain no longer
-        // form a group with it, and may have been given another home.
-        let has_no_data_here = |name: String| {
-            !tables
-                .copy_records(node.id, &name)
-                .any(|record| records::has_data(record))
-        };
-        let mut written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
-        if groups::is_pruned(tables, &self.service.spec) && written.any(|mount| has_no_data_here(mount.name(task))) {
-            let reason = "the running release removes its service, so it creates no volume".to_owned();
-            return Err(VolumeAffinity::blocked(reason, NO_REMEDY));
-        }
+        self.check_not_pruned(node)?;
         let slot_copies = records::needed_by(tables, task);
         let group = Group::of(tables, &task.service_name);
         if let Some(group) = &group {
@@ -322,8 +316,28 @@ impl<'a> Search<'a, '_> {
         Ok(Some(DataNode::new(node, slot_copies, Tie::Home(home))))
     }
 
+    /// Blocks a task that would create a volume, if the running release (a stack deployment) removes its service. The
+    /// services that remain no longer form a group with it, and may have been given another home.
+    fn check_not_pruned(&self, home: &Node) -> Result<(), Blocked<'a>> {
+        let Self { tables, task, .. } = *self;
+        if !groups::is_pruned(tables, &self.service.spec) {
+            return Ok(());
+        }
+        for mount in local_mounts(&task.spec).filter(|mount| mount.is_writable) {
+            let name = mount.name(task);
+            let has_data = tables
+                .copy_records(home.id, &name)
+                .any(|record| records::has_data(record));
+            if !has_data {
+                let reason = "the running release removes its service, so it creates no volume".to_owned();
+                return Err(VolumeAffinity::blocked(reason, NO_REMEDY));
+            }
+        }
+        Ok(())
+    }
+
     /// Blocks a task whose spec is older than the one for which the home was chosen, if it mounts data on another node.
-    fn check_earlier_spec(&self, group: &Group<'_>, home: &Node) -> Result<(), Box<VolumeAffinity<'a>>> {
+    fn check_earlier_spec(&self, group: &Group<'_>, home: &Node) -> Result<(), Blocked<'a>> {
         let Self { tables, task, .. } = *self;
         let newest = group.members.iter().find(|spec| spec.name == task.service_name);
         let Some(newest) = newest.filter(|spec| spec.task.container.mounts != task.spec.container.mounts) else {
@@ -367,13 +381,13 @@ impl<'a> Search<'a, '_> {
         let Some(node) = self.tables.node(id) else {
             let remedy = format!(
                 "if the host still has the data, join it again first; {}",
-                self.give_up(&copies)
+                self.give_up_advice(&copies)
             );
             return Err(VolumeAffinity::blocked(self.locations(&copies), remedy));
         };
         Ok(Some(DataNode {
-            is_required: self.waits() || is_awaited(node),
-            ..DataNode::new(node, copies, Tie::Binds)
+            is_required: self.waits_for_data() || is_awaited(node),
+            ..DataNode::new(node, copies, Tie::Mounts)
         }))
     }
 
@@ -382,7 +396,7 @@ impl<'a> Search<'a, '_> {
         let Self { tables, task, .. } = *self;
         let written = local_mounts(&task.spec).filter(|mount| mount.is_writable);
         let unused = written.flat_map(|mount| records::unused_copies(tables, task, &mount.name(task)));
-        let copies = self.awaited(unused.collect());
+        let copies = self.relevant_copies(unused.collect());
         let is_allowed = |copy: &&Arc<VolumeRecord>| {
             tables
                 .node(copy.node)
@@ -397,8 +411,8 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Blocks the task if its own volumes are spread over several nodes.
-    fn check_together(&self, copies: &Records) -> Result<(), Box<VolumeAffinity<'a>>> {
-        if !self.waits() || is_on_one_node(copies) {
+    fn check_together(&self, copies: &Records) -> Result<(), Blocked<'a>> {
+        if !self.waits_for_data() || is_on_one_node(copies) {
             return Ok(());
         }
         let remedy = format!(
@@ -410,8 +424,8 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Blocks the task if several nodes have a copy that it could take over.
-    fn check_unambiguous(&self, copies: &Records) -> Result<(), Box<VolumeAffinity<'a>>> {
-        if !self.waits() || is_on_one_node(copies) {
+    fn check_unambiguous(&self, copies: &Records) -> Result<(), Blocked<'a>> {
+        if !self.waits_for_data() || is_on_one_node(copies) {
             return Ok(());
         }
         let describe = |copy: &Arc<VolumeRecord>| format!("{} on {}", copy.name, advice::location(self.tables, copy));
@@ -469,7 +483,7 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Returns the node that has the authoritative copy of the move that holds the slot, or why the task must wait.
-    fn at_home_of(&self, holder: &'a Move) -> Found<'a> {
+    fn find_data_of_move(&self, holder: &'a Move) -> Found<'a> {
         let Self { tables, task, .. } = *self;
         let Some(node) = tables.node(holder.home) else {
             return Ok(None);
@@ -504,27 +518,26 @@ impl<'a> Search<'a, '_> {
         let Self { tables, task, .. } = *self;
         if self.service.spec.has_home() {
             // A release may have changed the mounts since the move began, so the checks of the home apply too.
-            self.at_home()?;
+            self.find_home()?;
         }
-        let needed = self.awaited(records::needed_by(tables, task));
-        if self.waits() && needed.iter().any(|copy| copy.node != node.id) {
+        let needed = self.relevant_copies(records::needed_by(tables, task));
+        if self.waits_for_data() && needed.iter().any(|copy| copy.node != node.id) {
             return Err(VolumeAffinity::blocked(self.locations(&needed), SEE_MOVES));
         }
         let mut copies = records::slot_data(tables, task);
         copies.retain(|copy| copy.node == node.id);
         Ok(Some(DataNode {
             held_by: Some(holder),
-            ..DataNode::new(node, copies, Tie::Binds)
+            ..DataNode::new(node, copies, Tie::Mounts)
         }))
     }
 
     /// Checks that nothing else uses the data, and that the task's volumes can be recorded.
-    fn check_start(&self, found: Option<DataNode<'a>>) -> Result<VolumeAffinity<'a>, Box<VolumeAffinity<'a>>> {
+    fn check_start(&self, found: Option<DataNode<'a>>) -> Result<VolumeAffinity<'a>, Blocked<'a>> {
         let Self { tables, task, .. } = *self;
         let has_record = found
             .as_ref()
             .is_some_and(|found| found.is_required && !found.is_takeover);
-        let is_at_home = found.as_ref().is_some_and(|found| matches!(found.tie, Tie::Home(_)));
         let has_unrecorded_volumes =
             found.as_ref().is_none_or(|found| found.copies.is_empty()) && has_local_volumes(&task.spec);
         let needs_record = !has_record || has_unrecorded_volumes;
@@ -544,15 +557,23 @@ impl<'a> Search<'a, '_> {
         let Some(found) = found else {
             return Ok(VolumeAffinity::Anywhere);
         };
+        self.check_not_in_use(&found)?;
+        Ok(VolumeAffinity::Node(found))
+    }
+
+    /// Blocks the task while a move or an earlier task still uses the data that was found.
+    fn check_not_in_use(&self, found: &DataNode<'a>) -> Result<(), Blocked<'a>> {
+        let Self { tables, task, .. } = *self;
         let mounted: Records = found
             .copies
             .iter()
             .filter(|copy| is_mounted(tables, task, copy))
             .cloned()
             .collect();
-        let may_be_in_use = is_at_home || !mounted.is_empty() || matches!(found.tie, Tie::AnonymousVolumes);
+        let may_be_in_use = !mounted.is_empty() || matches!(found.tie, Tie::Home(_) | Tie::AnonymousVolumes);
+        // `find_data_of_move` has already checked a slot that a move holds.
         if found.held_by.is_some() || !may_be_in_use || found.node.status.state == NodeState::Down {
-            return Ok(VolumeAffinity::Node(found));
+            return Ok(());
         }
         if mounted.iter().any(|copy| is_being_moved(tables, copy)) {
             let reason = format!("{}, but a move of it has not finished", self.locations(&mounted));
@@ -574,7 +595,7 @@ impl<'a> Search<'a, '_> {
                 return Err(VolumeAffinity::blocked(reason, NO_REMEDY));
             }
         }
-        Ok(VolumeAffinity::Node(found))
+        Ok(())
     }
 
     /// Returns whether the task must not be assigned to the node on which an earlier one has its volumes.
@@ -619,7 +640,7 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Tells the user how to start the task without these copies.
-    fn give_up(&self, copies: &Records) -> String {
+    fn give_up_advice(&self, copies: &Records) -> String {
         advice::join([
             advice::remedy(self.tables, self.task),
             Some(advice::give_up(self.tables, copies)),
@@ -695,7 +716,7 @@ impl<'a> DataNode<'a> {
             return format!("a move keeps it on {host}");
         }
         match self.tie {
-            Tie::Binds => format!("its bind mounts are on {host}"),
+            Tie::Mounts => format!("its bind mounts are on {host}"),
             Tie::AnonymousVolumes => format!("its anonymous volumes are on {host}"),
             Tie::Home(_) => format!("its home is {host}"),
             Tie::Migration => format!("its data from Docker is on {host}"),
@@ -735,14 +756,14 @@ impl<'a> DataNode<'a> {
         if self.running_move().is_some() || is_assumed_lost(self.node) {
             return safe;
         }
-        // For a node that is down, the safe remedy has named the copies already.
-        let copies = advice::remedy(tables, task).filter(|remedy| !safe.contains(remedy));
+        // For a node that is down, the safe remedy includes this one already.
+        let recover = advice::remedy(tables, task).filter(|remedy| !safe.contains(remedy));
         let give_up = match self.tie {
             Tie::Home(home) => give_up_home(tables, home),
             Tie::Migration => format!("to start without that data, remove the label {SLOTS_ON}"),
-            Tie::Binds | Tie::AnonymousVolumes => advice::give_up(tables, &self.copies),
+            Tie::Mounts | Tie::AnonymousVolumes => advice::give_up(tables, &self.copies),
         };
-        advice::join([Some(safe), copies, Some(give_up)])
+        advice::join([Some(safe), recover, Some(give_up)])
     }
 
     /// Says how to start the task with its data. Fixes that involve another node would lose the data.
@@ -766,7 +787,7 @@ impl<'a> DataNode<'a> {
         let can_move = match self.tie {
             Tie::Home(home) => Group::of(tables, &home.service).is_some_and(|group| group.paths().is_empty()),
             Tie::AnonymousVolumes | Tie::Migration => false,
-            Tie::Binds => true,
+            Tie::Mounts => true,
         };
         if !can_move {
             return match rejection {
