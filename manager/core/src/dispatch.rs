@@ -114,8 +114,8 @@ impl Dispatcher {
             .collect()
     }
 
-    /// Records that the worker has applied this revision in its kernel, and to which former backends its proxy still
-    /// has requests open.
+    /// Records that the worker has applied this revision of its assignments in its kernel. `open_requests` lists the
+    /// former backends to which its proxy still has requests open.
     pub(crate) fn applied(&mut self, node: NodeId, revision: Revision, open_requests: BTreeSet<TaskId>) {
         for (task, host) in self.drains.set_open_requests(node, open_requests) {
             self.is_urgent = true;
@@ -219,10 +219,9 @@ impl Dispatcher {
             Change::Volume(volume) => self.on_volume_change(volume),
             Change::BackupRecord(object) => self.on_backup_record_change(object, tables),
             Change::Move(object) => {
-                if let Some(nodes) = object.id(|object| [object.source, object.target]) {
-                    for node in nodes {
-                        self.mark_stale(node, |stale| stale.moves = true);
-                    }
+                if let Some(record) = object.after.as_ref().or(object.before.as_ref()) {
+                    self.mark_stale(record.source, |stale| stale.moves = true);
+                    self.mark_stale(record.target, |stale| stale.moves = true);
                 }
             }
             Change::FloatingAddress(record) => {
@@ -245,13 +244,14 @@ impl Dispatcher {
             for node in job.nodes() {
                 self.mark_stale(node, |stale| stale.data_jobs = true);
             }
+            // While a job renames volumes or directories, the tasks that use them are withheld from the node.
             if job.work.renames_trees() {
                 with_stale_tasks.insert(job.node);
             }
         }
-        // If only one of the two versions has copies, the slot has got its first standby copy or lost its last. The
-        // assignments of its tasks say whether it has one.
-        if versions().filter(|object| object.copies().next().is_some()).count() == 1 {
+        // The assignment of a task says whether its slot has a standby copy.
+        let has_copy = |record: &BackupRecord| record.copies().next().is_some();
+        if object.before.as_deref().is_some_and(has_copy) != object.after.as_deref().is_some_and(has_copy) {
             with_stale_tasks.extend(versions().filter_map(|object| object.home));
         }
         for node in with_stale_tasks {
@@ -411,7 +411,7 @@ impl Dispatcher {
             }
             self.discovery.stale.peers.extend(&peers);
         }
-        let Some(service) = task.id(|task| task.service) else {
+        let Some(service) = after.or(before).map(|task| task.service) else {
             return;
         };
         // A task's own names resolve while it starts, before it is a backend.
@@ -442,7 +442,7 @@ impl Dispatcher {
         }
     }
 
-    /// Marks part of one worker's assignments as stale.
+    /// Marks part of one worker's assignments as stale. The result of `mark` is ignored.
     fn mark_stale<T>(&mut self, node: NodeId, mark: impl FnOnce(&mut StaleAssignments) -> T) {
         if let Some(session) = self.sessions.get_mut(&node) {
             mark(&mut session.stale);
@@ -529,7 +529,21 @@ impl Dispatcher {
             let pending_ack = |(node, session): (&NodeId, &Session)| Some((*node, session.unacknowledged(service)?));
             sessions.iter().filter_map(pending_ack).collect()
         });
-        // Some drains may be complete now. A second, small flush tells their workers that they can stop the tasks.
+        self.flush_finished_drains(tables, &mut outputs);
+        outputs
+    }
+
+    /// Tells the workers which of their tasks are drained now, and can be stopped.
+    fn flush_finished_drains(&mut self, tables: &Tables, outputs: &mut Vec<Output>) {
+        let Self {
+            sessions,
+            drains,
+            suspects,
+            discovery,
+            driver_requests,
+            routes,
+            ..
+        } = self;
         let settled = drains.settle(|node| sessions.contains_key(&node), reachable_nodes(tables));
         let mut flush = FlushContext {
             tables,
@@ -546,7 +560,6 @@ impl Dispatcher {
                 outputs.extend(session.flush(&mut flush, node));
             }
         }
-        outputs
     }
 }
 

@@ -1,5 +1,5 @@
-//! Image distribution: decides where each node gets a pinned image that it lacks, and which nodes keep an image that is
-//! in no registry.
+//! Image distribution: decides where each node gets an image that it lacks, and which nodes keep an image that is in no
+//! registry. It covers only *pinned* images, whose reference has a digest.
 //!
 //! The state is only in the leader's memory. Nodes report what they hold, need and are downloading, so a new leader
 //! rebuilds it from their first reports. [`sources`] answers requests, [`spares`] chooses the nodes that keep copies,
@@ -48,6 +48,7 @@ pub(crate) struct Distribution {
     stale_tasks: BTreeSet<NodeId>,
     /// The images that have waiting requests or too few copies. A change of any node may help them.
     unfinished: BTreeSet<ImageDigest>,
+    /// The next pass must include the `unfinished` images.
     are_unfinished_due: bool,
     /// A pass may take several calls. Work that arrives meanwhile waits for the next, so that none is starved.
     pass: Pass,
@@ -186,13 +187,12 @@ impl Distribution {
             work += self.decide(digest, tables);
         }
         if self.pass.images.is_empty() {
-            for node in std::mem::take(&mut self.pass.new_nodes) {
-                if let Some(record) = self.nodes.get_mut(&node) {
-                    record.is_keep_decided = record.has_reported;
-                }
-                self.stale_plans.insert(node);
-            }
+            self.finish_pass();
         }
+        self.take_changed_plans()
+    }
+
+    fn take_changed_plans(&mut self) -> Vec<Output> {
         let mut outputs = Vec::new();
         for node in std::mem::take(&mut self.stale_plans) {
             let Some(record) = self.nodes.get_mut(&node) else {
@@ -278,6 +278,16 @@ impl Distribution {
         }
     }
 
+    /// Notes that the pass has decided which images its new nodes keep.
+    fn finish_pass(&mut self) {
+        for node in std::mem::take(&mut self.pass.new_nodes) {
+            if let Some(record) = self.nodes.get_mut(&node) {
+                record.is_keep_decided = record.has_reported;
+            }
+            self.stale_plans.insert(node);
+        }
+    }
+
     /// Decides everything about one image. Returns the number of nodes visited.
     fn decide(&mut self, digest: ImageDigest, tables: &Tables) -> usize {
         self.unfinished.remove(&digest);
@@ -349,6 +359,7 @@ impl Distribution {
         self.set_user(ObjectKey::Service(id), old_images, new_images);
     }
 
+    /// Tracks the images of an entry in a stack's deployment history.
     fn set_entry(&mut self, before: Option<&RevisionEntry>, after: Option<&RevisionEntry>) {
         let Some(id) = before.or(after).map(|entry| entry.id) else {
             return;
@@ -372,6 +383,7 @@ impl Distribution {
         }
     }
 
+    /// Replaces the list of images that a node has, cut to the limits of a report.
     fn set_held(&mut self, node: NodeId, held: BTreeMap<ImageDigest, HeldImage>) {
         let Some(record) = self.nodes.get_mut(&node) else {
             return;

@@ -1,4 +1,8 @@
 //! Builds the entries of a worker's assignment set from the store.
+//!
+//! A *backend* is a task that receives its service's connections. During a canary deployment, each backend is on the
+//! stable or the canary [`Side`]. A *lost* task is one whose node the managers cannot reach, and a *suspect* is a node
+//! that its peers cannot reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -37,17 +41,7 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
             .log_driver
             .get_or_insert_with(|| driver.clone());
     }
-    // A cluster mount may name a group of volumes, so the worker gets the ID of the volume that was chosen.
-    for volume in tables.task_volumes(task) {
-        let mounts = Arc::make_mut(&mut sent.spec).container.mounts.iter_mut().enumerate();
-        for (index, mount) in mounts {
-            if volume.users[&task.id].mounts.contains(&index) {
-                mount.kind = MountKind::Cluster {
-                    source: volume.id.to_string(),
-                };
-            }
-        }
-    }
+    resolve_cluster_mounts(tables, task, &mut sent);
     let previous_spec = tables
         .service(task.service)
         .and_then(|service| service.previous_spec.as_ref());
@@ -67,6 +61,21 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
         route_check: route_check(tables, task),
         has_open_requests: false,
         inherits_files: inherits_files(tables, task),
+    }
+}
+
+/// Points each cluster mount in `sent`, the worker's copy of `task`, at the volume that was chosen for it. The stored
+/// mount may only name a group of volumes.
+fn resolve_cluster_mounts(tables: &Tables, task: &Task, sent: &mut Task) {
+    for volume in tables.task_volumes(task) {
+        let mounts = &mut Arc::make_mut(&mut sent.spec).container.mounts;
+        for (index, mount) in mounts.iter_mut().enumerate() {
+            if volume.users[&task.id].mounts.contains(&index) {
+                mount.kind = MountKind::Cluster {
+                    source: volume.id.to_string(),
+                };
+            }
+        }
     }
 }
 
@@ -96,7 +105,7 @@ pub(super) fn volumes(tables: &Tables, node: NodeId) -> BTreeMap<VolumeId, Arc<V
     tables.node_volumes(node).filter_map(entry).collect()
 }
 
-/// Returns the task's node-local networks.
+/// Returns the task's per-host networks: those that each node creates for itself, unlike overlays.
 fn per_host<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = HostAttachment> + 'a {
     let requested = task
         .spec
@@ -115,9 +124,9 @@ fn per_host<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = Host
     })
 }
 
-/// Chooses the task's local network. At most one of its networks is `host`, `bridge` or `none`. A task on overlay
-/// networks also gets the gateway bridge for egress, unless all of them are internal. Node-local networks provide their
-/// own egress.
+/// Chooses which of the predefined networks `host`, `bridge` and `none` the task gets. Its spec may request one.
+/// Otherwise it gets the bridge if it has no network, publishes a host port, or needs egress for an overlay that is not
+/// internal. Per-host networks provide their own egress.
 fn local_network(tables: &Tables, task: &Task, per_host: &[HostAttachment]) -> LocalNetwork {
     let requested = task
         .spec

@@ -94,7 +94,8 @@ impl DiscoveryChanges {
 }
 
 impl Discovery {
-    /// Rebuilds the stale records and returns those that changed.
+    /// Rebuilds the stale records and returns those that changed. `suspects` are the nodes that their peers cannot
+    /// reach.
     pub(super) fn update(&mut self, tables: &Tables, suspects: &BTreeSet<NodeId>) -> DiscoveryChanges {
         let stale = std::mem::take(&mut self.stale);
         let mut changes = DiscoveryChanges {
@@ -104,30 +105,11 @@ impl Discovery {
         if stale.networks {
             self.attachable = None;
         }
-        if let Some(services) = &mut self.services {
-            for id in stale.services {
-                let record = assignments::service_endpoints(tables, suspects, id);
-                let before = services.get(&id).cloned();
-                let Some(record) = replace(services, id, record) else {
-                    continue;
-                };
-                if let Some(record) = &record
-                    && before.is_some_and(|before| before.ports == record.ports)
-                {
-                    let without_ports = ServiceEndpoints {
-                        name: record.name.clone(),
-                        ports: Vec::new(),
-                        backends: record.backends.clone(),
-                    };
-                    changes.without_ports.insert(id, Arc::new(without_ports));
-                }
-                changes.services.insert(id, record);
-            }
-        }
+        self.update_services(tables, suspects, stale.services, &mut changes);
         for (network, node) in stale.peers {
             if let Some(records) = self.networks.get_mut(&network) {
                 let record = assignments::peer_endpoints(tables, network, node);
-                if let Some(record) = replace(&mut records.peers, node, record) {
+                if let Replacement::Changed(record) = replace(&mut records.peers, node, record) {
                     changes.peers.insert((network, node), record);
                 }
             }
@@ -135,12 +117,40 @@ impl Discovery {
         for (network, service) in stale.names {
             if let Some(records) = self.networks.get_mut(&network) {
                 let record = assignments::network_service(tables, suspects, network, service);
-                if let Some(record) = replace(&mut records.names, service, record) {
+                if let Replacement::Changed(record) = replace(&mut records.names, service, record) {
                     changes.names.insert((network, service), record);
                 }
             }
         }
         changes
+    }
+
+    fn update_services(
+        &mut self,
+        tables: &Tables,
+        suspects: &BTreeSet<NodeId>,
+        stale: BTreeSet<ServiceId>,
+        changes: &mut DiscoveryChanges,
+    ) {
+        let Some(services) = &mut self.services else { return };
+        for id in stale {
+            let rebuilt = assignments::service_endpoints(tables, suspects, id);
+            let before = services.get(&id).cloned();
+            let Replacement::Changed(after) = replace(services, id, rebuilt) else {
+                continue;
+            };
+            if let (Some(before), Some(after)) = (&before, &after)
+                && before.ports == after.ports
+            {
+                let without_ports = ServiceEndpoints {
+                    name: after.name.clone(),
+                    ports: Vec::new(),
+                    backends: after.backends.clone(),
+                };
+                changes.without_ports.insert(id, Arc::new(without_ports));
+            }
+            changes.services.insert(id, after);
+        }
     }
 
     /// Drops the records of removed networks.
@@ -255,16 +265,21 @@ impl NetworkRecords {
     }
 }
 
-/// Sets an entry, or removes it if `record` is `None`. Returns `None` if that changed nothing, and otherwise the value
-/// for a diff: the new record, or `None` for a removal.
-fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, Arc<V>>, key: K, record: Option<V>) -> Option<Option<Arc<V>>> {
-    if map.get(&key).map(|known| &**known) == record.as_ref() {
-        return None;
+enum Replacement<V> {
+    Unchanged,
+    /// The value for a diff: the new record, or `None` for a removal.
+    Changed(Option<Arc<V>>),
+}
+
+/// Sets an entry, or removes it if `record` is `None`.
+fn replace<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, Arc<V>>, key: K, record: Option<V>) -> Replacement<V> {
+    if map.get(&key).map(|stored| &**stored) == record.as_ref() {
+        return Replacement::Unchanged;
     }
     let record = record.map(Arc::new);
     match &record {
         Some(value) => map.insert(key, Arc::clone(value)),
         None => map.remove(&key),
     };
-    Some(record)
+    Replacement::Changed(record)
 }

@@ -1,4 +1,4 @@
-//! Builds the route table for the proxies: their settings, and a record for each routed service and each host.
+//! Builds the route table for the proxies: their settings, and a record for each routed service and each host name.
 //!
 //! All sessions share one table. It is sent only to the nodes that serve routes, because it holds private keys.
 
@@ -89,29 +89,7 @@ impl Routes {
             services.extend(self.with_forward_auth.iter().copied());
         }
         for id in services {
-            let after = service_record(tables, suspects, id);
-            let before = match self.table.0.get(&RouteKey::Service(id)) {
-                Some(RouteRecord::Service(known)) => Some(&**known),
-                _ => None,
-            };
-            let versions = [before, after.as_ref()];
-            // If the service's routes have changed, the records of its old and its new hosts are stale.
-            let [old, new] = versions.map(|record| record.map(|record| (&record.spec, &record.overrides)));
-            if old != new {
-                let routes = versions.into_iter().flatten().flat_map(|record| &record.spec.routes);
-                hosts.extend(routes.map(|route| route.host.clone()));
-            }
-            let routes = tables.route_spec(id);
-            let has_forward_auth = routes.is_some_and(|routes| routes.forward_auths().next().is_some());
-            if has_forward_auth {
-                self.with_forward_auth.insert(id);
-            } else {
-                self.with_forward_auth.remove(&id);
-            }
-            self.set(
-                RouteKey::Service(id),
-                after.map(|record| RouteRecord::Service(Arc::new(record))),
-            );
+            self.update_service(tables, suspects, id, &mut hosts);
         }
         for host in hosts {
             let mut record = host_record(tables, &host);
@@ -125,6 +103,40 @@ impl Routes {
         }
     }
 
+    /// Rebuilds a service's record. If its routes have changed, adds their old and new hosts to `stale_hosts`.
+    fn update_service(
+        &mut self,
+        tables: &Tables,
+        suspects: &BTreeSet<NodeId>,
+        id: ServiceId,
+        stale_hosts: &mut BTreeSet<String>,
+    ) {
+        let after = service_record(tables, suspects, id);
+        let before = match self.table.0.get(&RouteKey::Service(id)) {
+            Some(RouteRecord::Service(record)) => Some(&**record),
+            _ => None,
+        };
+        let old_routes = before.map(|record| (&record.spec, &record.overrides));
+        let new_routes = after.as_ref().map(|record| (&record.spec, &record.overrides));
+        if old_routes != new_routes {
+            for record in before.into_iter().chain(&after) {
+                stale_hosts.extend(record.spec.routes.iter().map(|route| route.host.clone()));
+            }
+        }
+        let routes = tables.route_spec(id);
+        let has_forward_auth = routes.is_some_and(|routes| routes.forward_auths().next().is_some());
+        if has_forward_auth {
+            self.with_forward_auth.insert(id);
+        } else {
+            self.with_forward_auth.remove(&id);
+        }
+        self.set(
+            RouteKey::Service(id),
+            after.map(|record| RouteRecord::Service(Arc::new(record))),
+        );
+    }
+
+    /// Stores a record, or deletes it if it is `None`, and notes any difference in `changes`.
     fn set(&mut self, key: RouteKey, record: Option<RouteRecord>) {
         if self.table.0.get(&key) != record.as_ref() {
             self.table.apply([(key.clone(), record.clone())].into());
@@ -139,10 +151,12 @@ impl Routes {
             .table
             .settings()
             .is_some_and(|settings| tables.node(node).is_some_and(|node| is_selected(settings, node)));
-        let served = std::mem::replace(has_table, serves);
-        match (served, serves) {
+        let had_table = *has_table;
+        *has_table = serves;
+        match (had_table, serves) {
             (true, true) => self.changes.clone(),
             (false, true) => RouteTable::default().difference(&self.table),
+            // Delete all records on the node, including those that this flush has removed from the table.
             (true, false) => self
                 .table
                 .0

@@ -194,7 +194,7 @@ impl Session {
         }
         let mut outputs = Vec::new();
         loop {
-            let is_more = self.secrets.add_to_diff(tables, &mut diff);
+            let has_more_secrets = self.secrets.add_to_diff(tables, &mut diff);
             withhold_unreadable(&mut diff, self.format_version);
             if !diff.is_empty() {
                 self.revision = diff.result;
@@ -207,7 +207,7 @@ impl Session {
                     diff: finished,
                 });
             }
-            if !is_more {
+            if !has_more_secrets {
                 return outputs;
             }
         }
@@ -221,6 +221,7 @@ impl Session {
             if let RouteKey::Service(id) = key {
                 *id
             } else {
+                // Route records that belong to no service are tracked under this placeholder ID.
                 hosts_key()
             }
         });
@@ -277,19 +278,25 @@ impl Session {
             self.add_task(flush, node, id, diff);
         }
         for id in stale.drained {
-            let current = if self.tasks.contains_key(&id) {
-                flush.drains.drained(id)
-            } else {
-                None
-            };
-            if self.drained.get(&id) != current.as_ref() {
-                match current {
-                    Some(drained) => self.drained.insert(id, drained),
-                    None => self.drained.remove(&id),
-                };
-                diff.drained.insert(id, current);
-            }
+            self.add_drained(flush.drains, id, diff);
         }
+    }
+
+    /// Updates whether one of the worker's tasks is drained of connections, so that the worker may stop it.
+    fn add_drained(&mut self, drains: &Drains, id: TaskId, diff: &mut AssignmentDiff) {
+        let current = if self.tasks.contains_key(&id) {
+            drains.drained(id)
+        } else {
+            None
+        };
+        if self.drained.get(&id) == current.as_ref() {
+            return;
+        }
+        match current {
+            Some(drained) => self.drained.insert(id, drained),
+            None => self.drained.remove(&id),
+        };
+        diff.drained.insert(id, current);
     }
 
     fn add_task(&mut self, flush: &mut FlushContext<'_>, node: NodeId, id: TaskId, diff: &mut AssignmentDiff) {
@@ -361,6 +368,7 @@ fn changes<K: Ord + Clone, V: PartialEq + Clone>(was: &BTreeMap<K, V>, is: &BTre
         .collect()
 }
 
+/// Returns all of a node's assignments as stale, for its first flush.
 fn all_stale(flush: &FlushContext<'_>, node: NodeId) -> StaleAssignments {
     let assigned = flush.tables.node_tasks(node).filter(|task| is_assigned(task, node));
     let tasks: BTreeSet<TaskId> = assigned.map(|task| task.id).collect();

@@ -4,6 +4,9 @@
 //!
 //! A holder keeps its address for as long as it serves, and also if no other node can take it. If its host still runs
 //! when the address moves, a *handover* follows: it is recorded as `previous` and finishes its open connections.
+//!
+//! The record's *terms* tell the holder whether to probe first for another machine that uses the address, and whether
+//! the address *expires*: the kernel then drops it unless the daemon keeps renewing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -51,7 +54,7 @@ pub(crate) struct Controller {
     without_proxy: BTreeSet<NodeId>,
     /// Why each of these nodes cannot hold an address.
     errors: BTreeMap<NodeId, String>,
-    /// The addresses for which each of these nodes has found another owner.
+    /// The addresses for which each of these nodes has found another machine that uses them.
     conflicts: BTreeMap<NodeId, BTreeMap<IpAddr, String>>,
     /// When each node last reported an error, for `FAILED_HOLDER_PAUSE`.
     failed_at: BTreeMap<NodeId, Timestamp>,
@@ -162,17 +165,13 @@ impl Controller {
             let holder = holders.get(&address).copied();
             let candidates = candidates_for(tables, &serving, address, settings.command.is_some());
             let successors = self.successors(&candidates, holder);
-            if !successors.is_empty()
-                && let Some(holder) = holder
-            {
+            let must_move = !successors.is_empty();
+            if must_move && let Some(holder) = holder {
                 self.leaving.insert(holder);
             }
             let has_holder_failed = holder.is_some_and(|node| self.errors.contains_key(&node));
-            self.is_waiting |= !successors.is_empty() || has_holder_failed;
-            // Avoid the leader, whose loss takes longest to notice, and then prefer the node with the fewest addresses.
-            let held_by = |node: &NodeId| holders.values().filter(|holder| *holder == node).count();
-            let ready = successors.into_iter().filter(|node| contact.is_current(*node));
-            let next = ready.min_by_key(|node| (*node == self.leader, held_by(node)));
+            self.is_waiting |= must_move || has_holder_failed;
+            let next = self.best_successor(successors, &holders, contact);
             let id = floating_id(address);
             let stored: Option<&FloatingAddress> = tables.floating_address(id).map(AsRef::as_ref);
             if let Some(next) = next {
@@ -180,7 +179,7 @@ impl Controller {
                 let is_untaken = self.is_untaken(stored);
                 let terms = hold_terms(tables, address, next, &candidates, is_untaken);
                 holders.insert(address, next);
-                // A node that has found another owner has no connections, and must not take the address to hand it over.
+                // A holder that never took the address has no connections, so it gets no handover.
                 let previous = holder.filter(|node| !is_untaken && is_running(tables, contact, *node));
                 let meta = Meta {
                     created_at: now,
@@ -210,6 +209,19 @@ impl Controller {
             }
         }
         steps
+    }
+
+    /// Chooses among the successors that can take an address at once. Avoids the leader, whose loss takes longest to
+    /// notice, and then prefers the node with the fewest addresses.
+    fn best_successor(
+        &self,
+        successors: Vec<NodeId>,
+        holders: &BTreeMap<IpAddr, NodeId>,
+        contact: &dyn Contact,
+    ) -> Option<NodeId> {
+        let address_count = |node: &NodeId| holders.values().filter(|holder| *holder == node).count();
+        let ready = successors.into_iter().filter(|node| contact.is_current(*node));
+        ready.min_by_key(|node| (*node == self.leader, address_count(node)))
     }
 
     /// Returns the holders whose daemons have been away for so long that their kernels are about to drop an address.

@@ -185,6 +185,7 @@ impl LeaderState {
         if rejection.is_some() {
             return rejection;
         }
+        // `since` identifies the publication, so that a late report cannot release a newer one.
         for (id, since) in volumes {
             self.pending_state.change(id, |volume| {
                 if let Some(publication) = volume.publications.get_mut(&node)
@@ -247,6 +248,7 @@ impl LeaderState {
             return;
         };
         sanitize::bound_status(&mut report.status, task);
+        // After a reboot, the worker starts the task again, but its stored state must not go back from `Running`.
         if task.status.state == TaskState::Running && is_starting(report.status.state) {
             report.status = restarting(report.status);
         }
@@ -327,8 +329,9 @@ fn is_starting(state: TaskState) -> bool {
 /// traffic until it runs.
 fn restarting(reported: TaskStatus) -> TaskStatus {
     let message = "starting again: its host has restarted".to_owned();
-    // If the worker itself reports `draining`, it is about to stop the container. The flag set below would hide that,
-    // and the reason (running but not ready) would still send connections to the task. So drop the reason.
+    // The only reason that a worker may report is "running but not ready", and a task with it gets connections. If the
+    // worker also reports `draining`, it is about to stop the container. That flag cannot show this, because it is
+    // always set below, so drop the reason to keep connections away.
     let stored_reason = if reported.draining {
         None
     } else {
