@@ -1,4 +1,7 @@
 //! Validates and applies the requests for channels and silences. No reply or error contains a URL or a secret.
+//!
+//! A *channel* is a destination for alerts, and a *silence* suppresses the alerts in its scope for a time. A
+//! *heartbeat* channel gets no alerts: it pings an external monitor, which notices if the whole swarm is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +22,9 @@ use crate::lookup::{by_prefix, find_node, find_service};
 use crate::names::{check_name, truncate_middle};
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
+
+/// The punctuation that the name of a channel or a stack may contain.
+const NAME_PUNCTUATION: &str = "-_.";
 
 /// Lists the channels by name, and the silences in effect by their end.
 pub(crate) fn list(tables: &Tables, now: Timestamp) -> ControlReply {
@@ -100,12 +106,14 @@ pub(crate) fn apply(
             pending.remove(ObjectKey::Silence(silence.id));
             silences.push(silence);
         }
+        // The remaining requests come from the daemon that sends the alerts.
         AlertRequest::Delivered { channel, records } => {
             pending.change(channel, |channel| channel.failure = None);
-            for (id, news) in records {
+            for (id, delivered) in records {
                 pending.change(id, |record| {
-                    let announced = record.announced.entry(channel).or_insert(news);
-                    *announced = news.max(*announced);
+                    // What a channel has been told only advances, even if reports arrive out of order.
+                    let announced = record.announced.entry(channel).or_insert(delivered);
+                    *announced = delivered.max(*announced);
                 });
             }
             return Ok(ControlReply::Done);
@@ -188,13 +196,13 @@ fn check_channel_name(name: &str) -> Result<(), ControlError> {
             "invalid channel name: it is a URL; give the name first".to_owned(),
         ));
     }
-    check_name("channel", name, "-_.")
+    check_name("channel", name, NAME_PUNCTUATION)
 }
 
 fn check_channel(tables: &Tables, spec: &AlertChannelSpec) -> Result<(), ControlError> {
     check_channel_name(&spec.name)?;
     for stack in &spec.stacks {
-        check_name("stack", stack, "-_.")?;
+        check_name("stack", stack, NAME_PUNCTUATION)?;
     }
     if find_channel(tables, &spec.name).is_ok() {
         let text = format!(
@@ -222,7 +230,7 @@ fn check_channel(tables: &Tables, spec: &AlertChannelSpec) -> Result<(), Control
 /// stack's users see the silence. An empty field of the scope matches everything, and needs no lookup.
 fn resolve_scope(tables: &Tables, mut scope: SilenceScope) -> Result<SilenceScope, ControlError> {
     if !scope.stack.is_empty() {
-        check_name("stack", &scope.stack, "-_.")?;
+        check_name("stack", &scope.stack, NAME_PUNCTUATION)?;
     }
     if !scope.node.is_empty() {
         scope.node = find_node(tables, &scope.node)?.id.to_string();

@@ -1,4 +1,7 @@
 //! Computes the result of `plan`: which tasks of each service start, move, stop or wait after a change.
+//!
+//! The change, a [`WhatIf`], is applied to a [`Sandbox`], in which the real reconcilers run on a copy of the store. The
+//! forecast compares each affected service before and after that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -249,23 +252,7 @@ fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Resu
         .iter()
         .map(|reference| (reference, Availability::Active));
     for (reference, availability) in drained.chain(activated) {
-        let node = find_node(sandbox.tables(), reference)?;
-        let spec = NodeSpec {
-            availability,
-            ..node.spec.clone()
-        };
-        let request = ControlRequest::UpdateNode {
-            node: node.id,
-            version: node.meta.version,
-            spec,
-        };
-        write(
-            &mut sandbox.pending_state,
-            &mut sandbox.random,
-            members,
-            &Default::default(),
-            request,
-        )?;
+        set_availability(sandbox, reference, availability, members)?;
     }
     let lost = find_nodes(sandbox.tables(), what_if.lose.iter())?;
     let quorum = Quorum::without(sandbox.tables(), members, &lost);
@@ -285,7 +272,38 @@ fn apply(sandbox: &mut Sandbox, what_if: &WhatIf, members: &MembersView) -> Resu
     Ok(notes)
 }
 
-/// Creates the service, or updates the existing one with that name.
+fn set_availability(
+    sandbox: &mut Sandbox,
+    reference: &str,
+    availability: Availability,
+    members: &MembersView,
+) -> Result<(), ControlError> {
+    let node = find_node(sandbox.tables(), reference)?;
+    let spec = NodeSpec {
+        availability,
+        ..node.spec.clone()
+    };
+    let request = ControlRequest::UpdateNode {
+        node: node.id,
+        version: node.meta.version,
+        spec,
+    };
+    submit(sandbox, members, request)
+}
+
+/// Validates and applies a request in the sandbox, as the leader would for a client.
+fn submit(sandbox: &mut Sandbox, members: &MembersView, request: ControlRequest) -> Result<(), ControlError> {
+    write(
+        &mut sandbox.pending_state,
+        &mut sandbox.random,
+        members,
+        &Default::default(),
+        request,
+    )?;
+    Ok(())
+}
+
+/// Creates the service, or updates the existing one with that name. Returns a note that says which.
 fn apply_spec(sandbox: &mut Sandbox, spec: &ServiceSpec, members: &MembersView) -> Result<String, ControlError> {
     let mut spec = Box::new(spec.clone());
     let name = spec.name.clone();
@@ -313,13 +331,7 @@ fn apply_spec(sandbox: &mut Sandbox, spec: &ServiceSpec, members: &MembersView) 
             (request, format!("service {name} is updated"))
         }
     };
-    write(
-        &mut sandbox.pending_state,
-        &mut sandbox.random,
-        members,
-        &Default::default(),
-        request,
-    )?;
+    submit(sandbox, members, request)?;
     Ok(note)
 }
 
@@ -367,7 +379,10 @@ fn changes(before: &ServiceSnapshot, after: &ServiceSnapshot) -> (Vec<TaskForeca
             && old_task.task == new_task.task
             && from == to
         {
-            unchanged += u64::from(to.is_some());
+            // A task that still has no node is not counted.
+            if to.is_some() {
+                unchanged += 1;
+            }
             continue;
         }
         let change = if new_task.is_none() {

@@ -146,7 +146,7 @@ impl Sandbox {
             timers: BTreeMap::new(),
             unsettled: unsettled.clone(),
             initially_unsettled: unsettled,
-            initially_running: running(init.tables),
+            initially_running: count_running(init.tables),
             touched: BTreeMap::new(),
         }
     }
@@ -175,7 +175,7 @@ impl Sandbox {
             .map(|task| task.service)
             .collect();
         for service in running {
-            let counts = self.count(service);
+            let counts = self.touch(service);
             counts.now = counts.now.saturating_sub(1);
             counts.fewest = counts.fewest.min(counts.now);
         }
@@ -268,7 +268,7 @@ impl Sandbox {
             if budget.is_spent() {
                 return false;
             }
-            budget.spend(self.work());
+            budget.spend(self.estimate_work());
             let mut dirty = std::mem::take(&mut self.dirty);
             let Ok(()) = run_round(&mut SandboxTarget { sandbox: self, cache }, &mut dirty);
             self.dirty = dirty;
@@ -277,7 +277,7 @@ impl Sandbox {
     }
 
     /// Estimates the cost of the next pass, as the number of objects examined.
-    fn work(&self) -> u64 {
+    fn estimate_work(&self) -> u64 {
         let tables = self.tables();
         let orchestrated: usize = self.dirty.services.iter().map(|id| slots_to_examine(tables, *id)).sum();
         let waiting: BTreeSet<ServiceId> = tables.unplaced_tasks().map(|task| task.service).collect();
@@ -302,8 +302,13 @@ impl Sandbox {
                     let runs_now = after.is_some_and(|task| runs(tables, task));
                     let id = changed_task.id;
                     let service = changed_task.service;
-                    let counts = self.count(service);
-                    counts.now = (counts.now + u64::from(runs_now)).saturating_sub(u64::from(ran));
+                    let counts = self.touch(service);
+                    if runs_now {
+                        counts.now += 1;
+                    }
+                    if ran {
+                        counts.now = counts.now.saturating_sub(1);
+                    }
                     match after {
                         Some(_) => self.unsettled.insert(id),
                         None => self.unsettled.remove(&id),
@@ -311,7 +316,7 @@ impl Sandbox {
                 }
                 Change::Service(service) => {
                     if let Some(id) = service.id(|service| service.id) {
-                        self.count(id);
+                        self.touch(id);
                     }
                 }
                 _ => {}
@@ -324,7 +329,7 @@ impl Sandbox {
     }
 
     /// Returns a service's counts, and marks the service as changed.
-    fn count(&mut self, service: ServiceId) -> &mut RunningCounts {
+    fn touch(&mut self, service: ServiceId) -> &mut RunningCounts {
         let before = self.initially_running.get(&service).copied().unwrap_or(0);
         self.touched.entry(service).or_insert(RunningCounts {
             before,
@@ -370,7 +375,7 @@ fn next_worker_state(tables: &Tables, task: &Task) -> Option<TaskState> {
     (state < wanted).then_some(wanted)
 }
 
-fn running(tables: &Tables) -> BTreeMap<ServiceId, u64> {
+fn count_running(tables: &Tables) -> BTreeMap<ServiceId, u64> {
     let mut counts = BTreeMap::new();
     for task in tables.tasks().filter(|task| runs(tables, task)) {
         *counts.entry(task.service).or_default() += 1;

@@ -39,6 +39,7 @@ pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExp
         }
     }
     let omitted = keys_in_slot_order.len().saturating_sub(EXPLANATIONS_MAX) as u64;
+    // The first task of each group stands for the others.
     let explained = keys_in_slot_order.iter().take(EXPLANATIONS_MAX).filter_map(|key| {
         let group = groups.get(key)?;
         let mut explanation = task(tables, group.first()?, now);
@@ -59,10 +60,12 @@ pub fn service(tables: &Tables, service: &Service, now: Timestamp) -> ServiceExp
 
 /// Returns the per-node filter results for a global service that has no task to explain.
 fn filter_results_without_task(tables: &Tables, service: &Service, now: Timestamp) -> Vec<NodeFilterResult> {
+    // The filters need a task, so build one that is never stored.
+    let placeholder_id = TaskId::from_random(0);
     let sample_task = new_task(
         tables,
         now,
-        TaskId::from_random(0),
+        placeholder_id,
         service.id,
         Slot::FIRST,
         None,
@@ -120,11 +123,12 @@ fn task_to_explain<'a>(tables: &Tables, service: &Service, tasks: &[&'a Arc<Task
     if newest.desired == TaskState::Remove || !is_current_run || is_completed_job {
         return None;
     }
-    match tasks.iter().rev().find(|task| is_live(task)) {
-        Some(live) if !runs(live) || has_closed_route(tables, live) => Some(*live),
-        None if exited_on_its_own(newest) || service.spec.mode.is_job() => Some(*newest),
-        Some(_) | None => None,
+    if let Some(live) = tasks.iter().rfind(|task| is_live(task)) {
+        let has_problem = !runs(live) || has_closed_route(tables, live);
+        return has_problem.then_some(*live);
     }
+    let has_ended_early = exited_on_its_own(newest) || service.spec.mode.is_job();
+    has_ended_early.then_some(*newest)
 }
 
 /// Describes the tasks that count as running only because they are between two crashes.
@@ -222,7 +226,7 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
     notes
 }
 
-/// Says what the deploy of a held service is waiting for.
+/// Says why a deploy holds the service back: for its dependencies, or for its `pre_start` steps.
 fn dependency_note(tables: &Tables, service: &Service) -> String {
     match dependencies(tables, &service.spec) {
         Readiness::Ready => "the deploy is waiting for the service's pre_start steps".to_owned(),

@@ -92,7 +92,7 @@ fn diagnose(tables: &Tables, task: &Task, now: Timestamp) -> Diagnosis {
     if !is_live(task) {
         return stopping(tables, task);
     }
-    if let Some(diagnosis) = withheld(tables, task) {
+    if let Some(diagnosis) = unsupported_by_node(tables, task) {
         return diagnosis;
     }
     match state {
@@ -122,7 +122,7 @@ fn in_grace_period(tables: &Tables, task: &Task) -> Option<Diagnosis> {
 }
 
 /// Explains a task that the dispatcher does not send, because its node was downgraded after the task was placed.
-fn withheld(tables: &Tables, task: &Task) -> Option<Diagnosis> {
+fn unsupported_by_node(tables: &Tables, task: &Task) -> Option<Diagnosis> {
     if task.status.state < TaskState::Assigned {
         return None;
     }
@@ -198,7 +198,8 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     }
     let service = tables.service(task.service)?;
     let hold = start_hold(tables, service, task, now)?;
-    let is_backing_off = hold.stopping.is_empty() && task.spec.restart.delay.is_none() && task.failures > 1;
+    let awaits_delay = hold.stopping.is_empty();
+    let is_backing_off = awaits_delay && task.spec.restart.delay.is_none() && task.failures > 1;
     let previous = tables
         .slot_tasks((service.id, Slot::of(task)))
         .into_iter()
@@ -209,22 +210,22 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         format!("backing off after {} failed attempts", task.failures)
     } else if is_backing_off {
         format!("backing off: the previous {} tasks exited too soon", task.failures)
-    } else if hold.stopping.is_empty() {
+    } else if awaits_delay {
         "waiting for the restart delay".to_owned()
     } else {
         let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
         format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "))
     };
     let previous_failure = match previous {
-        Some(previous) if hold.stopping.is_empty() => failure(previous, ""),
+        Some(previous) if awaits_delay => failure(previous, NO_PLACE),
         Some(_) | None => None,
     };
     if let Some(failure) = &previous_failure {
         reason = format!("{reason}; the previous task {failure}");
     }
     // For a held at-most-one task, the error field only repeats what it is waiting for.
-    let is_held_back = task.is_at_most_one() && !hold.stopping.is_empty();
-    if !task.status.error.is_empty() && !is_held_back {
+    let error_repeats_hold = task.is_at_most_one() && !awaits_delay;
+    if !task.status.error.is_empty() && !error_repeats_hold {
         reason = format!("{reason}; meanwhile its preparation failed: {}", task.status.error);
     }
     let name = &service.spec.name;
@@ -311,7 +312,7 @@ pub(super) fn crash_loop(task: &Task, slot: &[&Arc<Task>], now: Timestamp) -> Op
     // Either count may be too low, so take the higher one: the stored history is short, and `task.failures` omits the
     // tasks that became healthy before they crashed.
     let exits = stored_crashes.max(task.failures as usize);
-    let last = failure(previous, "").unwrap_or_else(|| "completed".to_owned());
+    let last = failure(previous, NO_PLACE).unwrap_or_else(|| "completed".to_owned());
     (exits > 1).then(|| format!("the previous {exits} tasks exited too soon; the last one {last}"))
 }
 
@@ -490,6 +491,9 @@ const OPEN_PORT: &str =
 /// The advice for a task that was rejected. It has no logs, because its container never ran.
 const FIX_START: &str = "fix the cause of the error in the service or on the node";
 
+/// Makes [`failure`] name no node.
+const NO_PLACE: &str = "";
+
 /// Describes a failed or rejected task. `place`, such as " on host1", is inserted after the verb, and may be empty.
 pub(super) fn failure(task: &Task, place: &str) -> Option<String> {
     let how = match task.status.state {
@@ -526,9 +530,9 @@ fn replacement_note(tables: &Tables, task: &Task) -> String {
 /// Returns the newer live task in the same slot, if any.
 fn replacement(tables: &Tables, task: &Task) -> Option<TaskId> {
     let tasks = tables.slot_tasks((task.service, Slot::of(task)));
-    let newer = |other: &&&Arc<Task>| {
+    let is_replacement = |other: &Task| {
         let is_later = (other.meta.created_at, other.id) > (task.meta.created_at, task.id);
         is_live(other) && is_later && other.job_iteration == task.job_iteration
     };
-    tasks.iter().rev().find(newer).map(|other| other.id)
+    tasks.iter().rfind(|other| is_replacement(other)).map(|other| other.id)
 }

@@ -33,8 +33,7 @@ pub(crate) struct Controller {
     tracker: Tracker,
     /// The subjects of the next batch.
     dirty: BTreeSet<Subject>,
-    /// The subjects that time alone can give a problem. The next slow pass evaluates them, and those that have a
-    /// problem.
+    /// The subjects that can develop a problem just because time passes. The next slow pass evaluates them.
     timed: BTreeSet<Subject>,
     /// The subjects of the batch in progress that have not been evaluated yet.
     batch: BTreeSet<Subject>,
@@ -61,7 +60,7 @@ impl Controller {
         dirty.extend(tables.services().map(|service| Subject::Service(service.id)));
         dirty.extend(tables.routed_hosts().map(|host| Subject::Route(host.clone())));
         dirty.extend(tables.alert_channels().map(|channel| Subject::Channel(channel.id)));
-        dirty.extend(tables.backup_records().map(|record| data_of(&record.service)));
+        dirty.extend(tables.backup_records().map(|record| data_subject(&record.service)));
         let failed = tables.revisions().filter(|revision| revision.failure.is_some());
         dirty.extend(failed.map(|revision| Subject::Stack(revision.stack.clone())));
         dirty.extend(tables.volume_records().filter_map(|record| data_left_behind(record)));
@@ -90,7 +89,7 @@ impl Controller {
             Change::Node(node) => self.on_node_change(node, tables, now),
             Change::Service(service) => self.on_service_change(service, tables, now),
             Change::StackRevision(revision) => self.on_revision_change(revision, tables),
-            Change::BackupRecord(record) => self.dirty.extend(record.id(|record| data_of(&record.service))),
+            Change::BackupRecord(record) => self.dirty.extend(record.id(|record| data_subject(&record.service))),
             Change::VolumeRecord(record) => {
                 let versions = record.before.iter().chain(&record.after);
                 self.dirty
@@ -210,6 +209,7 @@ impl Controller {
         if events.is_empty() || !can_store(tables, FormatVersion::V14) {
             return Vec::new();
         }
+        // An event is stored as a problem that has already ended.
         let end = Some(ProblemEnd {
             at: now,
             is_removed: false,
@@ -241,14 +241,7 @@ impl Controller {
             if now < self.batch_at {
                 return steps;
             }
-            self.observe_members(tables, members, now);
-            if now >= self.slow_pass_at {
-                self.slow_pass_at = now + PROBLEM_SLOW_PERIOD;
-                self.dirty.append(&mut self.timed);
-                self.dirty.extend(self.tracker.subjects().cloned());
-                steps = tracker::trim(tables, now);
-            }
-            self.batch = std::mem::take(&mut self.dirty);
+            steps = self.begin_batch(tables, members, now);
         }
         // Nodes that changed during the batch join it, so that a lost node is found before its effects are. Nodes sort
         // first among the subjects.
@@ -263,7 +256,8 @@ impl Controller {
             }
         }
         // A larger batch is followed by a longer pause.
-        let periods = 1 + std::mem::take(&mut self.work) / PROBLEM_WORK;
+        let periods = 1 + self.work / PROBLEM_WORK;
+        self.work = 0;
         self.batch_at = now + PROBLEM_PERIOD * u32::try_from(periods).unwrap_or(1);
         steps.extend(self.tracker.settle(tables, random, now));
         // Problems are still tracked and listed while a manager is too old to store them, but nothing is written.
@@ -272,6 +266,21 @@ impl Controller {
             steps.clear();
         }
         steps
+    }
+
+    /// Starts a batch with the dirty subjects. If a slow pass is due, adds the subjects that depend on time or have a
+    /// problem, and returns the steps that delete old records.
+    fn begin_batch(&mut self, tables: &Tables, members: &MembersView, now: Timestamp) -> Vec<Step> {
+        self.observe_members(tables, members, now);
+        let mut deletions = Vec::new();
+        if now >= self.slow_pass_at {
+            self.slow_pass_at = now + PROBLEM_SLOW_PERIOD;
+            self.dirty.append(&mut self.timed);
+            self.dirty.extend(self.tracker.subjects().cloned());
+            deletions = tracker::trim(tables, now);
+        }
+        self.batch = std::mem::take(&mut self.dirty);
+        deletions
     }
 
     /// Updates which voters are unreachable, and since when. If that has changed, marks them and the swarm.
@@ -345,11 +354,11 @@ fn data_left_behind(record: &VolumeRecord) -> Option<Subject> {
     if !record.is_left_behind() {
         return None;
     }
-    Some(data_of(&record.user.as_ref()?.service_name))
+    Some(data_subject(&record.user.as_ref()?.service_name))
 }
 
 /// Returns the subject for a service's data. The backups of the swarm's own state have no service.
-fn data_of(service: &str) -> Subject {
+fn data_subject(service: &str) -> Subject {
     if service.is_empty() {
         Subject::Swarm
     } else {

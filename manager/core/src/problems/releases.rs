@@ -49,7 +49,7 @@ fn check_rollback(check: &mut Check<'_>, service: &Service) {
     if service
         .spec
         .stack()
-        .is_some_and(|stack| has_reverted(check, stack, name))
+        .is_some_and(|stack| was_reverted_for_other_service(check, stack, name))
     {
         return;
     }
@@ -75,7 +75,7 @@ fn is_new_failure(check: &Check<'_>, at: Timestamp) -> bool {
 }
 
 /// Returns whether the service went back only because another one failed the stack's release.
-fn has_reverted(check: &Check<'_>, stack: &str, service: &str) -> bool {
+fn was_reverted_for_other_service(check: &Check<'_>, stack: &str, service: &str) -> bool {
     let revisions = check.tables.stack_revisions(stack);
     let last = revisions
         .iter()
@@ -142,7 +142,8 @@ pub(super) fn check_stack(check: &mut Check<'_>, stack: &str) {
     }
 }
 
-/// Returns whether an atomic release has found the service stable since this time.
+/// Returns whether an atomic release of the service has succeeded after `since`. Such a release reverts on failure, so
+/// its success shows that the service is stable.
 pub(super) fn has_proven(tables: &Tables, service: &Service, since: Timestamp) -> bool {
     last_revision(tables, service).is_some_and(|last| {
         let has_succeeded = last.policy.is_atomic && last.state == RevisionState::Succeeded && last.since > since;

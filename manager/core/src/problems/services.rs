@@ -2,6 +2,10 @@
 //!
 //! The rules about its availability form one family, of which only the first finding counts. They therefore run from
 //! the most informative to the least.
+//!
+//! A rule adds a *finding* to the [`Check`] if its condition holds. A rule that lacks evidence is listed in
+//! `check.unknown`, so that its problem stays as it is. `check.work` counts the cost of the evaluation. A *release* is
+//! a stack deployment.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +69,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     };
     let availability = Availability { service, name, slots };
     let has_kills = availability.check_memory(check, &target, &reports);
-    availability.check(check);
+    availability.run_rules(check);
     if let Some(finding) = check.findings.first_mut()
         && finding.cause.is_none()
     {
@@ -81,8 +85,8 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         }
     }
     // If the service has run out of memory, that also explains why it is near its memory limit.
-    let kills = has_kills.then_some(Key::new(Subject::Service(id), AVAILABILITY));
-    target.check_limits(check, &reports, kills);
+    let oom_problem = has_kills.then_some(Key::new(Subject::Service(id), AVAILABILITY));
+    target.check_limits(check, &reports, oom_problem);
     check_survival(check, service);
 }
 
@@ -108,7 +112,7 @@ struct Availability<'a> {
 }
 
 impl Availability<'_> {
-    fn check(&self, check: &mut Check<'_>) {
+    fn run_rules(&self, check: &mut Check<'_>) {
         if self.service.spec.mode.is_job() {
             self.check_job(check);
         } else if self.is_looping(check) {
@@ -280,7 +284,9 @@ impl Availability<'_> {
         let finding = check.add(rule, &title, &cause, &fix);
         finding.problem.since = since;
         match worst {
+            // `finding.cause` links to the problem that explains this one.
             Some(blocked) => finding.cause.clone_from(&blocked.lost_node),
+            // A task that is only slow gets more time before the problem fires.
             None => finding.expected_until = since + STUCK_START,
         }
     }

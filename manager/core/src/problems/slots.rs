@@ -22,7 +22,7 @@ pub fn is_restarted(task: &Task) -> bool {
 /// A task that should run and does not.
 pub(super) struct Blocked<'a> {
     pub(super) task: &'a Task,
-    /// The loss of a node that explains it.
+    /// The problem of the lost node on which the slot last ran, if there is one.
     pub(super) lost_node: Option<Key>,
 }
 
@@ -115,14 +115,17 @@ impl<'a> Slots<'a> {
         if !should_run || has_completed {
             return;
         }
+        // A move, a restore or a failover stops the slot on purpose.
         if is_moving || switch_of(tables, &task.service_name, task.slot).is_some() {
             return;
         }
         let mut placed = tasks.iter().filter(|other| other.node.is_some());
         let last_started = placed.rfind(|other| other.status.state >= TaskState::Running || is_lost(tables, other));
         let has_crashed = last_started.is_some_and(|last| has_failed(last) && last.spec_version == task.spec_version);
+        // An error does not count while a task of the slot is stopping, because this one may only be waiting for it.
         let is_obstructed = !task.status.error.is_empty() && !tasks.iter().any(|other| is_stopping(tables, other));
-        if has_crashed || has_ended_for_good || is_obstructed || task.failures > 0 || is_lost(tables, task) {
+        let has_failures = has_crashed || has_ended_for_good || task.failures > 0;
+        if has_failures || is_obstructed || is_lost(tables, task) {
             let last_node = last_started.and_then(|last| last.node);
             let lost_node = last_node.and_then(|node| loss(tables, node));
             self.blocked.push(Blocked { task, lost_node });

@@ -1,4 +1,5 @@
-//! Follows each problem through its life, and turns the rules' findings into writes of records.
+//! Tracks the state of each problem, and decides when its record is written. The input is *findings*: each says that a
+//! rule's condition holds for a *subject*, such as a node or a service.
 //!
 //! A problem is *pending* until its condition has held for the rule's delay. It then *fires* and gets a record. When
 //! the condition clears it is *recovering*, and it *ends* after a quiet period. A condition is *excused* while it is
@@ -209,7 +210,8 @@ impl Tracker {
             let may_write = has_taken_over || entry.finding.problem.since >= self.elected_at;
             let fits = entry.written.is_some() || has_room(&key.subject, entry.finding.problem.severity, open_count);
             if let Some(end) = entry.cleared {
-                // The swarm's alert delay does not shorten the quiet period of a cause whose effects last.
+                // `delay_cap` limits a period to the swarm's configured alert delay. A cause whose effects still hold
+                // gets the full quiet period.
                 let quiet = if active_causes.contains(&key) {
                     PROBLEM_QUIET
                 } else {
@@ -278,7 +280,7 @@ impl Entry {
         is_removed || has_cause_ended || healed_in_silence
     }
 
-    /// Returns the problem as it must be written now, if it must.
+    /// Returns the problem to write now, or `None` if it does not fire yet or its record needs no update.
     fn next_write(&self, tables: &Tables, cause: Option<&Entry>, now: Timestamp) -> Option<Problem> {
         let found = &self.finding.problem;
         let mut delay = delay_cap(tables, self.finding.delay);
@@ -299,7 +301,7 @@ impl Entry {
                 ..found.clone()
             });
         };
-        // Titles and causes contain counters that change all the time, so only the rule and the fix are compared.
+        // The title and the explanation contain ever-changing counters, so only the rule and the fix are compared.
         let has_new_meaning = found.rule != old.rule || found.fix != old.fix;
         // Within a family, the more informative rules sort first.
         let is_more_telling = found.rule < old.rule;
@@ -367,6 +369,7 @@ pub(super) fn trim(tables: &Tables, now: Timestamp) -> Vec<Step> {
         .filter_map(|record| Some((record.end?.at, record)))
         .collect();
     ended.sort_by_key(|(at, _)| Reverse(*at));
+    // The records of releases have a limit of their own.
     let mut releases = 0;
     let mut others = 0;
     let mut steps = Vec::new();
