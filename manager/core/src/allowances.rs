@@ -27,7 +27,7 @@ pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &
     match kind {
         Allowance::Port => {
             let Ok(port) = value.parse::<u16>() else { return false };
-            let mut ranges = allowed.iter().filter_map(|text| ports(text));
+            let mut ranges = allowed.iter().filter_map(|text| parse_port_range(text));
             ranges.any(|range| range.contains(&port))
         }
         Allowance::Host => {
@@ -47,7 +47,7 @@ pub fn may_mount_volume(tables: &Tables, stack: &str, name: &str) -> bool {
 }
 
 /// Parses a port or a range of ports, such as `8000-8099`.
-fn ports(text: &str) -> Option<RangeInclusive<u16>> {
+fn parse_port_range(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let first: u16 = first.parse().ok()?;
     let last: u16 = last.parse().ok()?;
@@ -72,7 +72,10 @@ fn check_value(kind: Allowance, value: &str) -> Result<(), String> {
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte))
     };
     let (is_valid, example) = match kind {
-        Allowance::Port => (ports(value).is_some(), "a port or a range, such as 8000-8099"),
+        Allowance::Port => (
+            parse_port_range(value).is_some(),
+            "a port or a range, such as 8000-8099",
+        ),
         Allowance::Host if value == Route::CATCH_ALL => return Ok(()),
         Allowance::Host => {
             let domain = value.trim_start_matches("*.");
@@ -173,7 +176,7 @@ pub(crate) fn confinement(tables: &Tables, stack: &str, spec: &TaskSpec) -> Conf
     }
 }
 
-/// Confines a stored spec that the current request puts to use, unless an administrator makes that request.
+/// Confines a stored spec if the request that reuses it comes from a deployer.
 pub(crate) fn confine_for_author(pending: &PendingState, spec: &mut ServiceSpec) {
     if pending.author.as_ref().is_some_and(|author| !author.is_admin) {
         confine(pending.tables(), spec);

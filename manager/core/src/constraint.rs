@@ -129,13 +129,13 @@ impl<'a> Constraint<'a> {
     /// Returns whether the two constraints contradict each other.
     fn contradicts(&self, other: &Self) -> bool {
         let is_same = self.value.eq_ignore_ascii_case(other.value);
-        let differs = match (self.operator, other.operator) {
+        let values_conflict = match (self.operator, other.operator) {
             (Operator::Equals, Operator::Equals) => !is_same,
             (Operator::NotEquals, Operator::NotEquals) => false,
             _ => is_same,
         };
         // Two `node.ip` values may both match, because a subnet can contain an address.
-        self.key == other.key && differs && !self.key.eq_ignore_ascii_case("node.ip")
+        self.key == other.key && values_conflict && !self.key.eq_ignore_ascii_case("node.ip")
     }
 
     /// Returns the command that makes the node satisfy the constraint, or `None` if no command can.

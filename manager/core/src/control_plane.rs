@@ -1,4 +1,5 @@
-//! The control plane's state machine. It routes inputs to the components and collects their outputs.
+//! The control plane's state machine. It routes inputs to the components and collects their outputs. It does no I/O:
+//! its caller, the *shell*, performs the outputs.
 //!
 //! It owns the Raft node, the committed store and its history, and a [`LeaderState`] while it leads. After the inputs
 //! of a call it settles: it proposes decisions and applies committed entries until there is nothing left to do.
@@ -163,26 +164,29 @@ impl ControlPlane {
                 break;
             }
         }
-        if let Some(leader_state) = &mut self.leader {
-            self.outputs.extend(leader_state.take_committed_replies(&self.tables));
-            self.outputs.extend(leader_state.flush_assignments(&self.tables));
-            self.outputs.extend(leader_state.distribute_images(&self.tables));
-            self.outputs.extend(leader_state.poll_driver_requests(&self.tables));
-            self.outputs.extend(leader_state.poll_floating_command(&self.tables));
-            self.outputs.extend(leader_state.poll_address_records(&self.tables));
-            self.outputs.extend(leader_state.poll_barriers(&self.tables));
-            self.outputs.extend(leader_state.poll_verifications(&self.tables));
-            if leader_state.take_dry_runs_due() {
-                // `members` borrows all of `self`, so the leader state must be borrowed again afterwards.
-                let members = self.members();
-                if let Some(leader_state) = &mut self.leader {
-                    self.outputs
-                        .extend(leader_state.advance_dry_runs(&self.tables, &members));
-                }
-            }
-        }
+        self.collect_leader_outputs();
         self.snapshot_if_due();
         self.report_changes();
+    }
+
+    fn collect_leader_outputs(&mut self) {
+        let Some(leader_state) = &mut self.leader else { return };
+        self.outputs.extend(leader_state.take_committed_replies(&self.tables));
+        self.outputs.extend(leader_state.flush_assignments(&self.tables));
+        self.outputs.extend(leader_state.distribute_images(&self.tables));
+        self.outputs.extend(leader_state.poll_driver_requests(&self.tables));
+        self.outputs.extend(leader_state.poll_floating_command(&self.tables));
+        self.outputs.extend(leader_state.poll_address_records(&self.tables));
+        self.outputs.extend(leader_state.poll_barriers(&self.tables));
+        self.outputs.extend(leader_state.poll_verifications(&self.tables));
+        if leader_state.take_dry_runs_due() {
+            // `members` borrows all of `self`, so the leader state must be borrowed again afterwards.
+            let members = self.members();
+            if let Some(leader_state) = &mut self.leader {
+                self.outputs
+                    .extend(leader_state.advance_dry_runs(&self.tables, &members));
+            }
+        }
     }
 
     fn perform(&mut self, effect: Effect) {

@@ -2,7 +2,7 @@
 //! changed.
 //!
 //! Services that share data form a *group*, which runs on one node, its *home*. A *volume record* says which node has a
-//! slot's local volume.
+//! slot's local volume. A *move* transfers such volumes to another node, and a *release* is a stack deployment.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -26,7 +26,7 @@ pub(crate) struct Dirty {
     /// Services to orchestrate.
     pub(crate) services: BTreeSet<ServiceId>,
     /// The service taken last, so that the next round resumes after it.
-    taken: Option<ServiceId>,
+    last_taken: Option<ServiceId>,
     /// Slots whose task history may need trimming.
     pub(crate) slots: BTreeSet<SlotKey>,
     /// Nodes whose tasks may no longer fit.
@@ -71,13 +71,13 @@ impl Dirty {
 
     /// Takes the next service in round-robin order, so that frequently changing services cannot starve the others.
     pub(crate) fn take_service(&mut self) -> Option<ServiceId> {
-        let start = self.taken.map_or(Bound::Unbounded, Bound::Excluded);
+        let start = self.last_taken.map_or(Bound::Unbounded, Bound::Excluded);
         let next = self.services.range((start, Bound::Unbounded)).next();
-        self.taken = next.or_else(|| self.services.first()).copied();
-        if let Some(service) = self.taken {
+        self.last_taken = next.or_else(|| self.services.first()).copied();
+        if let Some(service) = self.last_taken {
             self.services.remove(&service);
         }
-        self.taken
+        self.last_taken
     }
 
     /// Marks everything that a change may affect.
@@ -259,7 +259,7 @@ impl Dirty {
         // An update reports why its new task is blocked, which may be a resource held by the task that it replaces.
         let error_changed = before.status.error != after.status.error;
         // With Compose's life cycle, an update goes on as soon as the container has started, even if it is not ready.
-        // The pairs are ordered: first the task gets a process, and then it reports that it runs but is not ready.
+        // The pairs compare lexicographically: first the task gets a process, then it reports that it runs unready.
         let progress = |task: &Task| (task.status.pid.is_some(), task.status.runs_unready());
         let has_started = progress(before) < progress(after);
         let affects_update = error_changed || has_started;
@@ -286,6 +286,7 @@ impl Dirty {
                 node.status.address.clone(),
             )
         };
+        // A removed node has freed its addresses, and a new one needs an ingress address.
         self.allocate |= difference
             .after
             .as_ref()
@@ -320,10 +321,10 @@ impl Dirty {
             |service: &Option<Arc<Service>>| service.as_ref().is_some_and(|service| service.is_updating());
         if is_updating(&difference.before) && !is_updating(&difference.after) {
             // The update kept these tasks beyond the history limit. Now that it has ended, their slots can be trimmed.
-            let counted = tables
+            let kept_by_update = tables
                 .service_tasks(id)
                 .filter(|task| exited_on_its_own(task) || task.node.is_none());
-            self.slots.extend(counted.map(|task| (id, Slot::of(task))));
+            self.slots.extend(kept_by_update.map(|task| (id, Slot::of(task))));
         }
         if let Some(service) = &difference.after
             && has_local_volumes(&service.spec.task)
@@ -341,7 +342,8 @@ impl Dirty {
     }
 }
 
-/// The position of a periodic full resync, which recovers from any missed change.
+/// The position of a periodic full resync, which recovers from any missed change. It visits each service followed by
+/// its slots, and then the nodes. `None` stands for the start of a list.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Sweep {
     /// Continue after this service.

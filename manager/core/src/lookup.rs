@@ -205,19 +205,7 @@ fn ambiguous(kind: &str, reference: &str, count: usize) -> ControlError {
 pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a Arc<Service>, u64), ControlError> {
     let service = match find_service(tables, reference) {
         Ok(service) => service,
-        Err(service_error) => {
-            // A slot that was scaled away has no task, so look for it in the volume records first.
-            let (name, slot) = reference.rsplit_once('.').unwrap_or_default();
-            if let (Some(service), Ok(slot)) = (tables.service_named(name), slot.parse())
-                && tables.slot_volume_records(name, slot).next().is_some()
-            {
-                return Ok((service, slot));
-            }
-            let task = find_task_in_slot(tables, reference);
-            // A reference without a dot was probably meant as a service, so report that the service is unknown.
-            let task = task.map_err(|error| if reference.contains('.') { error } else { service_error })?;
-            return Ok((find_service(tables, &task.service.to_string())?, task.slot));
-        }
+        Err(service_error) => return find_named_slot(tables, reference, service_error),
     };
     let mut slots = tables
         .service_tasks(service.id)
@@ -233,6 +221,29 @@ pub(crate) fn find_slot<'a>(tables: &'a Tables, reference: &str) -> Result<(&'a 
         return Err(ControlError::new(ControlErrorKind::Invalid, text));
     }
     Ok((service, first_slot))
+}
+
+/// Resolves `SERVICE.SLOT` or a task, after the lookup of `reference` as a service has failed with `service_error`.
+fn find_named_slot<'a>(
+    tables: &'a Tables,
+    reference: &str,
+    service_error: ControlError,
+) -> Result<(&'a Arc<Service>, u64), ControlError> {
+    // A slot that was scaled away has no task, so look for it in the volume records first.
+    if let (name, Some(slot)) = split_slot(reference)
+        && let Some(service) = tables.service_named(name)
+        && tables.slot_volume_records(name, slot).next().is_some()
+    {
+        return Ok((service, slot));
+    }
+    let task = match find_task_in_slot(tables, reference) {
+        Ok(task) => task,
+        Err(task_error) if reference.contains('.') => return Err(task_error),
+        // A reference without a dot was probably meant as a service.
+        Err(_) => return Err(service_error),
+    };
+    let service = find_service(tables, &task.service.to_string())?;
+    Ok((service, task.slot))
 }
 
 /// Splits `SERVICE[.SLOT]`.

@@ -2,6 +2,9 @@
 //!
 //! A *leased* task may run only while its node holds a lease from the leader, so it is known to have stopped when the
 //! lease expires. A task has *shared data* if a task on another node can write to the same data, as on a network share.
+//!
+//! A node is *disconnected* while its daemon is away but its containers may still run. After a *grace period* it is
+//! down. Task states compare in the order of a task's life, so `state < Assigned` means "not assigned yet".
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,10 +35,11 @@ pub(crate) fn exited_on_its_own(task: &Task) -> bool {
     )
 }
 
-/// Like [`exited_on_its_own`], but not for an exit with 0 of a task that is not meant to keep running.
+/// Returns whether the task failed, was rejected, or exited with 0 although it is meant to keep running.
 pub(crate) fn has_failed(task: &Task) -> bool {
     let may_complete = task.job_iteration.is_some() || task.spec.restart.condition != RestartCondition::Any;
-    exited_on_its_own(task) && !(task.status.state == TaskState::Complete && may_complete)
+    let has_succeeded = task.status.state == TaskState::Complete && may_complete;
+    exited_on_its_own(task) && !has_succeeded
 }
 
 /// Returns whether the task is running, and has been for at least `period`.
@@ -220,12 +224,11 @@ pub(crate) fn same_spec(one: &Arc<TaskSpec>, other: &Arc<TaskSpec>) -> bool {
 
 /// Returns whether the task matches the spec that its slot should run, so that an update need not replace it.
 pub(crate) fn is_current(tables: &Tables, service: &Service, task: &Task) -> bool {
-    is_current_by(
-        |spec| **spec == service.slot_spec(task.slot).0.task,
-        tables,
-        service,
-        task,
-    )
+    let matches_spec = |spec: &Arc<TaskSpec>| {
+        let (slot_spec, _version) = service.slot_spec(task.slot);
+        **spec == slot_spec.task
+    };
+    is_current_by(matches_spec, tables, service, task)
 }
 
 /// Like `is_current`, but `matches_spec` compares a task spec with the service's. Callers use it to avoid a full

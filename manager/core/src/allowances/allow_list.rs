@@ -29,8 +29,8 @@ use crate::store::Tables;
 /// The most problems that one refusal lists.
 const PROBLEMS_MAX: usize = 20;
 
-/// Collects the settings that the deployers of one stack may not use. Most methods are named after the part of a spec
-/// that they check.
+/// Collects the settings that the deployers of one stack may not use. The methods `service`, `task`, `network` and
+/// `secret_or_config` each check a spec of that kind.
 pub(crate) struct AllowList<'a> {
     tables: &'a Tables,
     stack: &'a str,
@@ -89,24 +89,24 @@ impl<'a> AllowList<'a> {
 
     /// Checks that the stack owns the object with this name, or may create it. `stored` holds the labels of the
     /// existing object, if there is one.
-    fn identity(&mut self, name: &str, labels: &Labels, stored: Option<&Labels>) {
+    fn check_identity(&mut self, name: &str, labels: &Labels, stored: Option<&Labels>) {
         let is_own = match stored {
             Some(stored_labels) => self.owns(stored_labels),
             None => may_take_name(self.tables, self.stack, name),
         };
-        self.name(name, labels, is_own);
+        self.check_name(name, labels, is_own);
     }
 
-    fn service_identity(&mut self, name: &str, labels: &Labels) {
+    fn check_service_identity(&mut self, name: &str, labels: &Labels) {
         let is_own = match self.tables.service_named(name) {
             Some(stored) => self.owns(&stored.spec.labels),
             None => may_name_service(self.tables, self.stack, name),
         };
-        self.name(name, labels, is_own);
+        self.check_name(name, labels, is_own);
     }
 
     /// Refuses a name that is not the stack's own, and an object without the stack's label.
-    fn name(&mut self, name: &str, labels: &Labels, is_own: bool) {
+    fn check_name(&mut self, name: &str, labels: &Labels, is_own: bool) {
         let stack = self.stack;
         self.refuse_if(
             !is_own,
@@ -129,14 +129,14 @@ impl<'a> AllowList<'a> {
             rollback: _,
             given_parts: _,
         } = spec;
-        self.service_identity(name, labels);
-        self.sign_in_name(name);
+        self.check_service_identity(name, labels);
+        self.check_sign_in_name(name);
         self.refuse_if(
             name.len() > CONFINED_SERVICE_NAME_LENGTH,
             format_args!("a name of more than {CONFINED_SERVICE_NAME_LENGTH} characters"),
         );
         for (key, value) in labels {
-            self.service_label(spec, key, value.trim());
+            self.check_service_label(spec, key, value.trim());
         }
         let EndpointSpec { ports, mode: _ } = endpoint;
         for port in ports {
@@ -155,41 +155,42 @@ impl<'a> AllowList<'a> {
 
     /// Checks one label of a service. A value that cannot be parsed has no effect, so it needs no allowance; admission
     /// refuses such a value if it is new.
-    fn service_label(&mut self, spec: &ServiceSpec, key: &str, value: &str) {
+    fn check_service_label(&mut self, spec: &ServiceSpec, key: &str, value: &str) {
         let row = label::find(key).filter(|row| row.deployer != Deployer::Refused);
         // Match by the key in the table of labels, because the key of a route's option may also contain a selector.
         match row.map_or(key, |row| row.key) {
-            ROUTE => self.routes(spec),
-            // `routes` has checked it. Without a route, it has no effect.
+            ROUTE => self.check_routes(spec),
+            // `check_routes` has checked it. Without a route, it has no effect.
             ROUTE_FORWARD_AUTH => {}
-            SNAPSHOT_BINDS => self.replaced_data(spec),
+            SNAPSHOT_BINDS => self.check_replaced_data(spec),
             BACKUP_TO => self.require(Allowance::Backup, value),
             _ if row.is_some_and(|row| matches!(row.value, Value::Secret(_))) => {
-                self.named_object(SecretOrConfigKind::Secret, value);
+                self.check_named_object(SecretOrConfigKind::Secret, value);
             }
             _ if row.is_some_and(|row| matches!(row.value, Value::Config(_))) => {
-                self.named_object(SecretOrConfigKind::Config, value);
+                self.check_named_object(SecretOrConfigKind::Config, value);
             }
             DEPENDS_ON => {
                 for (name, _) in spec.dependencies().unwrap_or_default() {
-                    self.service_identity(&name, &spec.labels);
+                    self.check_service_identity(&name, &spec.labels);
                 }
             }
             _ => self.refuse_if(!is_free(Object::Service, key), format_args!("the label {key:?}")),
         }
     }
 
-    fn named_object(&mut self, kind: SecretOrConfigKind, name: &str) {
+    /// Checks a secret or config that a label names.
+    fn check_named_object(&mut self, kind: SecretOrConfigKind, name: &str) {
         // The name may mean the stack's own object or a global one. Both are checked, because the global one takes over
         // if the stack's own is removed.
         for name in [&format!("{}_{name}", self.stack), name] {
             if let Some(object) = self.tables.secret_or_config_named(kind, name) {
-                self.reference(object);
+                self.check_reference(object);
             }
         }
     }
 
-    fn routes(&mut self, spec: &ServiceSpec) {
+    fn check_routes(&mut self, spec: &ServiceSpec) {
         // The hosts are checked even if an invalid option keeps the routes out of effect, because someone may correct
         // that option later.
         for route in ServiceRoutes::named_in(&spec.labels).unwrap_or_default() {
@@ -204,8 +205,9 @@ impl<'a> AllowList<'a> {
         }
     }
 
-    /// A new service must not become the sign-in service of a route that the stack's deployers did not write.
-    fn sign_in_name(&mut self, name: &str) {
+    /// A route's `forward-auth` option names a *sign-in service*, which authenticates its requests and may not exist
+    /// yet. A new service needs an allowance to take such a name, unless the stack's deployers wrote the route.
+    fn check_sign_in_name(&mut self, name: &str) {
         if self.tables.service_named(name).is_some() {
             return;
         }
@@ -268,6 +270,11 @@ impl<'a> AllowList<'a> {
                 self.require(Allowance::LogDriver, address);
             }
         }
+        self.check_attachments(networks, container);
+        self.check_container(service, container);
+    }
+
+    fn check_attachments(&mut self, networks: &[NetworkAttachmentSpec], container: &ContainerSpec) {
         for attachment in networks {
             let NetworkAttachmentSpec {
                 target,
@@ -292,10 +299,9 @@ impl<'a> AllowList<'a> {
                 }
             }
         }
-        self.container(service, container);
     }
 
-    fn container(&mut self, service: &str, spec: &ContainerSpec) {
+    fn check_container(&mut self, service: &str, spec: &ContainerSpec) {
         #[rustfmt::skip]
         let ContainerSpec {
             labels, privileges, mounts, sysctls, capability_add, ulimits, oom_score_adj, secrets_and_configs, health_check, dns,
@@ -321,7 +327,7 @@ impl<'a> AllowList<'a> {
             match (key.as_str(), value.trim()) {
                 (PRIVILEGED, "false") => {}
                 (API, value) => self.require(Allowance::Api, value),
-                (NAMESPACES, _) => self.namespaces(Namespaces::from_labels(labels).unwrap_or_default()),
+                (NAMESPACES, _) => self.check_namespaces(Namespaces::from_labels(labels).unwrap_or_default()),
                 (POST_START | PRE_STOP, _) => {
                     // Admission refuses a malformed label.
                     let hooks = Hook::from_label(labels, key).unwrap_or_default();
@@ -359,7 +365,7 @@ impl<'a> AllowList<'a> {
             self.require(Allowance::Capability, &capability(name));
         }
         for mount in mounts {
-            self.mount(service, mount);
+            self.check_mount(service, mount);
         }
         for reference in secrets_and_configs {
             let SecretOrConfigRef {
@@ -369,14 +375,14 @@ impl<'a> AllowList<'a> {
                 target: _,
             } = reference;
             match self.tables.secret_or_config(*id) {
-                Some(object) => self.reference(object),
+                Some(object) => self.check_reference(object),
                 None => self.refuse(format_args!("the {kind} {name:?}, which does not exist")),
             }
         }
     }
 
     /// Joining a service's namespaces gives access to its tasks, so their specs must pass the allow-list too.
-    fn namespaces(&mut self, namespaces: Namespaces<'_>) {
+    fn check_namespaces(&mut self, namespaces: Namespaces<'_>) {
         self.refuse_if(namespaces.ipc == Some(Owner::Host), "a namespace of the host");
         // `/proc/PID/root` leads to the other task's volumes, whose owners only a node can check.
         self.refuse_if(namespaces.pid.is_some(), "another PID namespace");
@@ -406,7 +412,7 @@ impl<'a> AllowList<'a> {
     }
 
     /// Requires an allowance for a secret or config outside the stack. All versions of it share the allowance.
-    fn reference(&mut self, object: &SecretOrConfig) {
+    fn check_reference(&mut self, object: &SecretOrConfig) {
         let kind = match object.kind {
             SecretOrConfigKind::Secret => Allowance::Secret,
             SecretOrConfigKind::Config => Allowance::Config,
@@ -416,7 +422,7 @@ impl<'a> AllowList<'a> {
         }
     }
 
-    fn mount(&mut self, service: &str, mount: &Mount) {
+    fn check_mount(&mut self, service: &str, mount: &Mount) {
         let Mount {
             kind,
             read_only,
@@ -517,7 +523,7 @@ impl<'a> AllowList<'a> {
             families: _,
         } = spec;
         let stored = self.tables.resolve_network(name);
-        self.identity(name, labels, stored.map(|stored| &stored.spec.labels));
+        self.check_identity(name, labels, stored.map(|stored| &stored.spec.labels));
         // No request changes an existing network, so the remaining fields have no effect.
         if stored.is_some() {
             return;
@@ -551,7 +557,7 @@ impl<'a> AllowList<'a> {
             .tables
             .secret_or_config_named(kind, name)
             .map(|stored| &stored.spec);
-        self.identity(name, labels, stored.map(|stored| &stored.labels));
+        self.check_identity(name, labels, stored.map(|stored| &stored.labels));
         // A driver chooses the value by the secret's labels, so a deployer could ask it for any value.
         self.refuse_if(
             driver.is_some() || stored.is_some_and(|stored| stored.driver.is_some()),
@@ -561,7 +567,7 @@ impl<'a> AllowList<'a> {
 
     /// Requires a writable allowance for each bind mount that snapshots hold. A restore or a failover replaces those
     /// directories, even if the task only reads them.
-    fn replaced_data(&mut self, spec: &ServiceSpec) {
+    fn check_replaced_data(&mut self, spec: &ServiceSpec) {
         for listed in Settings::from_labels(&spec.labels).unwrap_or_default().binds {
             let mounts = spec.task.container.mounts.iter();
             for source in mounts.filter_map(|mount| bind_source(mount, &listed)) {

@@ -25,7 +25,8 @@ use crate::volumes::groups;
 use crate::volumes::reports::ReportedVolumes;
 use crate::{alerts, backups, maintenance, moves};
 
-/// Returns whether `Reader` serves the request.
+/// Returns whether the request is served as a read. [`Reader`] answers all of those except `ListProblems` and
+/// `GetFloating`.
 pub(crate) fn is_read(request: &ControlRequest) -> bool {
     use ControlRequest as Request;
     match request {
@@ -259,11 +260,13 @@ impl Reader<'_> {
 /// No task counts during a canary, so that clients wait for the verdict. The exception is a blue-green release, whose
 /// canary gets no traffic: its new tasks count, because the user makes that decision.
 fn is_up_to_date(tables: &Tables, service: &Service, task: &Task) -> bool {
-    let counts = service
-        .canary
-        .as_ref()
-        .is_none_or(|canary| canary.share == Share::NONE && canary.slots.contains(&task.slot));
-    counts && is_current(tables, service, task)
+    if let Some(canary) = &service.canary {
+        let is_blue_green = canary.share == Share::NONE;
+        if !is_blue_green || !canary.slots.contains(&task.slot) {
+            return false;
+        }
+    }
+    is_current(tables, service, task)
 }
 
 /// Returns a task as clients see it. A global service keeps its running task on a down node in case the node returns,

@@ -123,6 +123,7 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
         return Err("a move of it has not finished: see shoal move ls".to_owned());
     }
     let mut steps = if is_replaced(tables, record) {
+        // Keep the record, but clear the identity of the old data, so that it accepts what is in the volume now.
         vec![Step::SetVolumeRecord(Box::new(VolumeRecord {
             identity: None,
             fault: None,
@@ -179,18 +180,19 @@ fn next_copy_note(tables: &Tables, dropped: &VolumeRecord) -> Option<String> {
         return Some(format!("{user} gets the copy of volume {name} on {hosts}"));
     }
     let waits = advice::standby_remedy(tables, &task).is_some() && wants_standby(tables, &task);
-    let outcome = if waits {
-        "waits, because its standby copy has"
-    } else {
-        "starts with an empty"
-    };
     let remedy = advice::remedy(tables, &task)
         .map(|remedy| format!("; {remedy}"))
         .unwrap_or_default();
-    Some(format!("{user} {outcome} volume {name}{remedy}"))
+    if waits {
+        Some(format!(
+            "{user} waits, because its standby copy has volume {name}{remedy}"
+        ))
+    } else {
+        Some(format!("{user} starts with an empty volume {name}{remedy}"))
+    }
 }
 
-/// Resolves the node of a copy. It may have been removed, so records are matched by host name and ID first.
+/// Resolves the node of a copy. It may have been removed, so the host names and IDs in the records match too.
 fn find_copy(tables: &Tables, name: &str, reference: &str) -> Result<NodeId, ControlError> {
     let current_node = find_node_strictly(tables, reference).ok().map(|node| node.id);
     let is_referenced = |record: &&Arc<VolumeRecord>| {

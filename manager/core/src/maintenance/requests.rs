@@ -115,7 +115,8 @@ fn begin(
     if stored.driver == new.driver {
         return Ok(());
     }
-    // Whether an earlier client is alive is only known while it has a node in maintenance.
+    // An earlier client shows that it is alive only by having a node in maintenance. Between two hosts, its run
+    // therefore does not block a new one.
     let is_between_hosts = stored.driver == RunDriver::EarlierClient && stored.granted.is_none();
     let stored_state = state(&stored, now);
     if stored_state == RunState::Running && !is_between_hosts {
@@ -134,6 +135,7 @@ fn begin(
         });
         return Ok(());
     }
+    // The stored run has no client that is known to be alive, so the new run replaces it.
     check_no_installation(pending, &stored)?;
     delete(pending, &stored);
     pending.put(new);

@@ -47,6 +47,21 @@ pub(super) fn check(
     }
 }
 
+/// Returns an obstacle if fewer tasks are `available` than the service has slots with `live` tasks. A task with local
+/// data is down until its node returns, so no other slot may be down at the same time.
+fn local_data_obstacle(service: &Service, live: &[&Task], available: usize) -> Option<String> {
+    let slots: BTreeSet<u64> = live.iter().map(|task| task.slot).collect();
+    if available >= slots.len() {
+        return None;
+    }
+    let name = &service.spec.name;
+    Some(format!(
+        "service {name} has data there, and only {available} of its {} tasks are available; `shoal explain \
+         {name}` shows why",
+        slots.len()
+    ))
+}
+
 /// The planned absence of one node.
 struct Outage<'a> {
     tables: &'a Tables,
@@ -124,22 +139,15 @@ impl Outage<'_> {
         // One task stands for all of them in the checks for data and room.
         let task = here.first().or(running.first())?;
         if !is_global && has_local_data(self.tables, service, task) {
-            let slots: BTreeSet<u64> = live.iter().map(|task| task.slot).collect();
-            let available = here.len() + unaffected;
-            // A task with local data waits for its node to return, so no other slot may be down at the same time. A
-            // node that is retired does not return: its data is moved first, or the retirement fails.
+            // A node that is retired does not return: its data is moved first, or the retirement fails.
             let waits_for_node = !here.is_empty() && self.purpose != MaintenancePurpose::Retirement;
-            if waits_for_node && available < slots.len() {
-                let name = &service.spec.name;
-                return Some(format!(
-                    "service {name} has data there, and only {available} of its {} tasks are available; `shoal explain \
-                     {name}` shows why",
-                    slots.len()
-                ));
+            if !waits_for_node {
+                return None;
             }
-            return None;
+            return local_data_obstacle(service, &live, here.len() + unaffected);
         }
-        // Containers outlive a restart of the daemon.
+        // The service keeps a task if one runs on a node that stays up. It also does in an upgrade, which restarts only
+        // the daemon and leaves the containers running.
         if unaffected > 0 || self.purpose == MaintenancePurpose::Upgrade {
             return None;
         }

@@ -1,4 +1,7 @@
 //! The Raft node: wraps raft-rs and turns its `Ready` states into ordered effects.
+//!
+//! A `Ready` is a numbered batch of entries to persist, messages to send and committed entries to apply. "The store" is
+//! the swarm's state machine, but raft-rs's `store()` and `mut_store()` return the in-memory Raft log.
 
 use bytes::Bytes;
 use protobuf::Message as _;
@@ -31,15 +34,15 @@ pub(crate) struct RaftNode {
     /// The size of the last snapshot.
     snapshot_bytes: usize,
     /// The snapshot for followers that need compacted entries.
-    offered: Option<StoreSnapshot>,
+    offered_snapshot: Option<StoreSnapshot>,
     /// A decoded snapshot from the leader that raft-rs has not accepted yet.
-    received: Option<StoreSnapshot>,
+    received_snapshot: Option<StoreSnapshot>,
     /// The ticks since the snapshot for followers was created.
     snapshot_age: u32,
     /// The number of the newest `Ready` handed out to be persisted.
-    unpersisted: u64,
+    last_ready: u64,
     /// The number of the newest `Ready` that is durable.
-    persisted: u64,
+    last_durable_ready: u64,
     /// The bytes of committed entries that may still be applied in this call into the manager's core.
     apply_budget: usize,
 }
@@ -138,7 +141,8 @@ impl RaftNode {
     /// Creates a node whose store starts from a snapshot of the log up to the index `covered`.
     fn with_log(config: &PlaneConfig, log: MemoryLog, covered: u64, mut random: Random) -> Result<Self, RestoreError> {
         // The election timeout is drawn from 1 to 1.5 times the configured number of ticks.
-        let bounds = config.election_ticks..config.election_ticks + config.election_ticks / 2 + 1;
+        let max_ticks = config.election_ticks + config.election_ticks / 2;
+        let bounds = config.election_ticks..max_ticks + 1;
         let raft_config = settings(config, covered);
         raft_config.validate()?;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -151,11 +155,11 @@ impl RaftNode {
             snapshot_index: covered,
             is_saving: false,
             snapshot_bytes: 0,
-            offered: None,
-            received: None,
+            offered_snapshot: None,
+            received_snapshot: None,
             snapshot_age: 0,
-            unpersisted: 0,
-            persisted: 0,
+            last_ready: 0,
+            last_durable_ready: 0,
             apply_budget: APPLIED_BYTES,
         })
     }
@@ -196,7 +200,7 @@ impl RaftNode {
                 let data = snapshot?;
                 // An unreadable snapshot must not replace the log.
                 match StoreSnapshot::decode(&data) {
-                    Ok(store_snapshot) => self.received = Some(store_snapshot),
+                    Ok(store_snapshot) => self.received_snapshot = Some(store_snapshot),
                     Err(source) => return Some(Err(RestoreError::Snapshot { index, source })),
                 }
                 message.mut_snapshot().data = data;
@@ -217,8 +221,8 @@ impl RaftNode {
 
     /// Records that every `Ready` up to `number` is durable.
     pub(crate) fn persisted(&mut self, number: u64) {
-        if number > self.persisted && number <= self.unpersisted {
-            self.persisted = number;
+        if number > self.last_durable_ready && number <= self.last_ready {
+            self.last_durable_ready = number;
             self.node.on_persist_ready(number);
             self.advance_applied();
         }
@@ -391,7 +395,7 @@ impl RaftNode {
         metadata.term = self.node.raft.raft_log.term(self.applied).unwrap_or_default();
         metadata.set_conf_state(self.node.store().conf_state().clone());
         self.node.mut_store().offer_snapshot(Some(snapshot));
-        self.offered = Some(store_snapshot);
+        self.offered_snapshot = Some(store_snapshot);
         self.snapshot_age = 0;
         // Send it at once to the members that need compacted entries. raft-rs would retry only after the next
         // heartbeat.
@@ -436,9 +440,9 @@ impl RaftNode {
                 self.persisted(number);
             }
         }
-        self.received = None;
-        if self.snapshot_age >= SNAPSHOT_KEPT_TICKS && self.offered.is_some() {
-            self.offered = None;
+        self.received_snapshot = None;
+        if self.snapshot_age >= SNAPSHOT_KEPT_TICKS && self.offered_snapshot.is_some() {
+            self.offered_snapshot = None;
             self.node.mut_store().offer_snapshot(None);
         }
         if self.node.store().is_snapshot_wanted() {
@@ -453,7 +457,7 @@ impl RaftNode {
         let early_messages = ready
             .take_messages()
             .into_iter()
-            .filter_map(|message| Effect::send(message, self.offered.as_ref()));
+            .filter_map(|message| Effect::send(message, self.offered_snapshot.as_ref()));
         let mut early_messages: Vec<Effect> = early_messages.collect();
         let is_change = |entry: &Entry| entry.get_entry_type() != EntryType::EntryNormal;
         let changes_members = ready.committed_entries().iter().any(is_change);
@@ -496,11 +500,12 @@ impl RaftNode {
         }
         let is_empty = persist.snapshot.is_none() && persist.entries.is_empty() && persist.hard_state.is_none();
         // With nothing to write and no earlier write outstanding, this `Ready` is already durable.
-        let is_durable = is_empty && self.unpersisted == self.persisted;
-        self.unpersisted = persist.number;
+        let is_durable = is_empty && self.last_ready == self.last_durable_ready;
+        self.last_ready = persist.number;
         if !is_durable {
             effects.push(Effect::Output(Output::Persist(persist)));
         }
+        // Messages remain here only if a membership change has held them back.
         effects.append(&mut early_messages);
         effects.extend(
             ready
@@ -522,7 +527,7 @@ impl RaftNode {
         self.applied = record.index;
         self.snapshot_index = record.index;
         // `step` has usually decoded this snapshot already.
-        let decoded = match self.received.take() {
+        let decoded = match self.received_snapshot.take() {
             Some(received) if received.index() == record.index => Some(received),
             Some(_) | None => StoreSnapshot::decode(&record.bytes).ok(),
         };
