@@ -15,6 +15,7 @@ use super::swarm::{Fault, HOSTS, MANAGERS, PER_SLOT, Swarm, forget, mount, seeds
 use crate::network::HostId;
 use crate::rng::SimRng;
 
+// The labels for a standby with manual failover, for one with automatic failover, and for backups.
 pub(super) const MANUAL: &[(&str, &str)] = &[("shoal.standby", "2s")];
 pub(super) const AUTOMATIC: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
 pub(super) const BACKUPS: &[(&str, &str)] = &[
@@ -61,6 +62,7 @@ pub(super) fn start(seed: u64, spec: ServiceSpec, case: &str) -> Swarm {
     swarm
 }
 
+/// Returns the leader's backup state of `db.1`. Its `switch` is the restore or failover in progress.
 pub(super) fn record(swarm: &Swarm) -> Option<&BackupRecord> {
     swarm.tables()?.backup_record_of("db", 1).map(AsRef::as_ref)
 }
@@ -75,8 +77,8 @@ pub(super) fn request(swarm: &mut Swarm, request: BackupAction) -> Result<Contro
 /// Performs a request, and returns its outcome.
 pub(super) fn perform(swarm: &mut Swarm, wanted: BackupAction, activity: Activity) -> String {
     request(swarm, wanted).unwrap();
-    swarm.run_while("it ends", |swarm| {
-        record(swarm).is_none_or(|record| record.switch.is_some() || record.job(activity).is_some())
+    swarm.wait_until("it ends", |swarm| {
+        record(swarm).is_some_and(|record| record.switch.is_none() && record.job(activity).is_none())
     });
     record(swarm).unwrap().outcomes[&activity].message.clone()
 }
@@ -94,21 +96,15 @@ pub(super) fn standbys(swarm: &Swarm) -> Vec<HostId> {
 /// Waits until a task runs on the only current copy, and the only other copy is a fresh standby if the service has one.
 pub(super) fn settle(swarm: &mut Swarm) {
     let began = swarm.world.now();
-    swarm.run_while("the slot settles", |swarm| {
-        let Some(object) = record(swarm) else { return true };
-        let has_standby = swarm
-            .tables()
-            .unwrap()
-            .service_named("db")
-            .unwrap()
-            .spec
-            .labels
-            .contains_key("shoal.standby");
+    swarm.wait_until("the slot settles", |swarm| {
+        let Some(object) = record(swarm) else { return false };
+        let service = swarm.tables().unwrap().service_named("db").unwrap();
+        let has_standby = service.spec.labels.contains_key("shoal.standby");
         let is_fresh = object.standby.as_ref().is_some_and(|standby| standby.point.at > began);
         let is_idle = object.jobs.is_empty() && object.switch.is_none() && object.home.is_some();
         let is_standby_settled = is_fresh == has_standby && standbys(swarm).len() == usize::from(has_standby);
         let runs_on_only_copy = || swarm.writers().len() == 1 && swarm.writers() == swarm.copies();
-        !(is_idle && is_standby_settled && runs_on_only_copy())
+        is_idle && is_standby_settled && runs_on_only_copy()
     });
 }
 
@@ -275,15 +271,15 @@ fn the_standby_follows_failure_domains_and_drains_without_a_gap() {
             })
             .unwrap();
     }
-    swarm.run_while("the standby is in the other rack", |swarm| {
-        standbys(swarm) != [HostId(1)]
+    swarm.wait_until("the standby is in the other rack", |swarm| {
+        standbys(swarm) == [HostId(1)]
     });
     swarm.set_availability(HostId(1), Availability::Drain);
-    swarm.run_while("the standby has left", |swarm| standbys(swarm).contains(&HostId(1)));
+    swarm.wait_until("the standby has left", |swarm| !standbys(swarm).contains(&HostId(1)));
     assert_eq!(standbys(&swarm).len(), 1);
     swarm.update(|spec| spec.labels.clear());
-    swarm.run_while("the copy is deleted", |swarm| {
-        !standbys(swarm).is_empty() || record(swarm).is_some()
+    swarm.wait_until("the copy is deleted", |swarm| {
+        standbys(swarm).is_empty() && record(swarm).is_none()
     });
 }
 
@@ -296,7 +292,7 @@ fn the_standby_waits_for_a_reboot_of_its_node_but_not_for_ever() {
     swarm.begin_fault(lost, Fault::Reboot);
     swarm.run_for(seconds(90));
     assert_eq!(standbys(&swarm), [lost]);
-    swarm.run_while("another node has a copy", |swarm| standbys(swarm) == [lost]);
+    swarm.wait_until("another node has a copy", |swarm| standbys(swarm) != [lost]);
 }
 
 #[test]
@@ -328,11 +324,11 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
             .map(|host| host.kernel.data.backups.len())
             .sum::<usize>()
     };
-    swarm.run_while("each has a backup", |swarm| {
+    swarm.wait_until("each has a backup", |swarm| {
         let jobs = swarm.tables().unwrap().backup_records().flat_map(|record| &record.jobs);
         let issued_jobs = jobs.filter(|job| job.issued_at.is_some()).count();
         assert!(issued_jobs <= 1);
-        count(swarm) < 3
+        count(swarm) >= 3
     });
     swarm.inject(swarm.world.leader().unwrap(), Fault::Reboot, seconds(140));
     assert_eq!(count(&swarm), 9);
@@ -375,12 +371,12 @@ fn a_restore_keeps_the_standby_copy_of_a_lost_node() {
     swarm.lose_and_remove(swarm.copies()[0]);
     let copy = record(&swarm).unwrap().standby.as_ref().unwrap().copy.id;
     request(&mut swarm, RESTORE).unwrap();
-    swarm.run_while("the copy is released", |swarm| {
+    swarm.wait_until("the copy is released", |swarm| {
         record(swarm)
             .unwrap()
             .jobs
             .iter()
-            .all(|job| job.work != DataWork::Release { copy })
+            .any(|job| job.work == DataWork::Release { copy })
     });
 }
 

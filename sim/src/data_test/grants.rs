@@ -77,6 +77,12 @@ struct Client {
     wakes_at: Timestamp,
 }
 
+impl Client {
+    fn uses_grants(&self) -> bool {
+        !self.token.is_empty()
+    }
+}
+
 /// A reboot that has been started, and goes on without its client.
 #[derive(Debug, Clone, Copy)]
 enum Power {
@@ -114,7 +120,7 @@ impl Team {
 
     /// Ends the client's process, with or without a `Stop` request. Its user may cancel the run, and starts again.
     fn interrupt(&mut self, client: &mut Client) {
-        if !client.token.is_empty() {
+        if client.uses_grants() {
             let token = std::mem::replace(&mut client.token, self.rng.bits().to_string());
             if self.rng.chance(700) {
                 let _lost = maintain(&mut self.swarm, MaintenanceRequest::Stop { token });
@@ -126,9 +132,10 @@ impl Team {
         client.phase = Phase::Begin;
     }
 
+    /// Performs the client's current phase, and returns its next one. Fails if the leader refuses a request.
     fn advance(&mut self, client: &Client) -> Result<Phase, ControlError> {
         let token = client.token.clone();
-        let has_grants = !token.is_empty();
+        let has_grants = client.uses_grants();
         if has_grants && client.phase != Phase::Begin {
             maintain(&mut self.swarm, MaintenanceRequest::Renew { token: token.clone() })?;
         }
@@ -211,9 +218,9 @@ impl Team {
         let managers_away = self.rebooting.keys().filter(|host| host.0 < MANAGERS).count();
         assert!(managers_away <= 1, "{}: {:?}", self.swarm.case, self.rebooting);
         let until = self.swarm.world.now() + seconds(1);
-        self.swarm.run_while("a second has passed", |swarm| {
+        self.swarm.wait_until("a second has passed", |swarm| {
             assert!(!containers(swarm).is_empty(), "{}: no task runs", swarm.case);
-            swarm.world.now() < until || swarm.tables().is_none()
+            swarm.world.now() >= until && swarm.tables().is_some()
         });
     }
 }

@@ -1,6 +1,9 @@
 //! Tests how the homes of groups are chosen, kept, refused and given up. A *group* is a set of services that share
 //! volumes, host paths or namespaces. They must all run on one node, which the managers record as their *home*.
 //!
+//! `member(NAME, SOURCES)` is the service `s_NAME`, which mounts those volumes and host paths. `on(N, SPEC)` constrains
+//! a service to the host `hN`. Hosts 0 to 2 are managers, and 3 and 4 are workers.
+//!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds of the generated test.
 
 use std::time::Duration;
@@ -21,7 +24,7 @@ const SEEDS: &str = "0..8";
 const STEPS: usize = 25;
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// Returns the spec as a release without homes has it.
+/// Returns the spec without its home label, as a Shoal version from before homes would deploy it.
 fn without_home(mut spec: ServiceSpec) -> ServiceSpec {
     spec.labels.remove(HOME);
     spec
@@ -33,7 +36,7 @@ fn changed(mut spec: ServiceSpec) -> ServiceSpec {
 }
 
 impl Project {
-    fn node(&self, host: usize) -> String {
+    fn node_id(&self, host: usize) -> String {
         self.swarm.world.hosts[host].node.to_string()
     }
 
@@ -50,7 +53,7 @@ impl Project {
     }
 
     /// Runs the commands that follow `start` in a message.
-    fn follow(&mut self, message: &str, start: &str) {
+    fn follow_advice(&mut self, message: &str, start: &str) {
         let (_, rest) = message
             .split_once(start)
             .unwrap_or_else(|| panic!("no {start:?} in: {message}"));
@@ -195,7 +198,7 @@ fn a_group_goes_to_a_volume_that_only_a_report_shows() {
     assert_eq!(project.hosts(), [4]);
     project.down();
 
-    // The leader loses a report with its session, as a new leader has none.
+    // The leader forgets a node's volume report when its session ends. A new leader has no report either.
     project.swarm.begin_fault(HostId(3), Fault::Kill);
     project.swarm.run_for(Duration::from_millis(200));
     assert_eq!(
@@ -215,7 +218,7 @@ fn a_project_from_before_homes_keeps_its_node_also_after_a_rollback_and_a_rename
     let db = member("db", &["/srv/db"]);
     project.up(&[on(3, without_home(db.clone()))]);
     project.up(&[without_home(db.clone())]);
-    let elsewhere = project.node(4);
+    let elsewhere = project.node_id(4);
     project.up(&[labelled(changed(db), HOME_PATHS_ON, &elsewhere)]);
     assert_eq!(project.hosts(), [3]);
     // Only the record keeps the task from following the load.
@@ -311,7 +314,7 @@ fn separate_copies_are_refused_with_commands_that_resolve_it() {
             on(4, without_home(services[1].clone())),
         ]);
         let message = project.refusal(specs(&services));
-        project.follow(&message, "to give up the data on h3: ");
+        project.follow_advice(&message, "to give up the data on h3: ");
         project.up(&services);
         assert_eq!(project.hosts(), [4], "{source}");
     }
@@ -328,7 +331,7 @@ fn a_host_path_is_found_again_after_its_service_has_had_another_home() {
     assert_eq!(project.hosts(), [3]);
     project.up(&[member("db", &["data"])]);
     project.allow_copies();
-    project.follow(
+    project.follow_advice(
         message.replace("shoal service scale s_db=0, then ", "").as_str(),
         "to give up the data on h3: ",
     );
@@ -341,7 +344,8 @@ fn a_service_that_is_about_to_be_removed_leaves_the_records_of_its_group_alone()
     let mut project = Project::new(12);
     let kept = member("kept", &["/srv/db"]);
     project.up(&[kept.clone(), member("removed", &["/srv/db"])]);
-    let never_ready = on(HOSTS, without_home(member("other", &[])));
+    let nonexistent_host = HOSTS;
+    let never_ready = on(nonexistent_host, without_home(member("other", &[])));
     project.send(ReleaseTarget::Specs(specs(&[kept, never_ready]))).unwrap();
     project.swarm.fail_containers(HostId(project.hosts()[0]));
     project.expect_steady_homes();
@@ -359,7 +363,7 @@ fn a_service_that_is_about_to_be_removed_leaves_the_records_of_its_group_alone()
 fn a_group_waits_for_its_home_until_that_is_forgotten() {
     for (sources, reason) in [(["data"], TaskReason::LocalVolume), (["/srv/db"], TaskReason::Home)] {
         let mut project = Project::new(8);
-        let home = project.node(3);
+        let home = project.node_id(3);
         let services = [
             labelled(member("a", &sources), HOME_PREFER, &home),
             member("b", &sources),
@@ -384,7 +388,7 @@ fn a_group_waits_for_its_home_until_that_is_forgotten() {
         assert!(project.hosts().is_empty());
         let message = project.refusal(specs(&services.clone().map(changed)));
         project.allow_copies();
-        project.follow(&message, "without any data on this one: ");
+        project.follow_advice(&message, "without any data on this one: ");
         project.swarm.run_for(SETTLE);
         assert_eq!((project.hosts().len(), project.pending_reasons()), (1, vec![]));
     }
@@ -393,7 +397,7 @@ fn a_group_waits_for_its_home_until_that_is_forgotten() {
 #[test]
 fn a_group_without_data_can_leave_a_drained_or_removed_node() {
     let mut project = Project::new(9);
-    let home = project.node(3);
+    let home = project.node_id(3);
     let mut proxy = labelled(member("proxy", &["/var/run/docker.sock"]), HOME_PREFER, &home);
     proxy.task.placement.constraints = vec!["node.role==worker".to_owned()];
     project.up(&[proxy]);
@@ -408,7 +412,7 @@ fn a_group_without_data_can_leave_a_drained_or_removed_node() {
     project.swarm.set_availability(HostId(3), Availability::Drain);
     project.swarm.run_for(SETTLE);
     let message = project.explain("s_proxy");
-    project.follow(&message, "without any data on this one: ");
+    project.follow_advice(&message, "without any data on this one: ");
     project.swarm.run_for(SETTLE);
     assert_eq!(project.hosts(), [4]);
     project.swarm.set_availability(HostId(3), Availability::Active);
@@ -422,7 +426,7 @@ fn a_group_without_data_can_leave_a_drained_or_removed_node() {
 #[test]
 fn a_group_leaves_together_and_only_if_every_member_allows_it() {
     let mut project = Project::new(10);
-    let home = project.node(3);
+    let home = project.node_id(3);
     let leaving = |name| {
         labelled(
             labelled(member(name, &["cache"]), WAIT_FOR_VOLUMES, "false"),
@@ -438,13 +442,13 @@ fn a_group_leaves_together_and_only_if_every_member_allows_it() {
     project
         .send(ReleaseTarget::Specs(specs(&[leaving("a"), leaving("b")])))
         .unwrap();
-    project.swarm.run_while("both have left", |swarm| {
+    project.swarm.wait_until("both have left", |swarm| {
         let writers = swarm.writers();
         assert!(
             writers.windows(2).all(|pair| pair[0] == pair[1]),
             "the group runs on {writers:?}"
         );
-        writers.len() < 2 || writers[0] == HostId(3)
+        writers.len() >= 2 && writers[0] != HostId(3)
     });
     assert_eq!(
         project
@@ -527,16 +531,16 @@ fn generate_stack(before: &StackSpecs, rng: &mut SimRng) -> StackSpecs {
     let mut stack = specs(&[]);
     for name in ["one", "job", "two", "three", "four"] {
         let is_in_stack = |name: &String| stack.services.iter().any(|(spec, _)| spec.name == *name);
-        let known = before
+        let previous = before
             .services
             .iter()
             .find(|(spec, _)| spec.name == format!("s_{name}"));
         // A service can be kept only if its dependency is still there.
-        let known = known.filter(|(spec, _)| spec.labels.get(DEPENDS_ON).is_none_or(is_in_stack));
+        let previous = previous.filter(|(spec, _)| spec.labels.get(DEPENDS_ON).is_none_or(is_in_stack));
         if rng.chance(200) && name != "one" {
             continue;
         }
-        let service = match known {
+        let service = match previous {
             Some((spec, hooks)) if rng.chance(700) => (changed(spec.clone()), hooks.clone()),
             Some(_) | None => generate_service(name, &stack.services, rng),
         };
@@ -555,6 +559,7 @@ fn step(project: &mut Project, stack: &mut StackSpecs, moves: Moves, rng: &mut S
         .iter()
         .filter(|host| host.up)
         .map(|host| host.id);
+    // The writers and the leader are listed again, so that they are chosen more often.
     let hosts: Vec<HostId> = up
         .chain(project.swarm.writers())
         .chain(project.swarm.world.leader())
@@ -623,9 +628,9 @@ fn run(seed: u64, moves: Moves) -> Counts {
     let mut project = Project::new(seed);
     let mut rng = SimRng::new(!seed);
     let mut stack = StackSpecs::default();
-    let removal = rng.chance(300).then(|| rng.index(STEPS));
+    let node_removal_step = rng.chance(300).then(|| rng.index(STEPS));
     for number in 0..STEPS {
-        if removal == Some(number) {
+        if node_removal_step == Some(number) {
             project.swarm.lose_and_remove(HostId(MANAGERS));
         }
         let began = project.swarm.world.now();
@@ -646,7 +651,7 @@ fn run(seed: u64, moves: Moves) -> Counts {
         .moves()
         .filter(|object| object.phase == MovePhase::Started)
         .count();
-    if removal.is_none() {
+    if node_removal_step.is_none() {
         // Once every node is back, new services find each piece of data on exactly one node.
         project.swarm.run_for(Duration::from_secs(5));
         for host in (0..HOSTS).map(HostId) {

@@ -3,7 +3,8 @@
 //! The *home* is the node that has the volume, and a *standby* is a periodic copy on another node. A volume's
 //! *identity* tells it apart from another directory that has taken its place.
 //!
-//! The swarm checks after every event that no task runs on other data, and that the last copy of the data still exists.
+//! The swarm checks after every event that no task runs on such a directory ("other data"), and that the last copy of
+//! the data still exists.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -22,10 +23,20 @@ use crate::rng::SimRng;
 
 const EVERY_MINUTE: &[(&str, &str)] = &[("shoal.backup.schedule", "* * * * *")];
 
+// What `Swarm::unmount` and `Swarm::destroy` leave in the volume's place.
+const LEAVE_EMPTY_DIRECTORY: bool = true;
+const LEAVE_NOTHING: bool = false;
+
+/// Stops requiring that the writes so far survive, because the user is about to discard them on purpose.
+fn accept_data_loss(swarm: &mut Swarm) {
+    swarm.acknowledged.clear();
+}
+
 fn scale(swarm: &mut Swarm, replicas: u64) {
     swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas });
 }
 
+/// Counts the copies that were taken out of use but kept on disk.
 fn set_aside_count(swarm: &Swarm) -> usize {
     swarm
         .world
@@ -99,7 +110,7 @@ fn a_host_that_boots_without_its_disk_and_without_a_manager_waits() {
     swarm.run_for(seconds(2));
     swarm.begin_fault(home, Fault::Reboot);
     swarm.begin_fault(home, Fault::Partition);
-    swarm.unmount(home, true);
+    swarm.unmount(home, LEAVE_EMPTY_DIRECTORY);
     swarm.world.boot(home);
     swarm.run_for(seconds(20));
     swarm.mount_again();
@@ -114,7 +125,7 @@ fn only_the_user_lets_a_task_start_on_other_data() {
         swarm.run_for(seconds(2));
         swarm.unmount(home, is_replaced);
         swarm.run_for(seconds(30));
-        swarm.acknowledged.clear();
+        accept_data_loss(&mut swarm);
         if uses_label {
             swarm.update(|spec| spec.labels = waiting("false").labels);
         } else {
@@ -130,7 +141,7 @@ fn only_the_user_lets_a_task_start_on_other_data() {
                 },
             );
         }
-        swarm.run_while("the task runs", |swarm| swarm.writers().is_empty());
+        swarm.wait_until("the task runs", |swarm| !swarm.writers().is_empty());
         swarm.run_for(seconds(5));
         assert!(!swarm.explain().contains("volume"), "{}", swarm.case);
     }
@@ -140,9 +151,9 @@ fn only_the_user_lets_a_task_start_on_other_data() {
 fn the_standby_copy_of_a_volume_that_was_given_up_becomes_a_volume() {
     let mut swarm = start(4, labelled(MANUAL), "");
     let [home, standby] = swarm.source_and_target();
-    swarm.destroy(home, true);
+    swarm.destroy(home, LEAVE_EMPTY_DIRECTORY);
     swarm.run_for(seconds(20));
-    swarm.acknowledged.clear();
+    accept_data_loss(&mut swarm);
     swarm.request(forget("data", home)).unwrap();
     settle(&mut swarm);
     assert_eq!(swarm.world.hosts[standby.0].kernel.data.set_aside.len(), 1);
@@ -154,7 +165,7 @@ fn a_drain_does_not_replace_the_last_copy() {
     swarm.update(|spec| spec.task.placement.constraints.clear());
     settle(&mut swarm);
     let [home, standby] = [swarm.copies()[0], standbys(&swarm)[0]];
-    swarm.destroy(home, true);
+    swarm.destroy(home, LEAVE_EMPTY_DIRECTORY);
     swarm.set_availability(standby, Availability::Drain);
     swarm.run_for(seconds(90));
     swarm.set_availability(standby, Availability::Active);
@@ -193,10 +204,10 @@ fn a_copy_is_deleted_with_its_label_only_if_the_home_has_the_data() {
         scale(&mut swarm, 0);
         swarm.run_for(seconds(5));
         if is_lost {
-            swarm.destroy(home, false);
+            swarm.destroy(home, LEAVE_NOTHING);
         }
         swarm.update(|spec| spec.labels.clear());
-        swarm.run_while("the copy is gone", |swarm| record(swarm).is_some());
+        swarm.wait_until("the copy is gone", |swarm| record(swarm).is_none());
         assert_eq!(set_aside_count(&swarm), usize::from(is_lost));
     }
 }
@@ -206,8 +217,8 @@ fn a_prune_takes_a_volume_only_after_its_service() {
     let mut swarm = Swarm::new(8, Some(service("data")), "");
     let [home, _] = swarm.source_and_target();
     scale(&mut swarm, 0);
-    swarm.run_while("the container is gone", |swarm| {
-        !swarm.world.hosts[home.0].kernel.containers.is_empty()
+    swarm.wait_until("the container is gone", |swarm| {
+        swarm.world.hosts[home.0].kernel.containers.is_empty()
     });
     swarm.prune();
     swarm
@@ -217,7 +228,7 @@ fn a_prune_takes_a_volume_only_after_its_service() {
         .unwrap();
     swarm.run_for(seconds(2));
     assert_eq!(swarm.copies(), [home]);
-    swarm.acknowledged.clear();
+    accept_data_loss(&mut swarm);
     swarm.prune();
     swarm.run_for(seconds(2));
     assert_eq!((swarm.copies(), swarm.records()), (vec![], vec![]));
@@ -227,6 +238,7 @@ fn a_prune_takes_a_volume_only_after_its_service() {
 fn a_failover_names_the_own_volume_of_a_second_writer() {
     let mut swarm = start(9, labelled(MANUAL), "");
     let [home, _] = swarm.source_and_target();
+    // Two services write to `data` as slot 1. Tolerate the second writer, and a start that lacks the last write.
     swarm.allows_overlap = true;
     swarm.empty_starts = Some(0);
     swarm.set_availability(swarm.source_and_target()[1], Availability::Pause);
@@ -263,9 +275,9 @@ fn a_repository_is_verified_on_a_schedule_and_needs_one_for_backups() {
             .get(&Activity::Verify)
             .map(|outcome| outcome.at)
     };
-    swarm.run_while("it is verified", |swarm| verified_at(swarm).is_none());
+    swarm.wait_until("it is verified", |swarm| verified_at(swarm).is_some());
     let first = verified_at(&swarm);
-    swarm.run_while("it is verified again", |swarm| verified_at(swarm) == first);
+    swarm.wait_until("it is verified again", |swarm| verified_at(swarm) != first);
     assert!(verified_at(&swarm).unwrap().since(first.unwrap()) > seconds(50));
 }
 
@@ -279,7 +291,7 @@ fn a_swarm_with_an_older_manager_stores_no_identities() {
         .unwrap();
     settle(&mut swarm);
     swarm.update(|spec| spec.labels.clear());
-    swarm.run_while("the copy is gone", |swarm| record(swarm).is_some());
+    swarm.wait_until("the copy is gone", |swarm| record(swarm).is_none());
     assert!(swarm.tables().unwrap().cluster().unwrap().format_version < FormatVersion::V12);
     assert_eq!(set_aside_count(&swarm), 1);
 }
@@ -314,7 +326,56 @@ fn has_complete_standby(swarm: &Swarm) -> bool {
         })
 }
 
-/// Performs one random operation. Admission refuses some of them, which changes nothing.
+enum Operation {
+    LoseOrRecoverVolume,
+    Prune,
+    SetAvailability,
+    DrainWithVolumes,
+    InjectFault,
+    Restore,
+    Scale,
+    RollBack,
+    ChangeLabels,
+}
+
+fn random_operation(swarm: &Swarm, rng: &mut SimRng) -> Operation {
+    let is_volume_intact = swarm.unmounted.is_empty() && swarm.survivors.is_empty();
+    match rng.index(16) {
+        0..=2 => Operation::LoseOrRecoverVolume,
+        3 => Operation::Prune,
+        4 | 5 => Operation::SetAvailability,
+        6 => Operation::DrainWithVolumes,
+        7 => Operation::InjectFault,
+        8 if is_volume_intact => Operation::Restore,
+        8 | 9 => Operation::Scale,
+        10 => Operation::RollBack,
+        _ => Operation::ChangeLabels,
+    }
+}
+
+/// Destroys or unmounts the volume, and describes what it did.
+fn lose_volume(swarm: &mut Swarm, rng: &mut SimRng, home: HostId) -> String {
+    let is_permanent = has_complete_standby(swarm) && rng.chance(600);
+    let is_replaced = rng.chance(500);
+    if is_permanent {
+        swarm.destroy(home, is_replaced);
+        format!("destroy on {home:?}")
+    } else {
+        swarm.unmount(home, is_replaced);
+        format!("unmount on {home:?}")
+    }
+}
+
+/// Mounts the volume if it is unmounted, or else forces a failover. Describes what it did.
+fn recover_volume(swarm: &mut Swarm) -> String {
+    if swarm.unmounted.is_empty() {
+        return format!("{:?}", request(swarm, FORCED).err());
+    }
+    swarm.mount_again();
+    "mount".to_owned()
+}
+
+/// Performs one random operation, and describes it. The leader refuses some of them, which changes nothing.
 fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
     swarm.run_until("there is a leader", |_| true);
     let service = swarm.tables().unwrap().service_named("db").unwrap().clone();
@@ -323,50 +384,43 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
     let mut spec = Box::new(service.spec.clone());
     let mut rollback = Rollback::No;
     // An arm that does not return prepares the service update that is sent below.
-    match (rng.index(16), healthy_home(swarm)) {
-        (0..=2, Some(home)) if has_complete_standby(swarm) && rng.chance(600) => {
-            swarm.destroy(home, rng.chance(500));
-            return format!("destroy on {home:?}");
+    match random_operation(swarm, rng) {
+        Operation::LoseOrRecoverVolume => {
+            return match healthy_home(swarm) {
+                Some(home) => lose_volume(swarm, rng, home),
+                None => recover_volume(swarm),
+            };
         }
-        (0..=2, Some(home)) => {
-            swarm.unmount(home, rng.chance(500));
-            return format!("unmount on {home:?}");
-        }
-        (0..=2, None) if swarm.unmounted.is_empty() => return format!("{:?}", request(swarm, FORCED).err()),
-        (0..=2, None) => {
-            swarm.mount_again();
-            return "mount".to_owned();
-        }
-        (3, _) => {
+        Operation::Prune => {
             swarm.prune();
             return "prune".to_owned();
         }
-        (4 | 5, _) => {
+        Operation::SetAvailability => {
             let availability = [Availability::Active, Availability::Drain][rng.index(2)];
             swarm.set_availability(host, availability);
             return format!("{availability:?} {host:?}");
         }
-        (6, _) => {
+        Operation::DrainWithVolumes => {
             return format!(
                 "drain {host:?} with volumes: {:?}",
                 swarm.request(drain_with_volumes(host)).err()
             );
         }
-        (7, _) => {
+        Operation::InjectFault => {
             let fault = FAULTS[rng.index(FAULTS.len())];
             swarm.inject(host, fault, rng.millis(0..8000));
             return format!("{fault:?} {host:?}");
         }
-        (8, _) if swarm.unmounted.is_empty() && swarm.survivors.is_empty() => {
+        Operation::Restore => {
             return format!("restore: {:?}", request(swarm, RESTORE).err());
         }
-        (8 | 9, _) => {
+        Operation::Scale => {
             spec.mode = ServiceMode::Replicated {
                 replicas: u64::from(rng.chance(700)),
             }
         }
-        (10, _) => rollback = Rollback::Previous,
-        _ => {
+        Operation::RollBack => rollback = Rollback::Previous,
+        Operation::ChangeLabels => {
             let everything = [MANUAL, BACKUPS, EVERY_MINUTE].concat();
             let choices: [&[(&str, &str)]; 4] = [&[], BACKUPS, MANUAL, &everything];
             spec.labels = labels(choices[rng.index(choices.len())]);
@@ -386,7 +440,7 @@ fn labels(pairs: &[(&str, &str)]) -> shoal_proto::model::Labels {
     labelled(&[pairs, &[(WAIT_FOR_VOLUMES, "always")]].concat()).labels
 }
 
-/// Returns whether a standby copy was the last copy of the data at some time.
+/// Performs 20 random operations. Returns whether a standby copy was the last copy of the data at some time.
 fn run(seed: u64) -> bool {
     let mut rng = SimRng::new(!seed);
     let mut spec = ServiceSpec {

@@ -45,10 +45,17 @@ fn begin(seed: u64, workload: Workload, case: &str) -> (Swarm, [HostId; 2]) {
     (swarm, [source, target])
 }
 
-fn cancel(force: bool) -> ControlRequest {
+fn cancel() -> ControlRequest {
     ControlRequest::CancelMove {
         reference: "db".to_owned(),
-        force,
+        force: false,
+    }
+}
+
+fn force_cancel() -> ControlRequest {
+    ControlRequest::CancelMove {
+        reference: "db".to_owned(),
+        force: true,
     }
 }
 
@@ -79,14 +86,15 @@ fn survives_every_fault(workload: Workload) {
     let mut seed = 0;
     let mut outcomes = Vec::new();
     for milestone in 1..=quiet.world.scenario.milestones {
+        // The participants are the source, the target and the leader.
         for victim in 0..3 {
             for fault in [Fault::Kill, Fault::Reboot, Fault::Partition] {
                 seed += 1;
                 let case = format!("{workload:?}, {fault:?} of participant {victim} at milestone {milestone}");
                 let (mut swarm, [source, target]) = begin(seed, workload, &case);
-                swarm.run_while("the milestone is reached", |swarm| {
+                swarm.wait_until("the milestone is reached", |swarm| {
                     let is_over = || swarm.newest_move().is_some_and(|object| object.is_finished());
-                    swarm.world.scenario.milestones < milestone && !is_over()
+                    swarm.world.scenario.milestones >= milestone || is_over()
                 });
                 let host = [source, target, swarm.world.leader().unwrap()][victim];
                 // The longer absence marks the node down.
@@ -122,7 +130,7 @@ fn a_drained_task_survives_a_fault_at_every_step() {
 fn moves_survive_failing_steps_and_repeated_crashes() {
     for (seed, workload) in (0..60).zip(WORKLOADS.into_iter().cycle()) {
         let (mut swarm, hosts) = begin(seed, workload, &format!("{workload:?} with random faults"));
-        swarm.run_while("the move exists", |swarm| swarm.newest_move().is_none());
+        swarm.wait_until("the move exists", |swarm| swarm.newest_move().is_some());
         let world = &mut swarm.world;
         world.fault_rates.randomize(&mut world.rng);
         for _ in 0..4 {
@@ -160,11 +168,11 @@ fn a_cancelled_move_restarts_the_task_and_uses_no_restart_attempt() {
     swarm.submit(swarm.move_request(source, target));
     swarm.run_to_phase(MovePhase::Stopping);
     swarm.world.hosts[target.0].suspended_until = swarm.world.now() + Duration::from_secs(1);
-    swarm.request(cancel(false)).unwrap();
+    swarm.request(cancel()).unwrap();
     assert_eq!(swarm.settle().error, "cancelled");
     swarm.run_for(Duration::from_secs(1));
     swarm.fail_containers(source);
-    swarm.run_while("the task is restarted", |swarm| swarm.writers().is_empty());
+    swarm.wait_until("the task is restarted", |swarm| !swarm.writers().is_empty());
 }
 
 #[test]
@@ -196,7 +204,7 @@ fn the_old_copy_is_used_if_the_target_is_given_up_before_the_start() {
     for is_removed in [false, true] {
         let (mut swarm, [source, target]) = begin(5, Workload::Task, "target lost after the commit");
         swarm.run_to_phase(MovePhase::Committed);
-        swarm.world.kill_daemon(target, true);
+        swarm.begin_fault(target, Fault::Reboot);
         let node = swarm.world.hosts[target.0].node;
         swarm.run_until("the target is down", |tables| {
             tables.node(node).unwrap().status.state == NodeState::Down
@@ -207,19 +215,13 @@ fn the_old_copy_is_used_if_the_target_is_given_up_before_the_start() {
             (vec![], vec![source]),
             "the source stays fenced"
         );
-        assert!(
-            swarm
-                .request(cancel(false))
-                .unwrap_err()
-                .message
-                .contains("it is committed")
-        );
+        assert!(swarm.request(cancel()).unwrap_err().message.contains("it is committed"));
         let remove = ControlRequest::RemoveNode {
             reference: node.to_string(),
             force: false,
         };
-        swarm.request(if is_removed { remove } else { cancel(true) }).unwrap();
-        swarm.run_while("the task runs again", |swarm| swarm.writers().is_empty());
+        swarm.request(if is_removed { remove } else { force_cancel() }).unwrap();
+        swarm.wait_until("the task runs again", |swarm| !swarm.writers().is_empty());
         assert_eq!(
             (swarm.writers(), swarm.newest_move().unwrap().phase),
             (vec![source], MovePhase::Abandoned)
@@ -310,7 +312,7 @@ fn impossible_moves_are_refused_with_the_reason() {
 
     let mut swarm = Swarm::new(7, Some(service("data")), "old target");
     swarm.world.hosts[target.0].description.format_version = FormatVersion::V4;
-    swarm.world.kill_daemon(target, false);
+    swarm.begin_fault(target, Fault::Kill);
     swarm.run_for(Duration::from_secs(6));
     refusal(&mut swarm, target, "is not ready");
     swarm.world.boot(target);

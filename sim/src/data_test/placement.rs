@@ -16,6 +16,12 @@ use crate::network::HostId;
 
 const SETTLE: Duration = Duration::from_secs(15);
 
+/// Makes the swarm count the starts on stale or empty data, instead of failing the test.
+fn tolerate_empty_starts(swarm: &mut Swarm) {
+    swarm.empty_starts = Some(0);
+}
+
+/// Creates a service, and returns the warnings.
 fn create(swarm: &mut Swarm, spec: ServiceSpec) -> Vec<String> {
     match swarm.request(ControlRequest::CreateService { spec: Box::new(spec) }) {
         Ok(ControlReply::ServiceCreated { warnings, .. }) => warnings,
@@ -32,7 +38,7 @@ fn remove_db(swarm: &mut Swarm) {
 }
 
 /// Makes the host the one that the scheduler likes least.
-fn load(swarm: &mut Swarm, host: HostId) {
+fn add_load(swarm: &mut Swarm, host: HostId) {
     let mut spec = ServiceSpec {
         name: "load".to_owned(),
         mode: ServiceMode::Replicated { replicas: 3 },
@@ -66,7 +72,7 @@ fn a_crash_loop_stays_with_its_volume() {
         create(&mut swarm, spec);
         // Each task fails before it is reported as running.
         for _ in 0..12 {
-            swarm.run_while("a task starts", |swarm| swarm.writers().is_empty());
+            swarm.wait_until("a task starts", |swarm| !swarm.writers().is_empty());
             swarm.fail_containers(swarm.writers()[0]);
         }
         assert_eq!(swarm.copies().len(), 1);
@@ -78,7 +84,7 @@ fn a_service_that_is_created_again_returns_to_its_volume() {
     for (name, pause) in [("db", Duration::ZERO), ("db", SETTLE), ("renamed", SETTLE)] {
         let mut swarm = Swarm::new(2, Some(service("data")), name);
         let [home, _] = swarm.source_and_target();
-        load(&mut swarm, home);
+        add_load(&mut swarm, home);
         swarm.submit(ControlRequest::RemoveService {
             reference: "db".to_owned(),
         });
@@ -99,7 +105,7 @@ fn a_service_that_is_created_again_returns_to_its_volume() {
 #[test]
 fn a_service_does_not_wait_for_a_copy_that_another_one_uses() {
     let mut swarm = Swarm::new(3, Some(waiting("always")), "two services");
-    swarm.empty_starts = Some(0);
+    tolerate_empty_starts(&mut swarm);
     swarm.allows_overlap = true;
     create(
         &mut swarm,
@@ -122,7 +128,7 @@ fn a_directory_of_the_host_counts_as_local() {
     options.driver_options = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let mut swarm = Swarm::new(4, Some(spec), "bind");
     let [home, other] = swarm.source_and_target();
-    load(&mut swarm, home);
+    add_load(&mut swarm, home);
     force_update(&mut swarm);
     assert_eq!(swarm.writers(), [home]);
     let refusal = swarm.request(swarm.move_request(home, other)).unwrap_err().message;
@@ -157,8 +163,8 @@ fn a_task_does_not_leave_because_its_predecessor_holds_the_port_or_the_memory() 
     );
     let starts = swarm.world.scenario.starts.len();
     swarm.set_availability(home, Availability::Active);
-    swarm.run_while("the update goes on", |swarm| {
-        swarm.world.scenario.starts.len() == starts
+    swarm.wait_until("the update goes on", |swarm| {
+        swarm.world.scenario.starts.len() != starts
     });
     swarm.expect_writers(&[home]);
 }
@@ -268,6 +274,7 @@ fn always_waits_for_a_removed_node_until_the_volume_is_forgotten() {
             .contains("no record of volume data")
     );
 
+    // The user discards the data on purpose, so its writes need not survive.
     swarm.acknowledged.clear();
     let notes = vec!["db.1 starts with an empty volume data".to_owned()];
     assert_eq!(
@@ -284,7 +291,7 @@ fn true_leaves_a_removed_node_and_reports_it_until_the_volume_is_forgotten() {
     let [home, other] = swarm.source_and_target();
     swarm.inject(home, Fault::Reboot, SETTLE);
     swarm.expect_writers(&[home]);
-    swarm.empty_starts = Some(0);
+    tolerate_empty_starts(&mut swarm);
     swarm.lose_and_remove(home);
     swarm.expect_writers(&[other]);
     let advice = swarm.explain();
@@ -354,8 +361,8 @@ fn without_the_label_a_start_elsewhere_is_predicted_reported_and_reversible() {
     assert_eq!(plan(&mut swarm, update).volumes, ["data of db.1"]);
 
     let original = swarm.acknowledged.clone();
-    swarm.empty_starts = Some(0);
-    swarm.world.kill_daemon(home, true);
+    tolerate_empty_starts(&mut swarm);
+    swarm.begin_fault(home, Fault::Reboot);
     swarm.expect_writers(&[other]);
     swarm.run_for(SETTLE);
     let old_data = swarm.world.hosts[home.0].kernel.data.copies.clone();
@@ -386,9 +393,9 @@ fn a_task_that_outlives_its_replacement_has_the_current_copy_again() {
     swarm.world.latencies.listen = 5_000_000..6_000_000;
     let [home, other] = swarm.source_and_target();
     swarm.allows_overlap = true;
-    swarm.empty_starts = Some(0);
+    tolerate_empty_starts(&mut swarm);
     swarm.set_availability(home, Availability::Drain);
-    swarm.run_while("the replacement starts", |swarm| swarm.writers().len() < 2);
+    swarm.wait_until("the replacement starts", |swarm| swarm.writers().len() >= 2);
     swarm.set_availability(home, Availability::Active);
     swarm.fail_containers(other);
     swarm.run_for(SETTLE);
@@ -405,7 +412,7 @@ fn a_task_that_only_reads_its_data_now_is_not_rebalanced() {
     let mut swarm = Swarm::new(15, Some(spec), "rebalance");
     let [home, _] = swarm.source_and_target();
     swarm.update(|spec| spec.task.container.mounts[0].read_only = true);
-    load(&mut swarm, home);
+    add_load(&mut swarm, home);
     swarm.run_for(8 * SETTLE);
     let tables = swarm.tables().unwrap();
     assert_eq!(tables.service_task_count(tables.service_named("db").unwrap().id), 2);
@@ -433,11 +440,11 @@ fn the_swarm_sets_the_default() {
     );
     set_default(&mut swarm, "always").unwrap();
     assert_eq!(create(&mut swarm, service("data")), [""; 0]);
-    swarm.run_while("the task runs", |swarm| swarm.writers().is_empty());
+    swarm.wait_until("the task runs", |swarm| !swarm.writers().is_empty());
     let [home, other] = swarm.source_and_target();
     swarm.lose_and_remove(home);
     swarm.run_for(SETTLE);
-    swarm.empty_starts = Some(0);
+    tolerate_empty_starts(&mut swarm);
     set_default(&mut swarm, "false").unwrap();
     swarm.expect_writers(&[other]);
 }
@@ -449,6 +456,7 @@ fn a_record_is_dropped_when_its_volume_is_deleted() {
     remove_db(&mut swarm);
     swarm.run_for(SETTLE);
     assert_eq!(swarm.records(), [format!("data h{} db.1", home.0)]);
+    // The user discards the data on purpose, so its writes need not survive.
     swarm.acknowledged.clear();
     swarm.world.hosts[home.0].kernel.data.remove("data");
     swarm.run_for(Duration::from_secs(2));

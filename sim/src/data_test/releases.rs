@@ -14,7 +14,7 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, ControlError, ControlReply, ControlRequest, DEPENDS_ON, Id, OneOff, PortConfig, PortProtocol,
     PublishMode, Release, ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rollback, STACK_LABEL, ServiceMode,
-    ServiceSpec, StackSpecs, TaskState,
+    ServiceSpec, StackSpecs, TaskId, TaskState,
 };
 
 use super::swarm::{Fault, HOSTS, Swarm, mount};
@@ -44,6 +44,11 @@ fn service(name: &str, version: u32, needs: &str) -> ServiceSpec {
     spec.update.monitor = Duration::from_millis(100);
     spec
 }
+
+// The positions of the services in `stack`. Each entry is a spec and its hooks.
+const API: usize = 0;
+const DB: usize = 1;
+const WORKER: usize = 2;
 
 /// `worker` waits for `api`, which has a hook and waits for `db`.
 fn stack(version: u32) -> StackSpecs {
@@ -94,6 +99,7 @@ impl Releases {
         releases
     }
 
+    /// Builds the request for a new release, without sending it.
     fn request(&mut self, target: ReleaseTarget) -> ControlRequest {
         self.count += 1;
         ControlRequest::Release {
@@ -132,14 +138,16 @@ impl Releases {
     }
 
     fn wait_start(&mut self, command: &str) {
-        self.swarm.run_while(command, |swarm| {
-            !swarm
-                .world
-                .scenario
-                .starts
-                .iter()
-                .any(|(.., started)| started == command)
+        self.swarm.wait_until(command, |swarm| {
+            let starts = &swarm.world.scenario.starts;
+            starts.iter().any(|(.., started)| started == command)
         });
+    }
+
+    fn host_running(&self, task: TaskId) -> Option<HostId> {
+        let mut hosts = self.swarm.world.hosts.iter();
+        let host = hosts.find(|host| host.kernel.running().any(|running| running == task))?;
+        Some(host.id)
     }
 
     fn wait_monitoring(&mut self) {
@@ -198,16 +206,10 @@ impl Releases {
             let elapsed = self.swarm.world.now().since(begin);
             assert!(elapsed < Duration::from_secs(400), "the release does not end");
             for (task, start, command) in self.swarm.world.scenario.starts.clone() {
-                let host = self
-                    .swarm
-                    .world
-                    .hosts
-                    .iter()
-                    .position(|host| host.kernel.running().any(|running| running == task));
-                if let Some(host) = host
+                if let Some(host) = self.host_running(task)
                     && let Some(code) = exit(&command, elapsed)
                 {
-                    self.swarm.world.on_container_exit(HostId(host), task, start, code);
+                    self.swarm.world.on_container_exit(host, task, start, code);
                 }
             }
             self.swarm.run_for(Duration::from_millis(500));
@@ -317,7 +319,7 @@ fn a_release_keeps_its_order_and_a_rollback_runs_no_hook_or_job() {
             },
             Vec::new(),
         ));
-        specs.services[2].0 = service("worker", version, "seed:completed");
+        specs.services[WORKER].0 = service("worker", version, "seed:completed");
         specs
     };
     let mut releases = Releases::new(1, with_job(1));
@@ -383,15 +385,15 @@ fn a_superseding_release_that_fails_returns_to_the_last_good_one() {
 fn an_invalid_release_changes_nothing() {
     let mut releases = Releases::new(3, stack(1));
     let mut cycle = stack(2);
-    cycle.services[1].0 = service("db", 2, "worker");
+    cycle.services[DB].0 = service("db", 2, "worker");
     let mut same_port = stack(2);
     for (spec, _) in &mut same_port.services {
         spec.endpoint.ports = port(80);
     }
     let mut other_mode = stack(2);
-    other_mode.services[2].0.mode = ServiceMode::Global;
+    other_mode.services[WORKER].0.mode = ServiceMode::Global;
     let mut missing = stack(2);
-    missing.services.remove(1);
+    missing.services.remove(DB);
     let index = releases.swarm.tables().unwrap().index();
     for (specs, expected) in [
         (cycle, "s_db -> s_worker -> s_api -> s_db"),
@@ -428,7 +430,7 @@ fn a_revert_restores_swapped_ports_and_keeps_a_service_that_was_to_be_pruned() {
     };
     let mut releases = Releases::new(4, with_ports(1, [80, 81, 82]));
     let mut second = with_ports(2, [81, 80, 82]);
-    second.services[2].0.name = "s_renamed".to_owned();
+    second.services[WORKER].0.name = "s_renamed".to_owned();
     releases.deploy(second.clone());
     releases.wait_monitoring();
     assert_eq!(holders(&releases), ["s_db", "s_api", "s_renamed"]);
@@ -492,7 +494,7 @@ fn a_release_that_breaks_an_unchanged_service_is_reverted() {
     let mut releases = Releases::new(7, stack(1));
     releases.policy.monitor = Duration::from_secs(30);
     let mut second = stack(1);
-    second.services[1].0 = service("db", 2, "");
+    second.services[DB].0 = service("db", 2, "");
     releases.deploy(second);
     releases.wait_monitoring();
     assert_eq!(releases.finish_failing("s_worker 1"), RevisionState::Reverted);
@@ -529,7 +531,7 @@ fn a_hook_runs_where_its_service_has_its_volume() {
     releases.swarm.allows_overlap = true;
     for version in 2..6 {
         let mut specs = stack(version);
-        specs.services[0].0.task.container.mounts = vec![mount("data", "/data")];
+        specs.services[API].0.task.container.mounts = vec![mount("data", "/data")];
         releases.deploy(specs);
         assert_eq!(releases.finish(), RevisionState::Succeeded);
         assert_eq!(releases.swarm.copies().len(), 1);
@@ -562,16 +564,8 @@ fn a_reboot_does_not_repeat_a_hook() {
     releases.deploy(stack(2));
     releases.wait_start("s_api hook 2");
     let task = releases.swarm.world.scenario.starts.last().unwrap().0;
-    let host = releases
-        .swarm
-        .world
-        .hosts
-        .iter()
-        .position(|host| host.kernel.running().any(|running| running == task))
-        .unwrap();
-    releases
-        .swarm
-        .inject(HostId(host), Fault::Reboot, Duration::from_millis(100));
+    let host = releases.host_running(task).unwrap();
+    releases.swarm.inject(host, Fault::Reboot, Duration::from_millis(100));
     assert_eq!(releases.finish(), RevisionState::Reverted);
     assert_eq!(
         releases

@@ -43,6 +43,7 @@ type SlotVolume = (u64, String);
 #[derive(Debug, Default)]
 pub(super) struct Observer {
     pub(super) violation: Option<String>,
+    /// The number of the test's latest request. Responses to earlier ones are ignored.
     attempt: u64,
     response: Option<Outcome>,
     /// Counts the steps and reports of moves and data jobs that the workers have issued.
@@ -445,26 +446,17 @@ impl Swarm {
 
     /// Like [`Self::unmount`], but only the standby copy is left of the data.
     pub(super) fn destroy(&mut self, host: HostId, is_replaced: bool) {
-        let copy = self
-            .tables()
-            .unwrap()
-            .backup_record_of("db", 1)
-            .unwrap()
-            .standby
-            .as_ref()
-            .unwrap()
-            .copy
-            .id;
+        let slot = 1;
+        let record = self.tables().unwrap().backup_record_of("db", slot).unwrap();
+        let copy = record.standby.as_ref().unwrap().copy.id;
         let staged = self
             .world
             .hosts
             .iter()
             .find_map(|host| host.kernel.data.staged.get(&copy))
             .unwrap();
-        self.survivors.insert(
-            (1, "data".to_owned()),
-            staged["data"].get(&1).copied().unwrap_or_default(),
-        );
+        let last_copied_write = staged["data"].get(&slot).copied().unwrap_or_default();
+        self.survivors.insert((slot, "data".to_owned()), last_copied_write);
         self.unmount(host, is_replaced);
         self.unmounted.clear();
     }
@@ -479,21 +471,17 @@ impl Swarm {
                 .filter_map(|task| kernel.data.mounts.get(task))
                 .flatten();
             let mut kept: BTreeSet<String> = mounts.map(|mount| mount.name.clone()).collect();
-            kept.extend(
-                kernel
-                    .data
-                    .records
-                    .values()
-                    .flat_map(|stored| stored.record.subject.volumes())
-                    .cloned(),
-            );
+            let moves = kernel.data.records.values();
+            kept.extend(moves.flat_map(|stored| stored.record.subject.volumes()).cloned());
             let recorded = agent.core.assignments().local_volumes.iter();
             kept.extend(
                 recorded
                     .filter(|(_, volume)| volume.is_in_use)
                     .map(|(name, _)| name.clone()),
             );
-            for name in Vec::from_iter(kernel.data.copies.keys().filter(|name| !kept.contains(*name)).cloned()) {
+            let names = kernel.data.copies.keys();
+            let unused: Vec<String> = names.filter(|name| !kept.contains(*name)).cloned().collect();
+            for name in unused {
                 kernel.data.remove(&name);
             }
         }
@@ -508,13 +496,11 @@ impl Swarm {
             .cloned()
             .collect();
         for object in records {
-            let Some(switch) = object
-                .switch
-                .as_ref()
-                .filter(|switch| switch.stage == SwitchStage::Committed && !switch.is_lossless)
-            else {
+            // A switch replaces a slot's volumes (`trees`) with copies from the time `point.at`.
+            let Some(switch) = &object.switch else { continue };
+            if switch.stage != SwitchStage::Committed || switch.is_lossless {
                 continue;
-            };
+            }
             for tree in &switch.point.trees {
                 // If volumes are shared, the other slots lose their writes too.
                 let others = self
@@ -599,6 +585,7 @@ impl Swarm {
         }
     }
 
+    /// Boots the host if it is down, and heals the whole network.
     pub(super) fn repair(&mut self, host: HostId) {
         self.world.boot(host);
         self.world.network.clear_faults();
@@ -637,6 +624,7 @@ impl Swarm {
         self.try_update(change).unwrap();
     }
 
+    /// Returns whether the node exists and the leader accepted the change.
     pub(super) fn set_availability(&mut self, host: HostId, availability: Availability) -> bool {
         self.run_until("there is a leader", |_| true);
         let Some(node) = self.tables().unwrap().node(self.world.hosts[host.0].node) else {
@@ -703,7 +691,7 @@ impl Swarm {
 
     /// Waits until exactly these hosts run a process with volumes.
     pub(super) fn expect_writers(&mut self, hosts: &[HostId]) {
-        self.run_while("the expected hosts write", |swarm| swarm.writers() != hosts);
+        self.wait_until("the expected hosts write", |swarm| swarm.writers() == hosts);
     }
 
     /// Runs while `is_waiting` holds. `what` describes the end of the wait, for the message of a timeout.
@@ -721,18 +709,24 @@ impl Swarm {
         }
     }
 
+    /// Runs until `is_done` holds. `what` describes that condition, for the message of a timeout.
+    pub(super) fn wait_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
+        self.run_while(what, |swarm| !is_done(swarm));
+    }
+
+    /// Runs until there is a leader whose store satisfies `is_done`.
     pub(super) fn run_until(&mut self, what: &str, is_done: impl Fn(&Tables) -> bool) {
-        self.run_while(what, |swarm| !swarm.tables().is_some_and(&is_done));
+        self.wait_until(what, |swarm| swarm.tables().is_some_and(&is_done));
     }
 
     pub(super) fn run_for(&mut self, time: Duration) {
         let until = self.world.now() + time;
-        self.run_while("time has passed", |swarm| swarm.world.now() < until);
+        self.wait_until("time has passed", |swarm| swarm.world.now() >= until);
     }
 
     pub(super) fn run_to_phase(&mut self, phase: MovePhase) {
-        self.run_while("the move reaches its phase", |swarm| {
-            swarm.newest_move().is_none_or(|object| object.phase != phase)
+        self.wait_until("the move reaches its phase", |swarm| {
+            swarm.newest_move().is_some_and(|newest| newest.phase == phase)
         });
     }
 
@@ -751,7 +745,7 @@ impl Swarm {
 
     pub(super) fn request(&mut self, request: ControlRequest) -> Result<ControlReply, ControlError> {
         self.submit(request);
-        self.run_while("the response arrives", |swarm| swarm.world.scenario.response.is_none());
+        self.wait_until("the response arrives", |swarm| swarm.world.scenario.response.is_some());
         match self.world.scenario.response.take().unwrap()? {
             Reply::Plane {
                 answer: Answer::Control(reply),
@@ -768,10 +762,11 @@ impl Swarm {
             .map(|object| Move::clone(object))
     }
 
-    /// Waits until the newest move has finished, and checks that its home has the only copy and runs it.
+    /// Waits until the newest move has finished, and checks that the node where it ended (its home) has the only copy
+    /// and the only writer.
     pub(super) fn settle(&mut self) -> Move {
-        self.run_while("the move finishes", |swarm| {
-            swarm.writers().is_empty() || !swarm.newest_move().is_some_and(|object| object.is_finished())
+        self.wait_until("the move finishes", |swarm| {
+            !swarm.writers().is_empty() && swarm.newest_move().is_some_and(|object| object.is_finished())
         });
         let object = self.newest_move().unwrap();
         let home = self

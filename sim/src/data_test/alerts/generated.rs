@@ -1,6 +1,8 @@
 //! Randomized tests of alerts: every lasting fault must be reported and resolved, and planned work, such as a reboot,
 //! must raise no alert. The expected messages follow from the injected faults and their times alone.
 //!
+//! There are two alert channels: `OPS` is for the whole swarm, and `SHOP` only for the services of that stack.
+//!
 //! `SHOAL_DATA_SEEDS=FIRST..END` runs other seeds than the first few.
 
 use std::collections::BTreeSet;
@@ -79,10 +81,10 @@ struct Run {
     /// When a manager last failed or returned.
     stable_since: Timestamp,
     /// From then on, no message is delayed by an outage of the receiver.
-    prompt_from: Timestamp,
+    backoff_ends_at: Timestamp,
     expected: Vec<Expected>,
     /// The subjects to which anything has happened.
-    troubled: BTreeSet<String>,
+    affected_subjects: BTreeSet<String>,
 }
 
 fn deploy(seed: u64) -> Harness {
@@ -106,9 +108,11 @@ impl Run {
         let random = HostId(self.rng.index(HOSTS));
         let leader = self.harness.swarm.world.leader().unwrap_or(random);
         let host = *self.rng.one_of(&[random, random, leader, WORKER]).unwrap();
-        match self.rng.index(16) {
-            // Little else can happen without a quorum.
-            _ if self.lost_managers() > MANAGERS / 2 && self.rng.chance(600) => {
+        let roll = self.rng.index(16);
+        // Little else can happen without a quorum, so a lost manager usually returns first.
+        let restores_manager = self.lost_managers() > MANAGERS / 2 && self.rng.chance(600);
+        match roll {
+            _ if restores_manager => {
                 let lost = self.active.iter().position(|(fault, _)| fault.is_of_manager());
                 self.heal(lost.unwrap());
             }
@@ -120,7 +124,7 @@ impl Run {
             7 => self.begin(Fault::ReceiverOutage),
             8 | 9 => self.fail_leader(),
             10 => {
-                self.troubled.insert(RELEASED.to_owned());
+                self.affected_subjects.insert(RELEASED.to_owned());
                 self.harness.release(RELEASED);
             }
             _ if self.active.is_empty() => self.begin(Fault::PowerLoss(host)),
@@ -129,6 +133,12 @@ impl Run {
                 self.heal(index);
             }
         }
+        self.pass_time();
+        self.expect_lasting_faults();
+    }
+
+    /// Runs for a random time, during which the leader may fail.
+    fn pass_time(&mut self) {
         let pause = if self.rng.chance(400) {
             LASTING + seconds(5)
         } else {
@@ -144,7 +154,6 @@ impl Run {
             self.fail_leader();
         }
         self.harness.run_for(end.since(self.harness.now()).max(seconds(10)));
-        self.expect_lasting_faults();
     }
 
     fn fail_leader(&mut self) {
@@ -152,16 +161,16 @@ impl Run {
             return;
         };
         self.log("the leader fails", leader);
-        self.trouble(leader);
+        self.mark_affected(leader);
         self.harness.interrupt(leader, self.rng.millis(100..8000));
         self.stable_since = self.harness.now();
     }
 
     /// Notes that alerts about this host, and about the swarm if it is a manager, are not false alarms.
-    fn trouble(&mut self, host: HostId) {
-        self.troubled.insert(hostname(host));
+    fn mark_affected(&mut self, host: HostId) {
+        self.affected_subjects.insert(hostname(host));
         if host.0 < MANAGERS {
-            self.troubled.insert("swarm".to_owned());
+            self.affected_subjects.insert("swarm".to_owned());
         }
     }
 
@@ -176,19 +185,19 @@ impl Run {
         self.log("begins", fault);
         self.active.push((fault, self.harness.now()));
         if let Some(host) = fault.lost_host() {
-            self.trouble(host);
+            self.mark_affected(host);
         }
         match fault {
             Fault::PowerLoss(host) => self.harness.power_off(host),
             Fault::DeadDaemon(host) => self.harness.swarm.world.kill_daemon(host, false),
             Fault::Partition(_) => {}
             Fault::BrokenProxy(host) => {
-                self.troubled.insert(hostname(host));
+                self.affected_subjects.insert(hostname(host));
             }
             Fault::CrashLoop => {
-                self.troubled.insert(CRASHING.to_owned());
+                self.affected_subjects.insert(CRASHING.to_owned());
             }
-            Fault::ReceiverOutage => self.troubled.extend([OPS, SHOP].map(str::to_owned)),
+            Fault::ReceiverOutage => self.affected_subjects.extend([OPS, SHOP].map(str::to_owned)),
         }
         self.apply(fault);
     }
@@ -202,7 +211,7 @@ impl Run {
             Fault::Partition(_) | Fault::BrokenProxy(_) => {}
             Fault::CrashLoop if self.rng.chance(700) => self.harness.release(CRASHING),
             Fault::CrashLoop => {}
-            Fault::ReceiverOutage => self.prompt_from = self.harness.now() + BACKOFF,
+            Fault::ReceiverOutage => self.backoff_ends_at = self.harness.now() + BACKOFF,
         }
     }
 
@@ -277,6 +286,7 @@ impl Run {
         }
     }
 
+    /// Asserts that the problem has been reported, unless delivery may be delayed, and records it for [`Self::finish`].
     fn expect(&mut self, channel: &'static str, subject: &str, rule: Option<Rule>) {
         let expected = Expected {
             channel,
@@ -285,7 +295,7 @@ impl Run {
             at: self.harness.now(),
         };
         let receiver = &self.harness.receiver;
-        if !receiver.is_down && expected.at >= self.prompt_from {
+        if !receiver.is_down && expected.at >= self.backoff_ends_at {
             let is_open = receiver.open(channel).iter().any(|message| expected.matches(message));
             assert!(is_open, "{}: not reported: {expected:?}", self.harness.swarm.case);
         }
@@ -333,9 +343,9 @@ impl Run {
             );
             // Losing `WORKER` stops the pinned service. `SHOP` is told about the service, and `OPS` about the host.
             let is_effect =
-                message.channel == SHOP && subject.name == PINNED && self.troubled.contains(&hostname(WORKER));
+                message.channel == SHOP && subject.name == PINNED && self.affected_subjects.contains(&hostname(WORKER));
             assert!(
-                is_effect || self.troubled.contains(&subject.name),
+                is_effect || self.affected_subjects.contains(&subject.name),
                 "{case}: false alarm: {message:?}"
             );
         }
@@ -350,9 +360,9 @@ fn every_lasting_fault_is_reported_and_resolved() {
             rng: SimRng::new(!seed),
             active: Vec::new(),
             stable_since: Timestamp(0),
-            prompt_from: Timestamp(0),
+            backoff_ends_at: Timestamp(0),
             expected: Vec::new(),
-            troubled: BTreeSet::new(),
+            affected_subjects: BTreeSet::new(),
         };
         for _ in 0..STEPS {
             run.step();

@@ -25,7 +25,7 @@ pub(super) const SHOP: &str = "shop";
 
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
-/// Longer than a restart delay, the memory of an exit, a quiet period and a delivery's backoff together.
+/// The timeout of a wait. It exceeds the sum of the delays before a crash loop is reported as resolved.
 const PATIENCE: Duration = Duration::from_mins(30);
 
 /// Returns a service of the stack that its name starts with.
@@ -133,7 +133,7 @@ impl Harness {
             .services()
             .map(|service| (service.spec.name.clone(), service.id))
             .collect();
-        // From now on, this is the time until a health check passes.
+        // From now on, a health check passes after 80 to 90 seconds. The unit is microseconds.
         self.swarm.world.latencies.listen = 80_000_000..90_000_000;
     }
 
@@ -155,6 +155,7 @@ impl Harness {
         self.poll_at = world.now() + POLL_PERIOD;
         let responses = std::mem::take(&mut world.scenario.notifier_responses);
         for (index, notifier) in self.notifiers.iter_mut().enumerate() {
+            // A daemon that has stopped or restarted loses its notifier's state.
             if notifier.generation != world.hosts[index].generation {
                 *notifier = Notifier::new(&world.hosts[index]);
             }
@@ -319,7 +320,8 @@ impl Harness {
 
     /// Kills a daemon, and starts it again after this time.
     pub(super) fn interrupt(&mut self, host: HostId, absence: Duration) {
-        self.swarm.world.kill_daemon(host, false);
+        let loses_power = false;
+        self.swarm.world.kill_daemon(host, loses_power);
         self.return_after(host, absence);
     }
 

@@ -1,9 +1,9 @@
 //! Checks that all services that mount a directory of a Compose project get the same data. The check uses only the
 //! Compose file and the tasks' mounts, and none of the planner's rules.
 //!
-//! The first task that can write to a directory fixes its place. Every later writer must have that place. So must every
-//! reader that was released while the directory had a writer. The swarm checks that a volume has the same data on
-//! whichever node a task finds it.
+//! The first task that can write to a directory fixes its location, such as a host path or a volume. Every later writer
+//! must mount the same location. So must a reader, if the directory had a writer at the time of the reader's release
+//! (the deployment that defined it). [`Swarm`] checks that a volume has the same data wherever a task finds it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use crate::network::HostId;
 
 /// Where a directory is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Location {
     Host(PathBuf),
     Volume { name: String, path: PathBuf },
     Image,
@@ -28,7 +28,7 @@ enum Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct View {
     directory: &'static str,
-    place: Place,
+    location: Location,
     is_writable: bool,
 }
 
@@ -43,10 +43,10 @@ struct Definition {
     written: BTreeSet<&'static str>,
 }
 
-/// Where a directory's data is.
+/// The first write to a directory, which fixes where its data is.
 #[derive(Debug)]
-struct Data {
-    place: Place,
+struct FirstWrite {
+    location: Location,
     host: HostId,
     first_writer: TaskId,
     /// The number of the first writer's release.
@@ -60,9 +60,10 @@ pub(super) struct Directories {
     releases: usize,
     /// The user has given up the data of the releases up to this one.
     last_abandoned: usize,
-    data: BTreeMap<&'static str, Data>,
+    data: BTreeMap<&'static str, FirstWrite>,
     /// The number of started containers at the last check.
     starts: usize,
+    /// The tasks that were compared with another task's write. They show that a run has tested something.
     compared: BTreeSet<TaskId>,
 }
 
@@ -109,7 +110,7 @@ impl Directories {
     pub(super) fn give_up(&mut self, machine: Machine) {
         self.last_abandoned = self.releases;
         self.data
-            .retain(|_, data| !matches!(data.place, Place::Host(_)) || Machine::Node(data.host) != machine);
+            .retain(|_, data| !matches!(data.location, Location::Host(_)) || Machine::Node(data.host) != machine);
     }
 
     /// Checks all running tasks if one has started, and lets them write.
@@ -128,7 +129,7 @@ impl Directories {
                 let service = command.split(' ').next().unwrap();
                 let mounts = &swarm.world.scenario.mounts[&id];
                 write_to_disk(machines, host.id, mounts);
-                running.push(Task {
+                running.push(RunningTask {
                     id,
                     host: host.id,
                     service,
@@ -144,8 +145,8 @@ impl Directories {
         }
     }
 
-    /// Returns `None` if the task comes from a release whose data the user has given up.
-    fn definition(&self, task: &Task<'_>) -> Option<&Definition> {
+    /// Returns the latest definition that matches the task, or `None` if the user has given up its release's data.
+    fn definition(&self, task: &RunningTask<'_>) -> Option<&Definition> {
         let latest = self
             .definitions
             .iter()
@@ -154,15 +155,15 @@ impl Directories {
         (latest.release > self.last_abandoned).then_some(latest)
     }
 
-    fn record_writes(&mut self, swarm: &Swarm, task: &Task<'_>) {
+    fn record_writes(&mut self, swarm: &Swarm, task: &RunningTask<'_>) {
         let Some(release) = self.definition(task).map(|definition| definition.release) else {
             return;
         };
         for view in task.views.iter().filter(|view| view.is_writable) {
             if let Entry::Vacant(entry) = self.data.entry(view.directory) {
-                let place = view.place.clone();
-                let data = Data {
-                    place,
+                let location = view.location.clone();
+                let data = FirstWrite {
+                    location,
                     host: task.host,
                     first_writer: task.id,
                     release,
@@ -177,8 +178,8 @@ impl Directories {
         }
     }
 
-    /// Asserts that the task has each written directory in the same place as its first writer.
-    fn compare(&mut self, swarm: &Swarm, task: &Task<'_>) {
+    /// Asserts that the task has each written directory in the same location as its first writer.
+    fn compare(&mut self, swarm: &Swarm, task: &RunningTask<'_>) {
         let Some(definition) = self.definition(task) else {
             return;
         };
@@ -197,9 +198,10 @@ impl Directories {
             }
             // A reader may have been placed before any service wrote there, and be about to follow the writer.
             let may_be_elsewhere = !view.is_writable && created_at <= Some(data.since);
-            let is_on_wrong_host = matches!(data.place, Place::Host(_)) && task.host != data.host && !may_be_elsewhere;
+            let is_on_wrong_host =
+                matches!(data.location, Location::Host(_)) && task.host != data.host && !may_be_elsewhere;
             assert!(
-                view.place == data.place && !is_on_wrong_host,
+                view.location == data.location && !is_on_wrong_host,
                 "{}: {} of release {} on {:?} has {view:?}, but the data is {data:?}",
                 swarm.case,
                 task.service,
@@ -216,7 +218,7 @@ impl Directories {
 
 /// A running task.
 #[derive(Debug)]
-struct Task<'a> {
+struct RunningTask<'a> {
     id: TaskId,
     host: HostId,
     service: &'a str,
@@ -233,7 +235,7 @@ fn write_to_disk(machines: &mut Machines, host: HostId, mounts: &[Mount]) {
         }
     }
     for view in views(mounts) {
-        if let Place::Host(path) = &view.place
+        if let Location::Host(path) = &view.location
             && view.is_writable
         {
             machines.write_in(machine, path);
@@ -256,21 +258,21 @@ fn views(mounts: &[Mount]) -> Vec<View> {
                 continue;
             };
             let rest = path.strip_prefix(&mount.target).unwrap();
-            let place = match &mount.kind {
-                MountKind::Bind { source, .. } => Place::Host(Path::new(source).join(rest)),
+            let location = match &mount.kind {
+                MountKind::Bind { source, .. } => Location::Host(Path::new(source).join(rest)),
                 MountKind::Volume { source, options } => {
                     let subpath = options.subpath.as_deref().unwrap_or_default();
-                    Place::Volume {
+                    Location::Volume {
                         name: source.clone(),
                         path: Path::new(subpath).join(rest),
                     }
                 }
-                MountKind::Image { .. } => Place::Image,
+                MountKind::Image { .. } => Location::Image,
                 other => panic!("unexpected mount {other:?}"),
             };
             views.push(View {
                 directory,
-                place,
+                location,
                 is_writable: !mount.read_only,
             });
         }
