@@ -30,7 +30,7 @@ enum Fault {
     Suspend,
     LeaseRunsOut,
     LeadershipTransfer,
-    ManagersCrash,
+    AllManagersCrash,
     AllCrash,
     AddressChange,
     Upgrade,
@@ -54,7 +54,7 @@ const FAULTS: [(Fault, u64); 20] = [
     (Fault::Suspend, 2),
     (Fault::LeaseRunsOut, 2),
     (Fault::LeadershipTransfer, 4),
-    (Fault::ManagersCrash, 3),
+    (Fault::AllManagersCrash, 3),
     (Fault::AllCrash, 1),
     (Fault::AddressChange, 3),
     (Fault::Upgrade, 1),
@@ -133,13 +133,7 @@ impl World<FaultTest> {
         }
         let next = self.rng.millis(self.scenario.faults.pause_millis.clone());
         self.queue.schedule(next, Event::Fault);
-        let in_rack = self.scenario.theme.crowded && self.rng.chance(500);
-        let index = if in_rack {
-            RACK.start + self.rng.index(RACK.len())
-        } else {
-            self.rng.index(self.hosts.len())
-        };
-        let any_host = HostId(index);
+        let any_host = self.random_victim();
         let managers: Vec<HostId> = self
             .hosts
             .iter()
@@ -181,7 +175,7 @@ impl World<FaultTest> {
             }
             Fault::LeaseRunsOut => self.lease_runs_out(leader),
             Fault::LeadershipTransfer => self.feed_manager(leader, Input::TransferLeadership),
-            Fault::ManagersCrash => {
+            Fault::AllManagersCrash => {
                 for manager in managers {
                     self.crash(manager);
                 }
@@ -207,17 +201,32 @@ impl World<FaultTest> {
                     self.crash(host);
                 }
             }
-            fault @ (Fault::DaemonAway | Fault::AnnouncedRestart | Fault::HostShutdown) => {
-                let host = if self.rng.chance(250) { leader } else { any_host };
-                match fault {
-                    Fault::DaemonAway => {
-                        let loses_power = false;
-                        self.stay_away(host, loses_power);
-                    }
-                    Fault::AnnouncedRestart => self.announce_restart(host),
-                    _ => self.shut_down(host),
-                }
+            Fault::DaemonAway => {
+                let host = self.sometimes_leader(leader, any_host);
+                let loses_power = false;
+                self.stay_away(host, loses_power);
             }
+            Fault::AnnouncedRestart => {
+                let host = self.sometimes_leader(leader, any_host);
+                self.announce_restart(host);
+            }
+            Fault::HostShutdown => {
+                let host = self.sometimes_leader(leader, any_host);
+                self.shut_down(host);
+            }
+        }
+    }
+
+    fn sometimes_leader(&mut self, leader: HostId, otherwise: HostId) -> HostId {
+        if self.rng.chance(250) { leader } else { otherwise }
+    }
+
+    /// Returns a random host. A crowded run favours the rack to which many of its services are constrained.
+    fn random_victim(&mut self) -> HostId {
+        if self.scenario.theme.crowded && self.rng.chance(500) {
+            HostId(RACK.start + self.rng.index(RACK.len()))
+        } else {
+            HostId(self.rng.index(self.hosts.len()))
         }
     }
 

@@ -1,5 +1,8 @@
 //! Mirrors the latest committed state, and checks that every log entry leaves slots, addresses and ports uniquely
 //! allocated.
+//!
+//! A *slot* is one replica of a service. A *claim* is a pair of a resource and its holder. A resource may have two
+//! holders in the middle of an entry, so conflicts are reported only by [`CommittedState::finish_entry`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -36,7 +39,7 @@ pub(crate) struct CommittedState {
     addresses: Holders<(NetworkId, IpAddr), Holder>,
     host_ports: Holders<(NodeId, PortProtocol, u16), TaskId>,
     published: Holders<(PortProtocol, u16), ServiceId>,
-    /// The named generic resources, by node and kind.
+    /// The named generic resources, by node, kind and name.
     generic: Holders<(NodeId, String, String), TaskId>,
     /// The slots that the current entry changes.
     touched: BTreeSet<SlotKey>,
@@ -49,14 +52,14 @@ pub(crate) struct CommittedState {
     /// The tasks that got no grace period when their node was disconnected. They are replaced start-first too.
     without_grace: BTreeSet<TaskId>,
     /// The running tasks on drained nodes that the current entry tells to stop.
-    evicted: Vec<TaskId>,
+    stopped_by_drain: Vec<TaskId>,
     /// The deleted tasks whose containers have not been checked yet.
     pub(super) deleted: Vec<Arc<Task>>,
     pub(super) task_invariants: TaskInvariants,
     /// The swarm time of the last write.
-    written: Timestamp,
+    last_write_at: Timestamp,
     /// The previous versions of the services that the current entry changes.
-    changed: Vec<Arc<Service>>,
+    changed_services: Vec<Arc<Service>>,
 }
 
 /// Checks that a newly assigned task has the generic resources that it reserved.
@@ -165,13 +168,13 @@ impl CommittedState {
 
     /// Returns whether the task was evicted because it no longer fits its node. It then counts as exited.
     pub(crate) fn is_evicted(&self, task: &Task) -> bool {
-        let service = self
+        let task_spec = self
             .services
             .get(&task.service)
             .map_or(&*task.spec, |service| &service.spec.task);
         let node = task.node.and_then(|node| self.nodes.get(&node));
         task.status.state == TaskState::Rejected
-            || node.is_some_and(|node| !satisfies_all(&service.placement.constraints, node))
+            || node.is_some_and(|node| !satisfies_all(&task_spec.placement.constraints, node))
     }
 
     /// Returns whether a replacement may briefly run alongside the task, because it has been drained or lost.
@@ -220,16 +223,16 @@ impl CommittedState {
             | Change::MaintenanceRun(_)
             | Change::StackPolicy(_)
             | Change::Certificate(_) => {}
-            Change::Node(difference) => return self.node(difference, request_log),
+            Change::Node(difference) => return self.apply_node(difference, request_log),
             Change::Service(difference) => {
                 request_log.service(difference.before.as_deref(), difference.after.as_deref())?;
                 if let (Some(before), Some(after)) = (&difference.before, &difference.after) {
                     self.runs += check_runs(before, after)?;
-                    self.changed.push(before.clone());
+                    self.changed_services.push(before.clone());
                 }
-                self.service(difference);
+                self.apply_service(difference);
             }
-            Change::Task(difference) => return self.task(difference),
+            Change::Task(difference) => return self.apply_task(difference),
         }
         Ok(())
     }
@@ -263,7 +266,7 @@ impl CommittedState {
         let Some(now) = meta.map(|meta| meta.updated_at) else {
             return Ok(());
         };
-        let before = std::mem::replace(&mut self.written, now);
+        let before = std::mem::replace(&mut self.last_write_at, now);
         if before <= now {
             return Ok(());
         }
@@ -277,20 +280,20 @@ impl CommittedState {
     /// Runs the checks that apply once all changes of an entry have been applied.
     pub(crate) fn finish_entry(&mut self) -> Result<(), Violation> {
         let violation = |invariant, found| Err(Violation { invariant, found });
-        if let Some(found) = self.addresses.held_twice() {
+        if let Some(found) = self.addresses.take_conflict() {
             return violation("no address is held twice", found);
         }
-        if let Some(found) = self.host_ports.held_twice() {
+        if let Some(found) = self.host_ports.take_conflict() {
             return violation("no host port is held twice", found);
         }
-        if let Some(found) = self.published.held_twice() {
+        if let Some(found) = self.published.take_conflict() {
             return violation("no published port is held twice", found);
         }
-        if let Some(found) = self.generic.held_twice() {
+        if let Some(found) = self.generic.take_conflict() {
             return violation("no generic resource is allocated twice", found);
         }
-        let evicted = std::mem::take(&mut self.evicted);
-        if let Some(found) = evicted.into_iter().find_map(|task| self.leaves_a_gap(task)) {
+        let stopped = std::mem::take(&mut self.stopped_by_drain);
+        if let Some(found) = stopped.into_iter().find_map(|task| self.check_has_replacement(task)) {
             return violation("a task leaves a drained node only once its replacement runs", found);
         }
         for slot in std::mem::take(&mut self.touched) {
@@ -299,7 +302,7 @@ impl CommittedState {
                 return violation("no slot has two tasks desired running", found);
             }
         }
-        for before in std::mem::take(&mut self.changed) {
+        for before in std::mem::take(&mut self.changed_services) {
             if let Some(after) = self.services.get(&before.id) {
                 service::check(self, &before, after)?;
             }
@@ -335,7 +338,7 @@ impl CommittedState {
     }
 
     /// Describes the task if it was stopped by a drain while no replacement is running.
-    fn leaves_a_gap(&self, id: TaskId) -> Option<String> {
+    fn check_has_replacement(&self, id: TaskId) -> Option<String> {
         let task = self.tasks.get(&id)?;
         let service = self.services.get(&task.service)?;
         let state = service.update_status.as_ref().map(|status| status.state);
@@ -352,7 +355,7 @@ impl CommittedState {
         (is_replicated && !updates && !has_replacement).then(|| format!("task {id} of {}", task.service_name))
     }
 
-    fn node(&mut self, difference: &Difference<Node>, request_log: &RequestLog) -> Result<(), Violation> {
+    fn apply_node(&mut self, difference: &Difference<Node>, request_log: &RequestLog) -> Result<(), Violation> {
         self.task_invariants.node(
             difference
                 .before
@@ -394,7 +397,7 @@ impl CommittedState {
         Ok(())
     }
 
-    fn service(&mut self, difference: &Difference<Service>) {
+    fn apply_service(&mut self, difference: &Difference<Service>) {
         self.published.change(&difference.before, &difference.after, |service| {
             let ports = service.endpoint.ports.iter();
             let published = ports.filter(|port| port.mode == PublishMode::Ingress && port.published_port != 0);
@@ -410,7 +413,7 @@ impl CommittedState {
         if let Some(before) = &difference.before {
             self.names.remove(&before.spec.name);
             if difference.after.is_none() {
-                self.removed.insert(before.spec.name.clone(), self.written);
+                self.removed.insert(before.spec.name.clone(), self.last_write_at);
             }
         }
         if let Some(after) = &difference.after {
@@ -419,7 +422,7 @@ impl CommittedState {
         apply_difference(&mut self.services, difference, |service| service.id);
     }
 
-    fn task(&mut self, difference: &Difference<Task>) -> Result<(), Violation> {
+    fn apply_task(&mut self, difference: &Difference<Task>) -> Result<(), Violation> {
         self.task_invariants.task(difference);
         if difference.after.is_none() {
             self.deleted.extend(difference.before.clone());
@@ -432,7 +435,7 @@ impl CommittedState {
                 node.is_some_and(|node| node.spec.availability == Availability::Drain) && !self.is_lost(after);
             let is_stopping = before.desired <= TaskState::Running && after.desired == TaskState::Shutdown;
             if is_drained && is_stopping && after.status.state == TaskState::Running {
-                self.evicted.push(after.id);
+                self.stopped_by_drain.push(after.id);
             }
         }
         self.addresses.change(&difference.before, &difference.after, |task| {
@@ -449,30 +452,43 @@ impl CommittedState {
             .change(&difference.before, &difference.after, host_port_claims);
         self.generic
             .change(&difference.before, &difference.after, generic_claims);
-        for (task, present) in [(&difference.before, false), (&difference.after, true)] {
-            let wanted = |task: &&Arc<Task>| task.desired == TaskState::Running && !task.status.state.is_terminal();
-            let Some(task) = task.as_ref().filter(wanted) else {
-                continue;
-            };
-            let key = (task.service, Slot::of(task));
-            let slot = self.slots.entry(key).or_default();
-            if present {
-                slot.insert(task.id)
-            } else {
-                slot.remove(&task.id)
-            };
-            if slot.is_empty() {
-                self.slots.remove(&key);
-            }
-            self.touched.insert(key);
+        if let Some(before) = &difference.before
+            && is_desired_running(before)
+        {
+            self.leave_slot(before);
+        }
+        if let Some(after) = &difference.after
+            && is_desired_running(after)
+        {
+            self.enter_slot(after);
         }
         apply_difference(&mut self.tasks, difference, |task| task.id);
         Ok(())
     }
+
+    fn enter_slot(&mut self, task: &Task) {
+        let key = (task.service, Slot::of(task));
+        self.slots.entry(key).or_default().insert(task.id);
+        self.touched.insert(key);
+    }
+
+    fn leave_slot(&mut self, task: &Task) {
+        let key = (task.service, Slot::of(task));
+        let slot = self.slots.entry(key).or_default();
+        slot.remove(&task.id);
+        if slot.is_empty() {
+            self.slots.remove(&key);
+        }
+        self.touched.insert(key);
+    }
 }
 
-/// Checks that a due run starts exactly once: it is the latest due run, is later than all earlier ones, and starts in
-/// the same entry as its execution. Returns the number of new runs.
+fn is_desired_running(task: &Task) -> bool {
+    task.desired == TaskState::Running && !task.status.state.is_terminal()
+}
+
+/// Checks that each due run of a cron job starts exactly once. A new run must be a manual one, or the latest one that
+/// has become due since `before`. Its iteration must be the service's new version. Returns the number of new runs.
 fn check_runs(before: &Service, after: &Service) -> Result<u64, Violation> {
     let (Some(old), Some(new)) = (&before.cron_state, &after.cron_state) else {
         return Ok(0);
@@ -544,7 +560,8 @@ impl<K: Ord + Clone + std::fmt::Debug, H: Ord + Copy + std::fmt::Debug> Holders<
         }
     }
 
-    fn held_twice(&mut self) -> Option<String> {
+    /// Describes a resource that has gained a second holder since the last call, and still has it.
+    fn take_conflict(&mut self) -> Option<String> {
         let touched = std::mem::take(&mut self.touched);
         let twice = touched
             .iter()

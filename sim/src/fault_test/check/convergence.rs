@@ -1,6 +1,7 @@
 //! The convergence check. It compares the simulated swarm with the committed state, not with any core's view of it.
 //!
-//! It describes the first discrepancy, so that a run that does not converge says why.
+//! Each `check_` function returns `None` if all is well. Otherwise it describes the first discrepancy, so that a run
+//! that does not converge says why.
 
 mod hosts;
 
@@ -186,8 +187,8 @@ impl Swarm<'_> {
             .iter()
             .filter_map(|host| host.manager.as_ref())
             .find(|process| process.is_leader());
-        let since = leader.map_or(0, |leader| leader.wall_clock.0 - cron_state.processed_until.0);
-        (!has_active_run && since >= HOUR)
+        let unprocessed_nanos = leader.map_or(0, |leader| leader.wall_clock.0 - cron_state.processed_until.0);
+        (!has_active_run && unprocessed_nanos >= HOUR)
             .then(|| format!("job {name}: no run has started since {:?}", cron_state.processed_until))
     }
 
@@ -248,6 +249,7 @@ impl Swarm<'_> {
         if let Some(task) = self.tasks_of(service.id).filter(|task| is_live(task)).find(is_starting) {
             return Some(format!("service {name}: task {} is still starting", task.id));
         }
+        // An update need not finish while it is paused or a task is still waiting to run.
         if waiting > 0 || is_paused(service) {
             return None;
         }
@@ -346,7 +348,8 @@ impl Swarm<'_> {
             .tasks_on(node.id)
             .filter(|task| task.service == service.id && runs(task))
             .count();
-        if replicas >= capacity(service, 1) {
+        let per_node_limit = capacity(service, 1);
+        if replicas >= per_node_limit {
             return false;
         }
         service.spec.task.resources.generic.iter().all(|(kind, needed)| {
@@ -393,10 +396,9 @@ impl Swarm<'_> {
         if is_live(task) && !self.is_stranded(task) && (drained || is_node_removed) {
             return text("is live on a node that is drained or removed");
         }
-        let is_eligible = node.is_some_and(|node| {
-            let constraints = service.map_or(&[][..], |service| &service.spec.task.placement.constraints);
-            node.spec.availability == Availability::Active && satisfies_all(constraints, node)
-        });
+        let constraints = service.map_or(&[][..], |service| &service.spec.task.placement.constraints);
+        let is_eligible =
+            node.is_some_and(|node| node.spec.availability == Availability::Active && satisfies_all(constraints, node));
         let is_global = task.slot == 0 && task.job_iteration.is_none();
         if is_global && awaits_assignment(task) && !is_eligible {
             return text("is pending on a node where it may not run");

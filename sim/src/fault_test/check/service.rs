@@ -26,10 +26,10 @@ pub(super) fn check(committed: &CommittedState, before: &Service, after: &Servic
 }
 
 /// A violated invariant and what was found instead, if any.
-type Fault = Option<(&'static str, String)>;
+type Finding = Option<(&'static str, String)>;
 
 /// Checks that a service's virtual IP on a network does not change while it is attached.
-fn check_stable_addresses(before: &Service, after: &Service) -> Fault {
+fn check_stable_addresses(before: &Service, after: &Service) -> Finding {
     for old in &before.endpoint.virtual_ips {
         if let Some(new) = after.endpoint.virtual_ips.iter().find(|new| new.network == old.network)
             && new.address != old.address
@@ -41,7 +41,7 @@ fn check_stable_addresses(before: &Service, after: &Service) -> Fault {
 }
 
 /// Checks that an update completes only after the monitor period, and with no more failures than its ratio allows.
-fn check_update_completion(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
+fn check_update_completion(committed: &CommittedState, before: &Service, after: &Service) -> Finding {
     let status = after.update_status.as_ref()?;
     if before.update_status.as_ref() == Some(status) {
         return None;
@@ -87,10 +87,8 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
             .is_none_or(|from| task.status.timestamp.since(from) < config.monitor);
         exited_on_its_own(task) && is_early
     };
-    let may_fail = config.failure_action == FailureAction::Continue
-        // There is no spec to roll back to.
-        || (config.failure_action == FailureAction::Rollback && after.previous_spec.is_none());
-    if may_fail {
+    let cannot_roll_back = config.failure_action == FailureAction::Rollback && after.previous_spec.is_none();
+    if config.failure_action == FailureAction::Continue || cannot_roll_back {
         return None;
     }
     let slots: BTreeSet<Slot> = committed
@@ -101,6 +99,7 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
         .collect();
     let tolerated = (f64::from(config.max_failure_ratio) * slots.len() as f64) as usize;
     let failed_by_slot: BTreeMap<_, _> = created.filter(is_failure).map(|task| (Slot::of(task), task)).collect();
+    // The first failure beyond the tolerated number, if there is one.
     let failed = failed_by_slot.into_values().nth(tolerated)?;
     Some((
         "an update with too many failures does not complete",
@@ -109,7 +108,7 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
 }
 
 /// Checks that a completed run has all its completions, and that runs overlap only if the service allows it.
-fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> Fault {
+fn check_runs(committed: &CommittedState, before: &Service, after: &Service) -> Finding {
     let old_runs = &before.cron_state.as_ref()?.runs;
     let new_runs = &after.cron_state.as_ref()?.runs;
     let is_complete = |run: &&JobRun| run.end.is_some_and(|end| end.outcome == RunOutcome::Complete);

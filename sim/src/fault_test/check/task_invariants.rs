@@ -2,6 +2,9 @@
 //!
 //! They are checked once all changes of a log entry have been applied. Other changes in the same entry may have come
 //! before or after a decision, so the tasks of a node that the entry changed are not checked.
+//!
+//! A *slot* is one replica of a service, which a series of tasks fills. Task states are ordered by lifecycle. A task is
+//! *live* while its desired state is at most `Complete`, which means that it has not been told to stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +30,7 @@ pub(super) struct TaskInvariants {
     slots: BTreeMap<SlotKey, BTreeSet<(Timestamp, TaskId)>>,
     transitions: Vec<(TaskId, Transition)>,
     /// The nodes that the entry changed.
-    nodes: BTreeSet<NodeId>,
+    changed_nodes: BTreeSet<NodeId>,
     /// The slots from which the entry deletes a task. That task may have exited just before.
     pub(super) trimmed: BTreeSet<SlotKey>,
     /// The nodes on which a service's tasks have failed, which the scheduler then avoids.
@@ -52,7 +55,7 @@ enum Transition {
 impl TaskInvariants {
     /// Records that the current entry changed a node.
     pub(super) fn node(&mut self, id: Option<NodeId>) {
-        self.nodes.extend(id);
+        self.changed_nodes.extend(id);
     }
 
     /// Records that the current entry created, changed or deleted a task.
@@ -95,7 +98,7 @@ impl TaskInvariants {
     pub(super) fn finish_entry(&mut self, committed: &CommittedState) -> Result<(), Violation> {
         let outcome = self.check_transitions(committed);
         self.transitions.clear();
-        self.nodes.clear();
+        self.changed_nodes.clear();
         self.trimmed.clear();
         self.were_unschedulable.clear();
         outcome
@@ -106,19 +109,19 @@ impl TaskInvariants {
             let (Some(task), Some(service)) = (committed.tasks.get(id), committed.service_of(*id)) else {
                 continue;
             };
-            let view = TransitionCheck {
+            let check = TransitionCheck {
                 invariants: self,
                 committed,
                 service,
                 task,
             };
-            let fault = match transition {
-                Transition::Created => view.check_creation(),
-                Transition::Starts => view.check_start(),
-                Transition::Stops => view.check_stop(),
-                Transition::Placed => view.check_placement(),
+            let finding = match transition {
+                Transition::Created => check.check_creation(),
+                Transition::Starts => check.check_start(),
+                Transition::Stops => check.check_stop(),
+                Transition::Placed => check.check_placement(),
             };
-            if let Some((invariant, found)) = fault {
+            if let Some((invariant, found)) = finding {
                 return Err(Violation {
                     invariant,
                     found: format!("task {id} of {}: {found}", task.service_name),
@@ -138,7 +141,7 @@ struct TransitionCheck<'a> {
 }
 
 /// A violated invariant and what was found instead, if any.
-type Fault = Option<(&'static str, String)>;
+type Finding = Option<(&'static str, String)>;
 
 impl<'a> TransitionCheck<'a> {
     /// Returns the tasks of a slot, oldest first. For a job, only those of the same run.
@@ -158,7 +161,7 @@ impl<'a> TransitionCheck<'a> {
 
     /// Returns the tasks of each slot of the service.
     fn slots(&self) -> impl Iterator<Item = Vec<&'a Arc<Task>>> {
-        let from = (self.service.id, FIRST);
+        let from = (self.service.id, FIRST_SLOT);
         let keys = self
             .invariants
             .slots
@@ -171,9 +174,9 @@ impl<'a> TransitionCheck<'a> {
     /// Returns the earlier tasks in this task's slot, newest first.
     fn earlier(&self) -> impl Iterator<Item = &'a Arc<Task>> {
         let id = self.task.id;
-        let own = (self.task.meta.created_at, self.task.id);
-        let older = move |task: &&Arc<Task>| task.id != id && (task.meta.created_at, task.id) < own;
-        self.slot(Slot::of(self.task)).rev().filter(older)
+        let sort_key = (self.task.meta.created_at, id);
+        let is_older = move |task: &&Arc<Task>| task.id != id && (task.meta.created_at, task.id) < sort_key;
+        self.slot(Slot::of(self.task)).rev().filter(is_older)
     }
 
     /// Returns whether the entry deletes a task of this slot, which may have exited just before.
@@ -189,7 +192,8 @@ impl<'a> TransitionCheck<'a> {
     fn has_stable_node(&self, task: &Task) -> bool {
         task.node.is_none_or(|id| {
             let is_fit = |node: &Node| !self.committed.is_lost(task) && node.spec.availability != Availability::Drain;
-            !self.invariants.nodes.contains(&id) && self.committed.nodes.get(&id).is_some_and(|node| is_fit(node))
+            !self.invariants.changed_nodes.contains(&id)
+                && self.committed.nodes.get(&id).is_some_and(|node| is_fit(node))
         })
     }
 
@@ -213,28 +217,11 @@ impl<'a> TransitionCheck<'a> {
     }
 
     /// Checks that a task starts only after its predecessors have stopped and the restart delay has passed.
-    fn check_start(&self) -> Fault {
+    fn check_start(&self) -> Finding {
         if self.service.spec.is_at_most_one() {
             return None;
         }
-        let now = self.task.meta.updated_at;
-        let stops = |other: &&Arc<Task>| {
-            other.desired == TaskState::Shutdown
-                && other.status.state >= TaskState::Assigned
-                && !other.status.state.is_terminal()
-                && self.has_stable_node(other)
-                && self.committed.node_state(other) != Some(NodeState::Disconnected)
-        };
-        let is_awaited = |other: &&Arc<Task>| {
-            let grace = other
-                .spec
-                .container
-                .stop_grace_period
-                .unwrap_or_default()
-                .max(STOP_GRACE);
-            now < self.task.meta.created_at + grace + STOP_WAIT_MARGIN
-        };
-        if let Some(other) = self.earlier().filter(stops).find(is_awaited)
+        if let Some(other) = self.earlier().find(|other| self.must_wait_for(other))
             && !self.may_overlap()
         {
             return Some((
@@ -242,11 +229,31 @@ impl<'a> TransitionCheck<'a> {
                 format!("{} is still stopping", other.id),
             ));
         }
+        self.check_restart_delay()
+    }
+
+    /// Returns whether a predecessor is stopping on a connected node, and the wait for it has not timed out.
+    fn must_wait_for(&self, predecessor: &Task) -> bool {
+        let is_stopping = predecessor.desired == TaskState::Shutdown
+            && predecessor.status.state >= TaskState::Assigned
+            && !predecessor.status.state.is_terminal()
+            && self.has_stable_node(predecessor)
+            && self.committed.node_state(predecessor) != Some(NodeState::Disconnected);
+        if !is_stopping {
+            return false;
+        }
+        let grace = predecessor.spec.container.stop_grace_period.unwrap_or_default();
+        let deadline = self.task.meta.created_at + grace.max(STOP_GRACE) + STOP_WAIT_MARGIN;
+        self.task.meta.updated_at < deadline
+    }
+
+    fn check_restart_delay(&self) -> Finding {
+        let now = self.task.meta.updated_at;
         let last = self.earlier().next()?;
         // Updates skip the delay. An update of ports or networks leaves the task spec unchanged.
         let is_updated = last.spec != self.task.spec
             || self.may_refill_exhausted_slots()
-            || (last.spec_version != self.task.spec_version && update_of(self.service).is_some());
+            || (last.spec_version != self.task.spec_version && active_update(self.service).is_some());
         if !exited_on_its_own(last) || is_updated {
             return None;
         }
@@ -267,7 +274,7 @@ impl<'a> TransitionCheck<'a> {
     }
 
     /// Checks the limits on creating tasks: restart attempts, and the concurrency of updates, migrations and jobs.
-    fn check_creation(&self) -> Fault {
+    fn check_creation(&self) -> Finding {
         self.check_duplicate()
             .or_else(|| self.check_restart_attempts())
             .or_else(|| self.check_job_concurrency())
@@ -275,7 +282,7 @@ impl<'a> TransitionCheck<'a> {
     }
 
     /// Checks that no duplicate is created while an equivalent task is starting on a usable node.
-    fn check_duplicate(&self) -> Fault {
+    fn check_duplicate(&self) -> Finding {
         let is_starting = |task: &&Arc<Task>| {
             task.desired <= TaskState::Complete
                 && task.status.state < TaskState::Running
@@ -289,14 +296,14 @@ impl<'a> TransitionCheck<'a> {
         ))
     }
 
-    /// Returns whether a rollback may refill the exhausted slots of a global service.
+    /// Returns whether a rollback may refill the slots of a global service that have used up their restart attempts.
     fn may_refill_exhausted_slots(&self) -> bool {
         let state = self.service.update_status.as_ref().map(|status| status.state);
         self.service.spec.mode.is_global()
             && matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused))
     }
 
-    fn check_restart_attempts(&self) -> Fault {
+    fn check_restart_attempts(&self) -> Finding {
         let max_attempts = self.task.spec.restart.max_attempts;
         let before: Vec<_> = self
             .earlier()
@@ -308,14 +315,14 @@ impl<'a> TransitionCheck<'a> {
         // The first task is not a restart.
         let attempts = before.iter().filter(|task| task.spec == last.spec).count() as u64;
         let found = || format!("after {attempts} earlier tasks, with {max_attempts} restarts allowed");
-        let is_over = max_attempts > 0
+        let exceeds_limit = max_attempts > 0
             && attempts > max_attempts
             && !self.may_refill_exhausted_slots()
             && self.has_stable_node(last);
-        is_over.then(|| ("restarts stay within the attempt limit", found()))
+        exceeds_limit.then(|| ("restarts stay within the attempt limit", found()))
     }
 
-    fn check_job_concurrency(&self) -> Fault {
+    fn check_job_concurrency(&self) -> Finding {
         let ServiceMode::ReplicatedJob { max_concurrent, .. } = self.service.spec.mode else {
             return None;
         };
@@ -338,8 +345,10 @@ impl<'a> TransitionCheck<'a> {
     /// Returns whether a slot's tasks show a migration to another node: several are live with the same spec, none is
     /// lost, and the newest does not run yet.
     fn is_migrating(&self, tasks: &[&Arc<Task>]) -> bool {
-        let is_live = |task: &Task| task.desired <= TaskState::Complete && !task.status.state.is_terminal();
-        let live: Vec<_> = tasks.iter().filter(|task| is_live(task)).collect();
+        let live: Vec<_> = tasks
+            .iter()
+            .filter(|task| is_live(task) && !task.status.state.is_terminal())
+            .collect();
         let have_same_spec = live.iter().all(|task| task.spec == self.task.spec);
         let any_is_lost = live.iter().any(|task| self.committed.is_lost(task));
         let newest_is_starting = live
@@ -349,28 +358,33 @@ impl<'a> TransitionCheck<'a> {
     }
 
     /// Checks that neither migrations nor an update work on more slots at once than the update parallelism allows.
-    fn check_parallelism(&self) -> Fault {
+    fn check_parallelism(&self) -> Finding {
         let spec = &self.service.spec;
         let slot_tasks: Vec<_> = self.slot(Slot::of(self.task)).collect();
         // An update of ports or networks leaves the task spec unchanged, so it would look like a migration.
-        if update_of(self.service).is_none() && spec.update.parallelism > 0 && self.is_migrating(&slot_tasks) {
+        if active_update(self.service).is_none() && spec.update.parallelism > 0 && self.is_migrating(&slot_tasks) {
             let migrations = self.slots().filter(|tasks| self.is_migrating(tasks)).count() as u64;
             let found = format!("{migrations} of {}", spec.update.parallelism);
             return (migrations > spec.update.parallelism)
                 .then_some(("migrations stay within the update parallelism", found));
         }
-        let (config, started) = update_of(self.service)?;
+        self.check_update_parallelism()
+    }
+
+    fn check_update_parallelism(&self) -> Finding {
+        let spec = &self.service.spec;
+        let (config, started) = active_update(self.service)?;
         // The replacement of a new task that exited or lost its node is a restart, even though the old task keeps
         // running until one of them runs.
         let is_restart = self
             .earlier()
             .next()
             .is_some_and(|last| exited_on_its_own(last) || !self.has_stable_node(last));
-        let is_change = !is_restart
+        let is_update_step = !is_restart
             && self
                 .earlier()
                 .any(|earlier| self.is_replaced_by_update(earlier, self.task));
-        if !is_change || self.is_trimmed(self.task) || config.parallelism == 0 || spec.mode.is_job() {
+        if !is_update_step || self.is_trimmed(self.task) || config.parallelism == 0 || spec.mode.is_job() {
             return None;
         }
         let in_progress: Vec<_> = self
@@ -378,7 +392,7 @@ impl<'a> TransitionCheck<'a> {
             .filter(|tasks| self.is_in_progress(tasks, started, config.delay))
             .collect();
         let slots = in_progress.len() as u64;
-        if slots <= config.parallelism + self.surplus(config, started) {
+        if slots <= config.parallelism + self.extra_parallelism(config, started) {
             return None;
         }
         let tasks: Vec<_> = in_progress.into_iter().flatten().map(describe).collect();
@@ -393,9 +407,8 @@ impl<'a> TransitionCheck<'a> {
     /// How many slots an update may work on beyond its parallelism: one for each slot whose new task is unschedulable, up
     /// to the number of slots that had no node before the update. This applies only while an old task runs with the same
     /// placement and resources as the new spec, because only then does stopping it make room for a new task.
-    fn surplus(&self, config: &UpdateConfig, started: Timestamp) -> u64 {
+    fn extra_parallelism(&self, config: &UpdateConfig, started: Timestamp) -> u64 {
         let new = &self.service.spec.task;
-        let is_live = |task: &Task| task.desired <= TaskState::Complete;
         let makes_room = |old: &Arc<Task>| {
             old.status.state == TaskState::Running
                 && (is_live(old) || self.has_transition(old, Transition::Stops))
@@ -405,42 +418,44 @@ impl<'a> TransitionCheck<'a> {
         if !self.slots().flatten().any(makes_room) {
             return 0;
         }
-        let is_blocked = |tasks: &Vec<&Arc<Task>>| {
-            let waits = |task: &&Arc<Task>| {
-                let has_no_room = is_unschedulable(task) || self.invariants.were_unschedulable.contains(&task.id);
-                has_no_room && is_live(task) && *task.spec == *new
-            };
-            tasks.iter().any(waits) && self.is_in_progress(tasks, started, config.delay)
-        };
-        let had_no_node = |tasks: &Vec<&Arc<Task>>| {
-            let is_new =
-                |task: &Task| task.meta.created_at >= started && task.spec_version == self.service.spec_version;
-            let is_scaled_away = tasks.iter().all(|task| task.desired == TaskState::Remove);
-            !is_scaled_away
-                && tasks
-                    .iter()
-                    .rfind(|task| !is_new(task))
-                    .is_some_and(|task| task.node.is_none())
-        };
-        let blocked_slots = self.slots().filter(is_blocked).count();
-        let slots_without_node = self.slots().filter(had_no_node).count();
+        let blocked_slots = self
+            .slots()
+            .filter(|tasks| tasks.iter().any(|task| self.waits_for_room(task)))
+            .filter(|tasks| self.is_in_progress(tasks, started, config.delay))
+            .count();
+        let slots_without_node = self.slots().filter(|tasks| self.had_no_node(tasks, started)).count();
         blocked_slots.min(slots_without_node) as u64
+    }
+
+    /// Returns whether a live task with the current spec is unschedulable, or was until this entry.
+    fn waits_for_room(&self, task: &Task) -> bool {
+        let has_no_room = is_unschedulable(task) || self.invariants.were_unschedulable.contains(&task.id);
+        has_no_room && is_live(task) && *task.spec == self.service.spec.task
+    }
+
+    /// Returns whether the slot with these tasks had no node before the update that began at `started`.
+    fn had_no_node(&self, tasks: &[&Arc<Task>], started: Timestamp) -> bool {
+        let is_scaled_away = tasks.iter().all(|task| task.desired == TaskState::Remove);
+        let last_old_task = tasks.iter().rfind(|task| !self.is_from_update(task, started));
+        !is_scaled_away && last_old_task.is_some_and(|task| task.node.is_none())
+    }
+
+    fn is_from_update(&self, task: &Task, started: Timestamp) -> bool {
+        task.meta.created_at >= started && task.spec_version == self.service.spec_version
     }
 
     /// Returns whether an update replaced the task. Replacing one that exited, was evicted or lost its node is a
     /// restart, and one that was not running costs no availability.
     fn is_replaced_by_update(&self, task: &Task, next: &Task) -> bool {
-        let is_taken = task.desired <= TaskState::Complete || self.has_transition(task, Transition::Stops);
+        let was_live = task.desired <= TaskState::Complete || self.has_transition(task, Transition::Stops);
         let ran = task.status.state == TaskState::Running && !self.is_evicted_with_cause(task);
-        ran && task.spec != next.spec && is_taken && self.has_stable_node(task)
+        ran && task.spec != next.spec && was_live && self.has_stable_node(task)
     }
 
     /// Returns whether the update that began at `started` is still working on the slot with these tasks. It does so
     /// until `delay` after the slot's first new task has run.
     fn is_in_progress(&self, tasks: &[&Arc<Task>], started: Timestamp, delay: std::time::Duration) -> bool {
-        let created = tasks.iter().filter(|candidate| {
-            candidate.meta.created_at >= started && candidate.spec_version == self.service.spec_version
-        });
+        let created = tasks.iter().filter(|task| self.is_from_update(task, started));
         let Some(newest) = tasks.last() else {
             return false;
         };
@@ -450,16 +465,14 @@ impl<'a> TransitionCheck<'a> {
         if self.is_trimmed(newest) {
             return false;
         }
-        let is_live = |task: &Arc<Task>| task.desired <= TaskState::Complete;
-        // The slot has no live task any more.
         if !tasks.iter().any(|task| is_live(task)) && !exited_on_its_own(newest) {
             return false;
         }
         // A rollback may find that a task with the previous spec is still running.
-        let is_right = |task: &Arc<Task>| is_live(task) && *task.spec == self.service.spec.task;
+        let is_current = |task: &Arc<Task>| is_live(task) && *task.spec == self.service.spec.task;
         let is_served = tasks
             .iter()
-            .any(|task| is_right(task) && task.status.state == TaskState::Running);
+            .any(|task| is_current(task) && task.status.state == TaskState::Running);
         match created.filter_map(|task| first_ran_at(task)).min() {
             Some(at) => self.task.meta.created_at < at + delay,
             None if is_served => false,
@@ -472,15 +485,15 @@ impl<'a> TransitionCheck<'a> {
     }
 
     /// Checks that in a start-first update, an old task keeps running until a new one runs.
-    fn check_stop(&self) -> Fault {
-        let (config, _) = update_of(self.service)?;
-        let known = self.service.update_status.as_ref()?;
+    fn check_stop(&self) -> Finding {
+        let (config, _) = active_update(self.service)?;
+        let update_status = self.service.update_status.as_ref()?;
         let is_replaced = self.task.status.state == TaskState::Running
             && !self.is_evicted_with_cause(self.task)
             && self.task.spec.container.image != self.service.spec.task.container.image
             && self.has_stable_node(self.task);
-        let is_ordered = config.order == UpdateOrder::StartFirst && known.stopped_first.is_empty();
-        if !is_replaced || !is_ordered || self.service.spec.is_at_most_one() || self.service.spec.mode.is_job() {
+        let starts_first = config.order == UpdateOrder::StartFirst && update_status.stopped_first.is_empty();
+        if !is_replaced || !starts_first || self.service.spec.is_at_most_one() || self.service.spec.mode.is_job() {
             return None;
         }
         let live: Vec<_> = self
@@ -493,8 +506,11 @@ impl<'a> TransitionCheck<'a> {
     }
 
     /// Checks that a task is placed on an eligible node, and on one with few tasks of its service.
-    fn check_placement(&self) -> Fault {
-        let id = self.task.node.filter(|id| !self.invariants.nodes.contains(id))?;
+    fn check_placement(&self) -> Finding {
+        let id = self
+            .task
+            .node
+            .filter(|id| !self.invariants.changed_nodes.contains(id))?;
         let node = self.committed.nodes.get(&id)?;
         let constraints = &self.task.spec.placement.constraints;
         let is_away = matches!(node.status.state, NodeState::Down | NodeState::Disconnected);
@@ -511,22 +527,31 @@ impl<'a> TransitionCheck<'a> {
             let found = format!("{on_node} of {max_replicas} on {}", node.description.hostname);
             return Some(("a node stays within the per-node replica limit", found));
         }
+        self.check_spread(id)
+    }
+
+    /// Checks that no eligible node has at least two tasks of the service fewer than the chosen node, `id`.
+    fn check_spread(&self, id: NodeId) -> Finding {
+        let constraints = &self.task.spec.placement.constraints;
         let spec = &self.service.spec;
         let has_host_ports = !self.task.host_ports.is_empty();
         // The spread is checked only if no limit, scarce resource, node change or failure can have overridden it.
-        let is_plain = matches!(spec.mode, ServiceMode::Replicated { .. })
+        let is_unrestricted = matches!(spec.mode, ServiceMode::Replicated { .. })
             && !has_host_ports
             && spec.task.resources.generic.is_empty()
             && self.task.spec.placement.max_replicas == 0;
-        if !is_plain || !self.invariants.nodes.is_empty() || self.invariants.failed.contains(&(self.service.id, id)) {
+        if !is_unrestricted
+            || !self.invariants.changed_nodes.is_empty()
+            || self.invariants.failed.contains(&(self.service.id, id))
+        {
             return None;
         }
-        let mut copies: BTreeMap<NodeId, u64> = BTreeMap::new();
+        let mut tasks_per_node: BTreeMap<NodeId, u64> = BTreeMap::new();
         let active = self.slots().flatten().filter(|task| is_active(task));
         for node in active.filter_map(|task| task.node) {
-            *copies.entry(node).or_default() += 1;
+            *tasks_per_node.entry(node).or_default() += 1;
         }
-        let count = |id: &NodeId| copies.get(id).copied().unwrap_or(0);
+        let count = |id: &NodeId| tasks_per_node.get(id).copied().unwrap_or(0);
         let now = self.task.meta.updated_at;
         let emptier = self.committed.nodes.values().find(|other| {
             other.spec.availability == Availability::Active
@@ -554,6 +579,10 @@ pub(super) fn exited_on_its_own(task: &Task) -> bool {
     )
 }
 
+fn is_live(task: &Task) -> bool {
+    task.desired <= TaskState::Complete
+}
+
 /// Whether the scheduler has tried to place the task and found no node.
 fn is_unschedulable(task: &Task) -> bool {
     task.status.state == TaskState::Pending && !task.status.error.is_empty()
@@ -576,7 +605,7 @@ pub(super) fn first_ran_at(task: &Task) -> Option<Timestamp> {
 }
 
 /// Returns the configuration and start time of the service's update or rollback in progress, if any.
-fn update_of(service: &Service) -> Option<(&UpdateConfig, Timestamp)> {
+fn active_update(service: &Service) -> Option<(&UpdateConfig, Timestamp)> {
     let status = service.update_status.as_ref()?;
     match status.state {
         UpdateState::Updating => Some((&service.spec.update, status.started_at)),
@@ -586,4 +615,4 @@ fn update_of(service: &Service) -> Option<(&UpdateConfig, Timestamp)> {
 }
 
 /// Sorts before every real slot.
-const FIRST: Slot = Slot::Number(0);
+const FIRST_SLOT: Slot = Slot::Number(0);

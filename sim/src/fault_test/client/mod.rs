@@ -41,7 +41,7 @@ pub(crate) struct Client {
     /// The secrets and configs that it knows to exist.
     secrets: Vec<SecretOrConfigRef>,
     /// Counts the service creations that it has begun, to number their names.
-    names: u64,
+    creations: u64,
     /// The number of its latest operation.
     operations: u64,
     nodes: Nodes,
@@ -161,7 +161,7 @@ impl Client {
             stopped: false,
             services: Vec::new(),
             secrets: Vec::new(),
-            names: 0,
+            creations: 0,
             operations: 0,
             nodes: Nodes {
                 changes_roles,
@@ -238,15 +238,15 @@ impl Client {
     pub(crate) fn acknowledged_write(&self, attempt: u64, answer: &Answer) -> Option<AcknowledgedWrite> {
         let work = self.work.as_ref().filter(|work| attempt >= work.first_attempt)?;
         let operation = work.operation;
+        // A rollback restores a spec that carries the label of an earlier operation.
+        if let Intent::Change {
+            change: Change::Rollback,
+            ..
+        } = work.intent
+        {
+            return None;
+        }
         match (answer, &work.intent) {
-            // The restored spec carries the label of an earlier operation.
-            (
-                _,
-                Intent::Change {
-                    change: Change::Rollback,
-                    ..
-                },
-            ) => None,
             (Answer::Control(ControlReply::ServiceCreated { .. }), Intent::Create { name, .. })
             | (Answer::Control(ControlReply::Done | ControlReply::Lagging { .. }), Intent::Change { name, .. }) => {
                 Some(AcknowledgedWrite::Service {
@@ -266,7 +266,7 @@ impl Client {
 
     /// Handles a request timeout.
     pub(crate) fn on_timeout(&mut self) -> Next {
-        self.in_doubt();
+        self.note_unknown_outcome();
         Next::Now
     }
 
@@ -309,7 +309,7 @@ impl Client {
         };
         match (error.kind, &work.intent) {
             (ControlErrorKind::Unavailable, _) => {
-                self.in_doubt();
+                self.note_unknown_outcome();
                 Next::Pause
             }
             (ControlErrorKind::OutOfSequence, _) => {
@@ -381,7 +381,7 @@ impl Client {
     }
 
     /// Records that a write may have taken effect, so that an update reads again before it retries.
-    fn in_doubt(&mut self) {
+    fn note_unknown_outcome(&mut self) {
         if let Some(work) = &mut self.work {
             work.doubtful |= matches!(work.step, Step::Write(_));
             if matches!(work.intent, Intent::Change { .. } | Intent::Node { .. }) {
@@ -398,6 +398,7 @@ impl Client {
                 self.services.push(name);
             }
             Some(Intent::Remove { name }) => self.services.retain(|other| other != name),
+            // This is a removal. A creation ends in `record_secret_or_config`.
             Some(Intent::SecretOrConfig { kind, name, .. }) => {
                 self.secrets.retain(|held| held.kind != *kind || held.name != *name);
             }
@@ -461,12 +462,12 @@ impl Client {
     }
 
     fn random_creation(&mut self) -> Intent {
-        self.names += 1;
+        self.creations += 1;
         // The name of a removed service may be reused.
         let number = if self.rng.chance(200) {
-            self.rng.number(1..self.names + 1)
+            self.rng.number(1..self.creations + 1)
         } else {
-            self.names
+            self.creations
         };
         let name = format!("c{}-s{number}", self.number);
         let mut spec = Box::new(workload::service(&mut self.rng, name.clone(), self.number, self.theme));
@@ -499,9 +500,18 @@ impl Client {
         let unavailable = self.rng.one_of(&self.nodes.unavailable).copied();
         // Most hosts stay available, so that services have room.
         let may_take_out = self.nodes.unavailable.len() < self.nodes.all.len() / 5;
-        let (node, change) = match (any, unavailable, self.rng.number(0..100)) {
-            (_, Some(node), 0..35) => (node, NodeChange::Availability(Availability::Active)),
-            (Some(node), _, 0..60) if may_take_out => {
+        let roll = self.rng.number(0..100);
+        if let Some(node) = unavailable
+            && roll < 35
+        {
+            let change = NodeChange::Availability(Availability::Active);
+            return Intent::Node { node, change };
+        }
+        let Some(node) = any else {
+            return self.random_creation();
+        };
+        let (node, change) = match roll {
+            0..60 if may_take_out => {
                 let availability = if self.rng.chance(200) {
                     Availability::Pause
                 } else {
@@ -509,7 +519,7 @@ impl Client {
                 };
                 (node, NodeChange::Availability(availability))
             }
-            (Some(node), _, 60..80) if self.nodes.changes_roles => {
+            60..80 if self.nodes.changes_roles => {
                 let role = if self.rng.chance(400) {
                     Role::Manager
                 } else {
@@ -522,8 +532,7 @@ impl Client {
                     NodeChange::Role(role),
                 )
             }
-            (Some(node), _, _) => (node, NodeChange::Zone(if self.rng.chance(500) { "a" } else { "b" })),
-            (None, _, _) => return self.random_creation(),
+            _ => (node, NodeChange::Zone(if self.rng.chance(500) { "a" } else { "b" })),
         };
         Intent::Node { node, change }
     }

@@ -1,5 +1,7 @@
 //! Generates random client requests. Every service can either converge on the simulated hosts, or has a limit that the
 //! checkers can compute.
+//!
+//! The argument of `rng.chance` is a probability per mille.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,8 +23,11 @@ pub(super) fn replicas(rng: &mut SimRng) -> u64 {
     rng.number(0..REPLICAS + 1)
 }
 
-/// Sets the task's image to the given version. Two of the eight versions fail occasionally, like bad releases, but only
-/// for services with a short restart delay. Three have a health check, and the odd ones are pinned by digest.
+/// Sets the task's image to a version from 0 to 7, which determines its behaviour:
+///
+/// - 6 and 7 fail occasionally, like bad releases, if the service has a fixed restart delay.
+/// - 0, 3 and 6 have a health check. 2 and 5 have only a start period.
+/// - Odd versions are pinned by digest.
 pub(super) fn set_image(task: &mut TaskSpec, version: u64) {
     let is_shaky = version >= 6 && task.restart.delay.is_some();
     let name = if is_shaky { SHAKY } else { "registry.example/web" };
@@ -174,23 +179,18 @@ pub(super) fn service(rng: &mut SimRng, name: String, client: usize, theme: Them
     };
     // Start-first updates need spare capacity, which these limits may not leave.
     let tight = host_port || max_replicas > 0 || is_at_most_one;
-    let mut networks = Vec::new();
-    if on_host_network {
-        networks.push(on_network("host".to_owned()));
-    } else if rng.chance(400) {
-        networks.push(on_network(network(rng)));
-        let other = network(rng);
-        if other != networks[0].target && rng.chance(300) {
-            networks.push(on_network(other));
-        }
-    }
+    let networks = if on_host_network {
+        vec![on_network("host".to_owned())]
+    } else {
+        overlay_attachments(rng)
+    };
     let is_published = ports.iter().any(|port| port.mode == PublishMode::Ingress);
     let endpoint_mode = if !is_published && rng.chance(200) {
         EndpointMode::DnsRoundRobin
     } else {
         EndpointMode::Vip
     };
-    // A service that fails forever would never converge.
+    // Only a service with limited restart attempts may be flaky, or it would never converge. 0 means no limit.
     let max_attempts = if !mode.is_job() && rng.chance(150) {
         rng.number(1..3)
     } else {
@@ -240,6 +240,20 @@ pub(super) fn service(rng: &mut SimRng, name: String, client: usize, theme: Them
             mode: endpoint_mode,
         },
         ..ServiceSpec::default()
+    }
+}
+
+/// Returns attachments to at most two different networks.
+fn overlay_attachments(rng: &mut SimRng) -> Vec<NetworkAttachmentSpec> {
+    if !rng.chance(400) {
+        return Vec::new();
+    }
+    let first = network(rng);
+    let second = network(rng);
+    if second != first && rng.chance(300) {
+        vec![on_network(first), on_network(second)]
+    } else {
+        vec![on_network(first)]
     }
 }
 

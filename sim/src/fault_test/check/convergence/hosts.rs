@@ -1,4 +1,6 @@
 //! Compares hosts with the committed state: containers, secrets, networks and service routing.
+//!
+//! Each `check_` function describes the first discrepancy, or returns `None` if there is none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,16 +22,16 @@ impl Swarm<'_> {
     pub(super) fn check_hosts(&self) -> Option<String> {
         if self.streams.len() != self.hosts.len() {
             let mut seen = BTreeSet::new();
-            let again: Vec<&Stream> = self
+            let duplicates: Vec<&Stream> = self
                 .streams
                 .values()
                 .filter(|stream| !seen.insert(stream.agent))
                 .collect();
-            return Some(format!("{} streams; duplicates: {again:?}", self.streams.len()));
+            return Some(format!("{} streams; duplicates: {duplicates:?}", self.streams.len()));
         }
         let published = self.expected_services();
         let peers = self.expected_peers();
-        let names = self.expected_names();
+        let names = self.expected_discovery();
         let mut tasks: BTreeMap<NodeId, BTreeSet<TaskId>> = BTreeMap::new();
         for task in self.committed().tasks.values().filter(|task| runs(task)) {
             if let Some(node) = task.node {
@@ -56,7 +58,7 @@ impl Swarm<'_> {
                 routes: kernel.services.as_ref().and_then(|set| set.routes.clone()),
                 published: published.clone(),
                 discovery,
-                standalone_names: self.expected_attachments(&networks),
+                standalone_names: self.expected_standalone_names(&networks),
             };
             if kernel.services.as_deref() != Some(&services) {
                 return Some(format!(
@@ -145,6 +147,7 @@ impl Swarm<'_> {
         let expected: BTreeMap<&String, Vec<TaskId>> = routed
             .map(|service| (&service.spec.name, running(service.id)))
             .collect();
+        // A backend lists ports only if they differ from the route's.
         let on_own_port = |record: &ServiceRecord| {
             record
                 .backends
@@ -190,17 +193,11 @@ impl Swarm<'_> {
             .values()
             .filter(|task| task.node == Some(host.node));
         let tasks = tasks.filter(|task| occupies(task));
-        let wanted = tasks.flat_map(|task| {
-            let sent_as = |reference: &SecretOrConfigRef| {
-                if is_driver_backed(reference.kind, &reference.name) {
-                    reference.id.for_task(task.id)
-                } else {
-                    reference.id
-                }
-            };
-            task.spec.container.secrets_and_configs.iter().map(sent_as)
-        });
-        let wanted: BTreeSet<SecretOrConfigId> = wanted.collect();
+        let mut wanted: BTreeSet<SecretOrConfigId> = BTreeSet::new();
+        for task in tasks {
+            let references = task.spec.container.secrets_and_configs.iter();
+            wanted.extend(references.map(|reference| id_on_worker(reference, task.id)));
+        }
         (held != wanted).then(|| format!("{:?} has secrets and configs {held:?}, expected {wanted:?}", host.id))
     }
 
@@ -232,7 +229,7 @@ impl Swarm<'_> {
     }
 
     /// Returns the expected service discovery records for each network.
-    fn expected_names(&self) -> BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>> {
+    fn expected_discovery(&self) -> BTreeMap<(NetworkId, ServiceId), Arc<NetworkService>> {
         let mut records = BTreeMap::new();
         for service in self.committed().services.values() {
             for &network in self.committed().networks.keys() {
@@ -274,18 +271,18 @@ impl Swarm<'_> {
     }
 
     /// Returns the expected DNS names of one node's standalone containers on a network.
-    fn expected_attachments_of(&self, node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
-        let on_it = node
+    fn standalone_names_of(&self, node: &Node, network: NetworkId) -> BTreeMap<IpAddr, Vec<String>> {
+        let on_network = node
             .attachments
             .values()
             .filter(|attachment| attachment.spec.network == network);
-        on_it
+        on_network
             .filter_map(|attachment| Some((attachment.address()?.address, attachment.spec.names.clone())))
             .collect()
     }
 
     /// Returns the expected DNS names of the standalone containers on these networks.
-    fn expected_attachments(&self, networks: &BTreeSet<NetworkId>) -> BTreeMap<(NetworkId, IpAddr), Vec<String>> {
+    fn expected_standalone_names(&self, networks: &BTreeSet<NetworkId>) -> BTreeMap<(NetworkId, IpAddr), Vec<String>> {
         let attachments = self
             .committed()
             .nodes
@@ -373,7 +370,7 @@ impl Swarm<'_> {
                         .networks
                         .get(&network)
                         .is_some_and(|stored| is_encrypted(stored)),
-                    standalone_names: self.expected_attachments_of(node, network),
+                    standalone_names: self.standalone_names_of(node, network),
                 };
                 peers
                     .entry((network, host.node))
@@ -390,6 +387,15 @@ impl Swarm<'_> {
             .map(|(key, peer)| (key, Arc::new(peer)))
             .collect::<BTreeMap<_, _>>()
             .into()
+    }
+}
+
+/// Returns the ID under which a worker holds a secret or config. A secret from a driver has one for each task.
+fn id_on_worker(reference: &SecretOrConfigRef, task: TaskId) -> SecretOrConfigId {
+    if is_driver_backed(reference.kind, &reference.name) {
+        reference.id.for_task(task)
+    } else {
+        reference.id
     }
 }
 
