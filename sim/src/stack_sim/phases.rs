@@ -101,7 +101,8 @@ impl Runner {
         self.lost = hosts.iter().map(|host| self.world.hosts[host.0].node).collect();
         let volumes = dry_run::local_volumes_on(self.tables(), &self.lost);
         let voters = self.tables().members();
-        let managers = voters.iter().filter(|voter| self.lost.contains(&voter.node)).count();
+        let lost_managers = voters.iter().filter(|voter| self.lost.contains(&voter.node)).count();
+        let surviving_managers = voters.len() - lost_managers;
         for host in hosts.iter() {
             let loses_power = true;
             self.world.kill_daemon(*host, loses_power);
@@ -113,8 +114,8 @@ impl Runner {
                 .iter()
                 .map(|host| self.world.hosts[host.0].description.hostname.clone())
                 .collect(),
-            managers,
-            loses_quorum: (voters.len() - managers) * 2 <= voters.len(),
+            managers: lost_managers,
+            loses_quorum: surviving_managers * 2 <= voters.len(),
             volumes,
             phase: report,
         })

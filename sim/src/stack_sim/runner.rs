@@ -1,4 +1,7 @@
 //! Drives the world for a stack simulation: a passive scenario, and a runner that sends requests and waits.
+//!
+//! The *world* is the simulated hosts and network, and a *scenario* receives its callbacks. A *phase* is one experiment
+//! on the stack: its deployment, an update, or the loss of hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -106,11 +109,11 @@ impl Runner {
     pub(super) fn formed(config: &StackSimConfig) -> Result<Self, StackSimError> {
         let mut rng = SimRng::new(config.seed);
         let own_rng = rng.fork();
-        let host = |(number, node): (usize, &super::SimNode)| {
+        let mut hosts = Vec::new();
+        for (number, node) in config.nodes.iter().enumerate() {
             let id = NodeId::from_random(rng.wide_bits());
-            SimHost::new(HostId(number), id, node.description.clone())
-        };
-        let hosts = config.nodes.iter().enumerate().map(host).collect();
+            hosts.push(SimHost::new(HostId(number), id, node.description.clone()));
+        }
         let scenario = Observer::default();
         let world = World::new(WorldParts {
             scenario,

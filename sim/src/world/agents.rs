@@ -1,4 +1,7 @@
 //! Runs the worker processes: startup, finding the leader, the session with it, and persisting worker state.
+//!
+//! The *agent* is the worker's process on a host. Scheduled events cannot be cancelled, so a connection's events carry
+//! its `attempt` number or its session ID, and are ignored once that is no longer the current one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -193,17 +196,15 @@ impl<S: Scenario> World<S> {
     /// Tries to open a stream to the next manager.
     pub(crate) fn connect_to_manager(&mut self, host: HostId, attempt: u64) {
         let host_state = &mut self.hosts[host.0];
-        let Some(agent) = host_state
-            .agent
-            .as_mut()
-            .filter(|agent| agent.leader_search.attempt == attempt && agent.session.is_none())
-        else {
+        let Some(agent) = &mut host_state.agent else { return };
+        if agent.leader_search.attempt != attempt || agent.session.is_some() {
             return;
-        };
+        }
         agent.leader_search.attempt += 1;
         let attempt = agent.leader_search.attempt;
         let address = agent.leader_search.next(&host_state.managers);
         let generation = host_state.generation;
+        // This is the attempt's timeout. It has no effect if a session is open by then.
         self.schedule_daemon_event(REGISTER_TIMEOUT, host, DaemonEvent::ConnectFailed { attempt });
         let Some(manager) = address.as_deref().and_then(host_at) else {
             return;

@@ -1,7 +1,8 @@
 //! Simulates data jobs, which are a node's share of the work for backups, restores, standby copies and failovers.
 //!
 //! A job takes a snapshot of its volumes when it begins, and has its whole effect when it ends. The volumes of a job
-//! are called its trees. A staged copy is on a host's disk, but no task can use it until it is published.
+//! are called its trees. A staged copy is on a host's disk, but no task can use it until it is published. A job's
+//! subject is the name under which its backups are stored.
 
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ impl<S: Scenario> World<S> {
         let is_expected = expected.all(|(name, identity)| kernel.data.examine(name) == Some(*identity));
         let read = |name: &str| Some((name.to_owned(), kernel.data.copies.get(name)?.clone()));
         let snapshot = if is_expected {
-            assignment.job.trees.iter().map(|tree| read(tree.name())).collect()
+            let volumes = assignment.job.trees.iter().map(|tree| read(tree.name()));
+            volumes.collect::<Option<Copies>>()
         } else {
             None
         };

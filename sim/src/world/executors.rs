@@ -1,4 +1,7 @@
 //! Simulates worker operations: how long they take, whether they fail, and their effect on the kernel.
+//!
+//! An operation is an [`Action`] of the worker's core that takes time. Its result returns to the core as an [`Input`].
+//! The [`Kernel`] is the state of a host that outlives its daemon, such as containers, networks and images.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -139,7 +142,8 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Applies an operation to the kernel and returns the input that reports its result.
+    /// Applies an operation and returns the input that reports its result. Data jobs, moves, downloads and routes have
+    /// their own handlers. Everything else goes to [`perform`].
     pub(crate) fn apply_operation(&mut self, host: HostId, action: &Action) -> Option<Input> {
         if let Action::BeginDataJob(assignment) = action {
             return Some(self.end_data_job(host, assignment));
@@ -152,10 +156,10 @@ impl<S: Scenario> World<S> {
         {
             return Some(failed);
         }
-        if let Some(input) = self
-            .end_download(host, action)
-            .or_else(|| self.apply_to_routes(host, action))
-        {
+        if let Some(input) = self.end_download(host, action) {
+            return Some(input);
+        }
+        if let Some(input) = self.apply_to_routes(host, action) {
             return Some(input);
         }
         let host_state = &mut self.hosts[host.0];
@@ -192,7 +196,8 @@ impl<S: Scenario> World<S> {
         {
             let start = container.start;
             let after = self.rng.millis(self.latencies.job_millis.clone());
-            let code = i32::from(self.rng.chance(self.latencies.job_failures));
+            let fails = self.rng.chance(self.latencies.job_failures);
+            let code = i32::from(fails);
             self.queue.schedule(
                 after,
                 Event::ContainerExits {

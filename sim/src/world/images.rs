@@ -80,7 +80,7 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Sets a worker's grants, and admits the hosts that are waiting for them.
+    /// Sets a worker's grants, and admits the fetches in progress that they cover. Only an admitted fetch can succeed.
     pub(super) fn grant_images(&mut self, host: HostId, grants: BTreeSet<ImageGrant>) {
         let source = self.hosts[host.0].node;
         for other in &mut self.hosts {
@@ -88,10 +88,11 @@ impl<S: Scenario> World<S> {
             let Some(agent) = &mut other.agent else {
                 continue;
             };
-            let fetches = agent.operations.values().filter_map(fetch_of);
-            let granted =
-                fetches.filter(|&(_, digest, from)| from == source && grants.contains(&ImageGrant { digest, node }));
-            agent.admitted_fetches.extend(granted.map(|(pull, ..)| pull));
+            for (pull, digest, from) in agent.operations.values().filter_map(fetch_of) {
+                if from == source && grants.contains(&ImageGrant { digest, node }) {
+                    agent.admitted_fetches.insert(pull);
+                }
+            }
         }
         if let Some(agent) = &mut self.hosts[host.0].agent {
             agent.grants = grants;

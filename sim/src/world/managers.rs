@@ -1,5 +1,8 @@
 //! Runs the manager processes: feeds inputs to the control planes, performs their outputs in order (one event each),
 //! and writes their disks.
+//!
+//! Inputs queue in a process's inbox until a `Wake` event passes them to its control plane. Each `Perform` event then
+//! performs one output. An *eager* process accepts new inputs meanwhile; any other finishes its outputs first.
 
 use std::time::Duration;
 
@@ -153,10 +156,9 @@ impl<S: Scenario> World<S> {
             }
         }
         self.fault_rates.stats.handled += 1;
+        let packed_counts = count << 32 | outputs.len() as u64;
         self.trace
-            .record(self.queue.now(), "handle", count << 32 | outputs.len() as u64, || {
-                format!("{host:?}")
-            });
+            .record(self.queue.now(), "handle", packed_counts, || format!("{host:?}"));
         for output in &outputs {
             self.scenario
                 .on_plane_output(host, process.plane.config().raft_id, output);
@@ -235,6 +237,7 @@ impl<S: Scenario> World<S> {
                 let latency = self.fault_rates.sync_latency(host, &mut self.rng);
                 self.schedule_daemon_event(latency, host, DaemonEvent::Synced);
             }
+            // The write needs no sync.
             Ok(false) => {
                 self.feed_manager(host, Input::Persisted { number });
                 self.continue_outputs(host, Duration::from_micros(2));
@@ -343,6 +346,7 @@ impl<S: Scenario> World<S> {
         if self.hosts[to.0].address_changes == 0 || self.hosts[to.0].address() == member.address {
             return Some(to);
         }
+        // The known address is stale, so this attempt fails. The manager may learn the new one for its next attempt.
         let found = Member {
             address: self.hosts[to.0].address(),
             ..member.clone()

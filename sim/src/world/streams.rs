@@ -1,6 +1,7 @@
 //! Simulates the streams between workers and managers: opens them, carries frames in both directions, and breaks them.
 //!
 //! Frames go "up" from the worker to the manager, and "down" the other way. Each end of a stream is closed separately.
+//! The *agent* is the worker's process on a host. A stream is identified by the ID of the session that it carries.
 
 use std::sync::Arc;
 
@@ -57,7 +58,8 @@ impl<S: Scenario> World<S> {
         }
         self.send_down(session, Down::Welcome);
         if let Some(process) = &mut self.hosts[manager.0].manager {
-            process.streams.insert(session, None);
+            let last_sent_swarm_info = None;
+            process.streams.insert(session, last_sent_swarm_info);
             process.swarm_info_changed = true;
         }
         let from = &self.hosts[agent.0];
