@@ -53,7 +53,7 @@ pub(crate) fn oci_limits(
         plan.cpu(cpu)?;
     }
     let pids = nonzero(resources.pids().map(|pids| pids.limit()));
-    plan.set("pids.limit", ["pids.max"; 2], pids.map(or_max))?;
+    plan.set("pids.limit", Files::both("pids.max"), pids.map(or_max))?;
     if let Some(block_io) = resources.block_io() {
         plan.block_io(block_io)?;
     }
@@ -70,11 +70,39 @@ struct Planner<'a> {
     settings: Vec<Setting>,
 }
 
-/// The names of a setting's file: first on cgroup v1, then on v2.
-type Files<'a> = [&'a str; 2];
+/// The name of a setting's file in each cgroup version, or `None` if that version has no such setting.
+#[derive(Clone, Copy)]
+struct Files<'a> {
+    v1: Option<&'a str>,
+    v2: Option<&'a str>,
+}
 
-/// Stands in [`Files`] for a cgroup version that has no such setting.
-const NO_FILE: &str = "";
+impl<'a> Files<'a> {
+    fn v1_v2(v1: &'a str, v2: &'a str) -> Self {
+        Self {
+            v1: Some(v1),
+            v2: Some(v2),
+        }
+    }
+
+    fn both(name: &'a str) -> Self {
+        Self::v1_v2(name, name)
+    }
+
+    fn v1_only(name: &'a str) -> Self {
+        Self {
+            v1: Some(name),
+            v2: None,
+        }
+    }
+
+    fn v2_only(name: &'a str) -> Self {
+        Self {
+            v1: None,
+            v2: Some(name),
+        }
+    }
+}
 
 impl Planner<'_> {
     /// Plans a write, if there is a value.
@@ -97,16 +125,15 @@ impl Planner<'_> {
         let Some(value) = value.map(|value| value.to_string()) else {
             return Ok(());
         };
-        let [v1_name, v2_name] = files;
-        let name = if self.location.v2 { v2_name } else { v1_name };
-        if name == NO_FILE {
+        let name = if self.location.v2 { files.v2 } else { files.v1 };
+        let Some(name) = name else {
             let version = if self.location.v2 { 2 } else { 1 };
             return Err(refuse(
                 field,
                 &value,
                 &format!("cgroup v{version} has no such setting; remove it"),
             ));
-        }
+        };
         let controller = name.split('.').next().unwrap_or(name);
         let file = self.directory(field, &value, controller)?.join(name);
         self.settings.push(Setting {
@@ -128,7 +155,7 @@ impl Planner<'_> {
     }
 
     /// Formats a limit for which a negative number means unlimited.
-    fn limit(&self, value: i64) -> String {
+    fn format_limit(&self, value: i64) -> String {
         if self.location.v2 {
             or_max(value)
         } else {
@@ -142,7 +169,7 @@ impl Planner<'_> {
             self.check_above_usage(limit)?;
         }
         let swap = self.swap(limit, nonzero(memory.swap()))?;
-        let swap_files = ["memory.memsw.limit_in_bytes", "memory.swap.max"];
+        let swap_files = Files::v1_v2("memory.memsw.limit_in_bytes", "memory.swap.max");
         // v1 keeps memory below memory+swap, so which must be written first depends on the current values. An update
         // therefore tries the swap limit both before and after the memory limit.
         if self.current.is_some() {
@@ -150,25 +177,29 @@ impl Planner<'_> {
         }
         self.set(
             "memory.limit",
-            ["memory.limit_in_bytes", "memory.max"],
-            limit.map(|limit| self.limit(limit)),
+            Files::v1_v2("memory.limit_in_bytes", "memory.max"),
+            limit.map(|limit| self.format_limit(limit)),
         )?;
         // A kernel without swap accounting has no such file, so the write may fail if it asks for unlimited or no swap.
         let optional = matches!(swap.as_deref(), Some("-1" | "max" | "0"));
         self.push("memory.swap", swap_files, swap, optional)?;
-        let reservation = nonzero(memory.reservation()).map(|bytes| self.limit(bytes));
+        let reservation = nonzero(memory.reservation()).map(|bytes| self.format_limit(bytes));
         self.set(
             "memory.reservation",
-            ["memory.soft_limit_in_bytes", "memory.low"],
+            Files::v1_v2("memory.soft_limit_in_bytes", "memory.low"),
             reservation,
         )?;
         // The field is unsigned, so -1, which means unset, arrives as the maximum.
         let swappiness = memory.swappiness().filter(|swappiness| *swappiness != u64::MAX);
-        self.set("memory.swappiness", ["memory.swappiness", NO_FILE], swappiness)?;
+        self.set("memory.swappiness", Files::v1_only("memory.swappiness"), swappiness)?;
         let disable = (memory.disable_oom_killer() == Some(true)).then_some(1);
-        self.set("memory.disableOOMKiller", ["memory.oom_control", NO_FILE], disable)?;
+        self.set("memory.disableOOMKiller", Files::v1_only("memory.oom_control"), disable)?;
         let tcp = memory.kernel_tcp().filter(|bytes| *bytes > 0);
-        self.set("memory.kernelTCP", ["memory.kmem.tcp.limit_in_bytes", NO_FILE], tcp)?;
+        self.set(
+            "memory.kernelTCP",
+            Files::v1_only("memory.kmem.tcp.limit_in_bytes"),
+            tcp,
+        )?;
         if let Some(bytes) = memory.kernel().filter(|bytes| *bytes > 0) {
             return Err(refuse(
                 "memory.kernel",
@@ -208,7 +239,7 @@ impl Planner<'_> {
             (None, _) => return Ok(None),
         };
         if swap < 0 {
-            return Ok(Some(self.limit(swap)));
+            return Ok(Some(self.format_limit(swap)));
         }
         let current_limit = self.current.and_then(|current| i64::try_from(current.memory?).ok());
         let Some(memory_limit) = limit.or(current_limit).filter(|limit| (0..=swap).contains(limit)) else {
@@ -227,7 +258,7 @@ impl Planner<'_> {
         // The weight of an idle cgroup cannot be changed, so `cpu.idle` is cleared before the weight and set after it.
         self.set(
             "cpu.idle",
-            ["cpu.idle"; 2],
+            Files::both("cpu.idle"),
             cpu.idle().filter(|idle| *idle == 0 && is_update),
         )?;
         if let Some(shares) = nonzero(cpu.shares()) {
@@ -235,38 +266,35 @@ impl Planner<'_> {
                 return Err(refuse("cpu.shares", shares, "use a value from 2 to 262144"));
             }
             let value = if self.location.v2 { weight(shares) } else { shares };
-            self.set("cpu.shares", ["cpu.shares", "cpu.weight"], Some(value))?;
+            self.set("cpu.shares", Files::v1_v2("cpu.shares", "cpu.weight"), Some(value))?;
         }
-        self.set("cpu.idle", ["cpu.idle"; 2], nonzero(cpu.idle()))?;
+        self.set("cpu.idle", Files::both("cpu.idle"), nonzero(cpu.idle()))?;
         self.bandwidth(nonzero(cpu.quota()), nonzero(cpu.period()))?;
         // In an update, a burst of zero removes the current burst.
         let burst = cpu.burst().filter(|burst| *burst != 0 || is_update);
-        self.set("cpu.burst", ["cpu.cfs_burst_us", "cpu.max.burst"], burst)?;
+        self.set("cpu.burst", Files::v1_v2("cpu.cfs_burst_us", "cpu.max.burst"), burst)?;
         let runtime = nonzero(cpu.realtime_runtime());
-        let files = ["cpu.rt_runtime_us", NO_FILE];
+        let files = Files::v1_only("cpu.rt_runtime_us");
         // The runtime must stay below the period, so an update tries it both before and after the period.
         if is_update {
             self.try_set("cpu.realtimeRuntime", files, runtime)?;
         }
         self.set(
             "cpu.realtimePeriod",
-            ["cpu.rt_period_us", NO_FILE],
+            Files::v1_only("cpu.rt_period_us"),
             nonzero(cpu.realtime_period()),
         )?;
         self.set("cpu.realtimeRuntime", files, runtime)?;
-        self.set("cpu.cpus", ["cpuset.cpus"; 2], nonzero(cpu.cpus().clone()))?;
-        self.set("cpu.mems", ["cpuset.mems"; 2], nonzero(cpu.mems().clone()))
+        self.set("cpu.cpus", Files::both("cpuset.cpus"), nonzero(cpu.cpus().clone()))?;
+        self.set("cpu.mems", Files::both("cpuset.mems"), nonzero(cpu.mems().clone()))
     }
 
     fn bandwidth(&mut self, quota: Option<i64>, period: Option<u64>) -> Result<(), Failure> {
         if quota.is_none() && period.is_none() {
             return Ok(());
         }
-        let quota = self.limit(
-            quota
-                .or(self.current.map(|current| current.cpu_quota))
-                .unwrap_or(UNLIMITED_CPU_QUOTA),
-        );
+        let current_quota = self.current.map(|current| current.cpu_quota);
+        let quota = self.format_limit(quota.or(current_quota).unwrap_or(UNLIMITED_CPU_QUOTA));
         let period = period
             .or(self.current.map(|current| current.cpu_period))
             .unwrap_or(CPU_PERIOD_US);
@@ -277,7 +305,7 @@ impl Planner<'_> {
                 "use a value from 1000 to 1000000 microseconds",
             ));
         }
-        let files = ["cpu.cfs_quota_us", "cpu.max"];
+        let files = Files::v1_v2("cpu.cfs_quota_us", "cpu.max");
         if self.location.v2 {
             return self.set("cpu.quota", files, Some(format!("{quota} {period}")));
         }
@@ -286,7 +314,7 @@ impl Planner<'_> {
         if self.current.is_some() {
             self.try_set("cpu.quota", files, Some(&quota))?;
         }
-        self.set("cpu.period", ["cpu.cfs_period_us", NO_FILE], Some(period))?;
+        self.set("cpu.period", Files::v1_only("cpu.cfs_period_us"), Some(period))?;
         self.set("cpu.quota", files, Some(quota))
     }
 
@@ -325,7 +353,9 @@ impl Planner<'_> {
         if self.location.v2 {
             writes.v2_limits(&[], &resources);
         } else {
-            writes.v1_limits("blkio", &resources, false);
+            // An update changes the order of writes only for the memory and CPU controllers.
+            let is_update = false;
+            writes.v1_limits("blkio", &resources, is_update);
         }
         self.settings.extend(writes.steps.into_iter().map(|step| Setting {
             field: qualified("blockIO"),
@@ -343,7 +373,12 @@ impl Planner<'_> {
             // Also limit reservations (`.rsvd`) if the kernel can, so that mmap fails instead of a later page fault.
             for (kind, optional) in [("", false), (".rsvd", true)] {
                 let [v1, v2] = ["limit_in_bytes", "max"].map(|suffix| format!("hugetlb.{size}{kind}.{suffix}"));
-                self.push("hugepageLimits", [&v1, &v2], Some(self.limit(pages.limit())), optional)?;
+                self.push(
+                    "hugepageLimits",
+                    Files::v1_v2(&v1, &v2),
+                    Some(self.format_limit(pages.limit())),
+                    optional,
+                )?;
             }
         }
         Ok(())
@@ -353,15 +388,16 @@ impl Planner<'_> {
         if let Some(network) = resources.network() {
             self.set(
                 "network.classID",
-                ["net_cls.classid", NO_FILE],
+                Files::v1_only("net_cls.classid"),
                 nonzero(network.class_id()),
             )?;
             for interface in network.priorities().iter().flatten() {
                 let line = format!("{} {}", interface.name(), interface.priority());
-                self.set("network.priorities", ["net_prio.ifpriomap", NO_FILE], Some(line))?;
+                self.set("network.priorities", Files::v1_only("net_prio.ifpriomap"), Some(line))?;
             }
         }
-        for (device, limits) in resources.rdma().iter().flatten().collect::<BTreeMap<_, _>>() {
+        let sorted_devices: BTreeMap<_, _> = resources.rdma().iter().flatten().collect();
+        for (device, limits) in sorted_devices {
             let keyed_limits = [
                 ("hca_handle", limits.hca_handles()),
                 ("hca_object", limits.hca_objects()),
@@ -369,7 +405,7 @@ impl Planner<'_> {
             for (key, limit) in keyed_limits {
                 self.set(
                     "rdma",
-                    ["rdma.max"; 2],
+                    Files::both("rdma.max"),
                     limit.map(|limit| format!("{device} {key}={limit}")),
                 )?;
             }
@@ -380,7 +416,8 @@ impl Planner<'_> {
     /// Plans the writes of the field `unified`, which names cgroup v2 files directly.
     fn unified(&mut self, resources: &LinuxResources) -> Result<(), Failure> {
         const NOT_SETTINGS: [&str; 4] = ["cgroup.procs", "cgroup.threads", "cgroup.kill", "cgroup.freeze"];
-        for (name, value) in resources.unified().iter().flatten().collect::<BTreeMap<_, _>>() {
+        let sorted_files: BTreeMap<_, _> = resources.unified().iter().flatten().collect();
+        for (name, value) in sorted_files {
             let is_controller_file = !name.contains('/') && name.trim_matches('.').contains('.');
             if !is_controller_file || NOT_SETTINGS.contains(&name.as_str()) {
                 return Err(refuse(
@@ -391,7 +428,7 @@ impl Planner<'_> {
             }
             // The kernel parses one line per write.
             for line in value.lines().filter(|line| !line.is_empty()) {
-                self.set(&format!("unified[{name:?}]"), [NO_FILE, name], Some(line))?;
+                self.set(&format!("unified[{name:?}]"), Files::v2_only(name), Some(line))?;
             }
         }
         Ok(())

@@ -64,7 +64,7 @@ impl CgroupPlan {
     pub(crate) fn new(host: &Hierarchy, parent: &str, name: &str, resources: &Resources) -> Result<Self, Failure> {
         check(host, resources)?;
         let parent = checked_parent(parent)?;
-        let path = format!("{}/{name}", if parent == "/" { "" } else { parent });
+        let path = format!("{}/{name}", parent.trim_end_matches('/'));
         Ok(match host {
             Hierarchy::V1(trees) => v1(trees, &path, resources),
             Hierarchy::V2 { mount, controllers } => {
@@ -138,6 +138,7 @@ impl CgroupLocation {
     }
 }
 
+/// Plans a v1 cgroup. Each of `trees` is one mounted hierarchy with its controllers.
 fn v1(trees: &[Controllers], path: &str, resources: &Resources) -> CgroupPlan {
     let mut plan = v1_directories(trees, path);
     let is_update = false;
@@ -228,7 +229,8 @@ fn v2(mount: &Path, controllers: &[&str], path: &str, resources: &Resources) -> 
     limits.v2_limits(controllers, resources);
     plan.limits = limits.steps;
     if let Some(extra) = extra_rules(resources) {
-        let rules = DEVICE_RULES.iter().chain(&extra).map(|rule| (*rule, true));
+        let allows = true;
+        let rules = DEVICE_RULES.iter().chain(&extra).map(|rule| (*rule, allows));
         plan.own.push(Step::DeviceProgram(directory, rules.collect()));
     }
     plan

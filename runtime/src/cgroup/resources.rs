@@ -312,29 +312,18 @@ fn check_memory(resources: &Resources) -> Result<(), Failure> {
             "use at least 6 MiB (6291456)",
         ));
     }
-    match (resources.memory, resources.memory_swap) {
-        (None, Some(swap)) if swap != 0 => {
-            return Err(invalid(
-                "resources.memory_swap",
-                &text(swap),
-                "set resources.memory too",
-            ));
-        }
-        (Some(memory), Some(swap)) if swap > 0 && u64::try_from(swap).is_ok_and(|swap| swap < memory) => {
-            return Err(invalid(
-                "resources.memory_swap",
-                &text(swap),
-                "it includes memory, so use at least resources.memory",
-            ));
-        }
-        (_, Some(swap)) if swap < -1 => {
-            return Err(invalid(
-                "resources.memory_swap",
-                &text(swap),
-                "use a size in bytes, or -1 for no limit",
-            ));
-        }
-        _ => {}
+    let Some(swap) = resources.memory_swap else {
+        return Ok(());
+    };
+    let refuse_swap = |remedy: &str| Err(invalid("resources.memory_swap", &text(swap), remedy));
+    if swap != 0 && resources.memory.is_none() {
+        return refuse_swap("set resources.memory too");
+    }
+    if swap > 0 && resources.memory.is_some_and(|memory| swap.cast_unsigned() < memory) {
+        return refuse_swap("it includes memory, so use at least resources.memory");
+    }
+    if swap < -1 {
+        return refuse_swap("use a size in bytes, or -1 for no limit");
     }
     Ok(())
 }

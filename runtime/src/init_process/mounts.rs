@@ -49,17 +49,13 @@ pub(super) fn mount_all<'a>(
                     Some(opened) => opened,
                     None => sources.open_late(single, root, planned_bind)?,
                 };
-                let mount = match bind(root, &planned.target, opened) {
-                    // The kernel refuses a tree in which a mount namespace is mounted, so try again without those.
-                    Err(failure) if failure.errno == libc::ELOOP => {
-                        let Some(reopened) = sources.reopen_without_namespaces(single, planned_bind) else {
-                            return Err(failure);
-                        };
-                        bind(root, &planned.target, reopened?)?
-                    }
-                    outcome => outcome?,
-                };
-                Some(mount)
+                let mut outcome = bind(root, &planned.target, opened);
+                // The kernel refuses a tree in which a mount namespace is mounted, so try again without those.
+                let has_namespace_loop = outcome.as_ref().is_err_and(|failure| failure.errno == libc::ELOOP);
+                if has_namespace_loop && let Some(reopened) = sources.reopen_without_namespaces(single, planned_bind) {
+                    outcome = bind(root, &planned.target, reopened?);
+                }
+                Some(outcome?)
             }
             // An overlay mount or another container's `/dev/shm`, which is already open.
             (_, Some(source)) => Some(bind(root, &planned.target, source)?),
@@ -148,7 +144,8 @@ fn open_target(root: &Root, path: &Path, filesystem: &PlannedFilesystem) -> io::
 }
 
 fn bind_host_sysfs(target: &OwnedFd, flags: u64) -> io::Result<()> {
-    let mount = clone_path("/sys", true)?;
+    let recursive = true;
+    let mount = clone_path("/sys", recursive)?;
     let read_only = if flags & libc::MS_RDONLY == 0 {
         0
     } else {
@@ -159,7 +156,7 @@ fn bind_host_sysfs(target: &OwnedFd, flags: u64) -> io::Result<()> {
         &mount,
         MountAttributes {
             set,
-            ..sys::Propagate::Private.change(true)
+            ..sys::Propagate::Private.change(recursive)
         },
     )?;
     attach(&mount, target)

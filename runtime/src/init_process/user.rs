@@ -32,22 +32,7 @@ pub(super) fn resolve(root: &Root, process: &ProcessPlan) -> Result<ResolvedUser
             resolve_in(user, groups, &passwd, &group_file).map_err(|why| stage_failure(Stage::User, why))
         }
         PlannedUser::Ids { uid, gid, groups } => {
-            // Only the home directory comes from the file, and the process can do without it.
-            let has_home = process
-                .env
-                .iter()
-                .rev()
-                .find_map(|pair| pair.strip_prefix("HOME="))
-                .is_some_and(|home| !home.is_empty());
-            let passwd = if has_home {
-                String::new()
-            } else {
-                read(root, "/etc/passwd").unwrap_or_default()
-            };
-            let home = accounts(&passwd)
-                .find(|entry| entry.uid == *uid)
-                .map(|entry| entry.home);
-            let home = home.filter(|home| !home.is_empty()).unwrap_or("/").to_owned();
+            let home = default_home(root, process, *uid);
             Ok(ResolvedUser {
                 uid: *uid,
                 gid: *gid,
@@ -56,6 +41,18 @@ pub(super) fn resolve(root: &Root, process: &ProcessPlan) -> Result<ResolvedUser
             })
         }
     }
+}
+
+/// Returns the home directory of `uid`, or `/` if it is unknown or the process sets `HOME` itself. An unreadable passwd
+/// file is not an error, because the process can do without a home.
+fn default_home(root: &Root, process: &ProcessPlan, uid: u32) -> String {
+    let from_env = process.env.iter().rev().find_map(|pair| pair.strip_prefix("HOME="));
+    if from_env.is_some_and(|home| !home.is_empty()) {
+        return "/".to_owned();
+    }
+    let passwd = read(root, "/etc/passwd").unwrap_or_default();
+    let home = accounts(&passwd).find(|entry| entry.uid == uid).map(|entry| entry.home);
+    home.filter(|home| !home.is_empty()).unwrap_or("/").to_owned()
 }
 
 /// Returns the UID and GID of `USER[:GROUP]`, given the content of a container's passwd and group files.

@@ -234,7 +234,7 @@ pub(crate) fn hook_plan(spec: &Spec, id: &str, bundle: &Path) -> Result<Option<H
 
 fn plan_hook(stage: HookStage, hook: &oci_spec::runtime::Hook) -> Result<Hook, Failure> {
     let timeout_s = match hook.timeout() {
-        // The specification sets no limit on such a hook, so avoid the keeper's default with one that is never reached.
+        // The specification lets such a hook run forever. Without a value, Shoal's default timeout would apply.
         None => GRACE_MAX.as_secs(),
         Some(seconds @ 1..) => seconds.cast_unsigned(),
         Some(invalid) => {
@@ -337,6 +337,7 @@ fn container_process(
     namespaces: &NamespacePlan,
     warnings: &mut Vec<String>,
 ) -> Result<ProcessPlan, Failure> {
+    // A process has every capability in a user namespace that it enters, whichever ones the runtime has.
     let available = if namespaces.user.is_some() {
         CapabilitySet::ALL
     } else {

@@ -16,6 +16,10 @@ use crate::plan::path::normalize_target;
 use crate::spec::IdMappings;
 use crate::sys::Propagate;
 
+// Whether a change of attributes or propagation also applies to the mounts below.
+const RECURSIVE: bool = true;
+const THIS_MOUNT_ONLY: bool = false;
+
 /// The parts of a container that its mounts depend on.
 pub(super) struct MountContext<'a> {
     pub(super) bundle: &'a Path,
@@ -110,7 +114,7 @@ impl MountContext<'_> {
         // The options apply to the mount at the destination. Any further mounts of a v1 cgroup lie below that one.
         if let Some(at_destination) = planned.first_mut() {
             at_destination.changes = options.propagation;
-            if let Some(change) = options.recursive.attributes(true) {
+            if let Some(change) = options.recursive.attributes(RECURSIVE) {
                 at_destination.last_changes.push(change);
             }
         }
@@ -134,13 +138,13 @@ impl MountContext<'_> {
             .any(|change| change.propagation == Some(Propagate::Slave));
         let isolation = match self.root_propagation {
             Propagate::Shared => None,
-            Propagate::Private if !wants_slave => Some(Propagate::Private.change(true)),
-            Propagate::Private | Propagate::Slave | Propagate::Unbindable => Some(Propagate::Slave.change(true)),
+            Propagate::Private if !wants_slave => Some(Propagate::Private.change(RECURSIVE)),
+            Propagate::Private | Propagate::Slave | Propagate::Unbindable => Some(Propagate::Slave.change(RECURSIVE)),
         };
         let changes = [
             isolation,
-            options.flags.attributes(false),
-            options.recursive.attributes(true),
+            options.flags.attributes(THIS_MOUNT_ONLY),
+            options.recursive.attributes(RECURSIVE),
         ];
         PlannedBind {
             in_root: path_in_container.is_some(),
