@@ -1,5 +1,6 @@
 //! Tests every row of the API's field table against the conversions in this module, and against the manual.
 //!
+//! The table (`shoal_api::fields`) says whether each request field is applied, refused or accepted without effect.
 //! The JSON files in `fields/` set every applied field. The cluster tests also run `containers.json` on a daemon.
 
 use serde_json::{Value, json};
@@ -136,18 +137,20 @@ fn remove(document: &mut Value, path: &str) {
     }
 }
 
-/// Builds requests that set only the field at `path`. The table does not say which fields are lists, so each value
-/// gives two requests: one with the value itself, then one with the value inside an array.
+/// Builds a request that sets only the field at `path`.
+fn request_with(path: &str, value: &Value) -> Value {
+    path.rsplit('.').fold(value.clone(), |inner, name| match name {
+        "Mounts" | "GenericResources" => json!({ name: [inner] }),
+        _ => json!({ name: inner }),
+    })
+}
+
+/// Builds two requests for each value, one of them with the value inside an array, because the table does not say which
+/// fields are lists.
 fn requests(path: &str, values: &[Value]) -> Vec<Value> {
-    let wrap = |value: &Value| {
-        path.rsplit('.').fold(value.clone(), |inner, name| match name {
-            "Mounts" | "GenericResources" => json!({ name: [inner] }),
-            _ => json!({ name: inner }),
-        })
-    };
     values
         .iter()
-        .flat_map(|value| [wrap(value), wrap(&json!([value]))])
+        .flat_map(|value| [request_with(path, value), request_with(path, &json!([value]))])
         .collect()
 }
 
@@ -188,9 +191,8 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
             _ => assert!(!is_refused(&non_zero), "{path}"),
         }
         let zero = [json!(null), json!(""), json!(0), json!(false), json!([])];
-        // Every second request has the value inside an array, which is not a zero value.
-        for request in requests(&path, &zero).iter().step_by(2) {
-            assert_eq!(refusals(schema, request), [""; 0]);
+        for value in &zero {
+            assert_eq!(refusals(schema, &request_with(&path, value)), [""; 0]);
         }
     }
 }

@@ -123,17 +123,17 @@ const COLUMNS: &[Column] = &[
     Column {
         names: &["c"],
         title: "C",
-        show: |process, context| format!("{:.0}", cpu_share(process, context).floor()),
+        show: |process, context| format!("{:.0}", cpu_percent(process, context).floor()),
     },
     Column {
         names: &["%cpu", "pcpu"],
         title: "%CPU",
-        show: |process, context| format!("{:.1}", cpu_share(process, context)),
+        show: |process, context| format!("{:.1}", cpu_percent(process, context)),
     },
     Column {
         names: &["%mem", "pmem"],
         title: "%MEM",
-        show: |process, context| format!("{:.1}", memory_share(process, context)),
+        show: |process, context| format!("{:.1}", memory_percent(process, context)),
     },
     Column {
         names: &["vsz", "vsize"],
@@ -217,7 +217,7 @@ fn age(process: &Process, context: PsContext) -> Duration {
 }
 
 /// Returns the average CPU usage since the process started, as a percentage of one CPU.
-fn cpu_share(process: &Process, context: PsContext) -> f64 {
+fn cpu_percent(process: &Process, context: PsContext) -> f64 {
     let age = age(process, context).as_secs_f64();
     if age > 0.0 {
         100.0 * process.cpu_time.as_secs_f64() / age
@@ -226,7 +226,7 @@ fn cpu_share(process: &Process, context: PsContext) -> f64 {
     }
 }
 
-fn memory_share(process: &Process, context: PsContext) -> f64 {
+fn memory_percent(process: &Process, context: PsContext) -> f64 {
     100.0 * process.resident_memory as f64 / context.memory.max(1) as f64
 }
 

@@ -258,8 +258,9 @@ fn flatten(path: &str, value: Value, fields: &mut BTreeMap<String, String>) {
         .iter()
         .any(|end| path.ends_with(end));
     let text = match value {
-        // An empty object under `Mode`, such as `Mode.Global`, selects the mode. It is kept as a value by the last arm.
-        Value::Object(members) if !members.is_empty() || !path.starts_with("Mode") => {
+        // An empty object under `Mode`, such as `Mode.Global`, selects the mode, so it counts as a value.
+        Value::Object(members) if members.is_empty() && path.starts_with("Mode") => "{}".to_owned(),
+        Value::Object(members) => {
             for (key, member) in members {
                 let path = match (path, key.as_str()) {
                     ("", "TaskTemplate" | "ContainerSpec") => String::new(),

@@ -42,6 +42,7 @@ pub fn service_spec_lenient(mut spec: types::ServiceSpec) -> (ServiceSpec, Optio
         }
         Err(error) => errors.add(&error),
     }
+    // Remember the form in which the client sent the spec, so that `api_service_spec` can restore it.
     let given_parts = given_parts(&mut spec);
     let mut task = task_spec(spec.task_template, &mut errors);
     let mode = errors.take(mode(spec.mode));
@@ -229,17 +230,17 @@ pub fn service(
         last_execution,
         next_execution,
     };
-    let update_status = service.update_status.clone().map(api_update_status);
+    let update_status = match view.schedule {
+        Some(schedule) => Some(api_cron_status(&service, schedule)),
+        None => service.update_status.clone().map(api_update_status),
+    };
     types::Service {
         id: service.id.to_string(),
         version: api_meta.version,
         created_at: api_meta.created_at,
         updated_at: api_meta.updated_at,
         job_status: service.job_iteration.map(job_status),
-        update_status: view
-            .schedule
-            .map(|schedule| api_cron_status(&service, schedule))
-            .or(update_status),
+        update_status,
         canary: service.canary.as_ref().map(|canary| types::CanaryStatus {
             percent: canary.share.percent(),
             stage: canary.stage.as_str().to_owned(),

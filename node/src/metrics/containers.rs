@@ -98,7 +98,8 @@ impl Collector for ContainerSeries {
         // `containers` yields each container's labels and sample. `values` yields the labels and the value of one
         // series, for each container that has it.
         let containers = || labels.iter().map(ContainerLabels::as_one_label).zip(&self.samples);
-        let values = |value: Value| containers().filter_map(move |(labels, sample)| Some(([labels], value(sample)?)));
+        let values =
+            |value: ReadValue| containers().filter_map(move |(labels, sample)| Some(([labels], value(sample)?)));
         for (family, value) in TIMES {
             let seconds = values(value).map(|(labels, nanos)| (labels, nanos as f64 / 1e9));
             family.counter(&mut out, seconds)?;
@@ -145,10 +146,10 @@ impl Collector for ContainerSeries {
 }
 
 /// Reads one series' value from a container's sample. Returns `None` if the container does not have the series.
-type Value = fn(&ContainerUsage) -> Option<u64>;
+type ReadValue = fn(&ContainerUsage) -> Option<u64>;
 
 /// Counters whose values are converted from nanoseconds.
-const TIMES: [(Family, Value); 4] = [
+const TIMES: [(Family, ReadValue); 4] = [
     (Family::new("container_cpu_usage_seconds", "CPU time used."), |usage| {
         Some(usage.cgroup.cpu_total)
     }),
@@ -169,7 +170,7 @@ const TIMES: [(Family, Value); 4] = [
     ),
 ];
 
-const COUNTERS: [(Family, Value); 7] = [
+const COUNTERS: [(Family, ReadValue); 7] = [
     (
         Family::new(
             "container_cpu_cfs_periods",
@@ -206,7 +207,7 @@ const COUNTERS: [(Family, Value); 7] = [
     ),
 ];
 
-const GAUGES: [(Family, Value); 9] = [
+const GAUGES: [(Family, ReadValue); 9] = [
     (
         Family::new("container_memory_usage_bytes", "Memory in use, with page cache."),
         |usage| Some(usage.cgroup.memory_usage),
@@ -255,9 +256,9 @@ const GAUGES: [(Family, Value); 9] = [
     ),
 ];
 
-type Bytes = fn(&InterfaceCounters) -> u64;
+type ReadBytes = fn(&InterfaceCounters) -> u64;
 
-const NETWORK: [(Family, Bytes); 2] = [
+const NETWORK: [(Family, ReadBytes); 2] = [
     (
         Family::new("container_network_receive_bytes", "Bytes received."),
         |counters| counters.received.bytes,

@@ -57,7 +57,7 @@ struct Slot {
 /// The next step of the thread that supervises a plugin.
 enum Next {
     AwaitExit,
-    /// Holds how long the plugin ran.
+    /// Start the plugin again after a backoff. The value is how long it ran, which determines the backoff.
     Restart(Duration),
     End,
 }
@@ -301,6 +301,7 @@ impl ManagedPlugins {
         }
     }
 
+    /// Saves the plugin as disabled, and stops its process.
     fn deactivate(&self, plugin: &mut Installed) -> Result<(), Error> {
         if plugin.record.enabled {
             plugin.record.enabled = false;
@@ -325,7 +326,8 @@ impl ManagedPlugins {
     fn publish(&self, plugin: &Installed) {
         self.0.registry.register(plugin.registration());
         let mut slots = lock(&self.0.slots);
-        let lock = slots
+        // Keep the existing lock, which the caller may be holding.
+        let plugin_lock = slots
             .get(plugin.id())
             .map(|slot| Arc::clone(&slot.lock))
             .unwrap_or_default();
@@ -333,7 +335,7 @@ impl ManagedPlugins {
             plugin.id().to_owned(),
             Slot {
                 plugin: plugin.clone(),
-                lock,
+                lock: plugin_lock,
             },
         );
     }

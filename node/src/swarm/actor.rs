@@ -43,7 +43,7 @@ pub struct SwarmNode {
     /// Set instead of `member` while this manager is locked.
     pub(super) locked: Option<Locked>,
     /// Why the previous membership could not be resumed at startup. Empty if there is no such failure.
-    error: String,
+    resume_failure: String,
     /// Why the manager is not running, although it should be. Empty if there is no failure.
     pub(super) manager_failure: String,
     /// The managers reported that this node was removed from the swarm.
@@ -96,7 +96,7 @@ impl SwarmNode {
             view,
             member: None,
             locked: None,
-            error: String::new(),
+            resume_failure: String::new(),
             manager_failure: String::new(),
             removed: false,
             registered: false,
@@ -118,7 +118,7 @@ impl SwarmNode {
                 "failed to resume swarm membership"
             );
             let cause = shoal_api::ApiError::from_source(&error).message;
-            self.error = format!("{cause}; fix this and restart shoald, or leave the swarm with --force");
+            self.resume_failure = format!("{cause}; fix this and restart shoald, or leave the swarm with --force");
         }
         self.publish_view();
         // Renew immediately if the certificate expired while the node was down, because nothing else works without it.
@@ -243,7 +243,7 @@ impl SwarmNode {
 
     /// Makes this node a member, and connects its worker.
     pub(super) async fn adopt_member(&mut self, member: Member) -> Result<(), SwarmError> {
-        self.error.clear();
+        self.resume_failure.clear();
         self.registered = false;
         self.member = Some(member);
         self.connect_worker().await
@@ -302,7 +302,7 @@ impl SwarmNode {
             member.stop_manager().await;
         }
         self.locked = None;
-        self.error.clear();
+        self.resume_failure.clear();
         self.manager_failure.clear();
         self.removed = false;
         Ok(self.state_file.remove()?)
@@ -372,7 +372,7 @@ impl SwarmNode {
 
     /// Returns whether this node is in no swarm, not even one that it failed to resume.
     pub(super) fn is_inactive(&self) -> bool {
-        self.member.is_none() && self.locked.is_none() && self.error.is_empty()
+        self.member.is_none() && self.locked.is_none() && self.resume_failure.is_empty()
     }
 
     /// Clears the failure and removal flags after a successful recovery.
@@ -416,10 +416,10 @@ impl SwarmNode {
                 ..SwarmView::default()
             };
         }
-        if !self.error.is_empty() {
+        if !self.resume_failure.is_empty() {
             return SwarmView {
                 membership: Membership::Error,
-                error: self.error.clone(),
+                error: self.resume_failure.clone(),
                 ..SwarmView::default()
             };
         }

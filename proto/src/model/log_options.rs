@@ -149,20 +149,7 @@ impl LogConfig {
             }),
             sink,
         };
-        let Options {
-            remaining,
-            known,
-            mut problems,
-        } = options;
-        let unknown = remaining
-            .into_keys()
-            .filter(|key| !IGNORED_OPTIONS.contains(&key.as_str()));
-        problems.extend(unknown.map(|key| {
-            format!(
-                "unknown log opt '{key}' for {name} log driver: supported options are {}",
-                known.join(", ")
-            )
-        }));
+        let problems = options.into_problems(name);
         if problems.is_empty() {
             Ok(Some(config))
         } else {
@@ -225,6 +212,19 @@ impl Options {
                 .push(format!("log opt {key} '{text}' is invalid: {remedy}"));
         }
         value
+    }
+
+    /// Returns the problems found so far, and one for each option that was neither consumed nor is ignored.
+    fn into_problems(mut self, driver: &str) -> Vec<String> {
+        for key in self.remaining.keys() {
+            if !IGNORED_OPTIONS.contains(&key.as_str()) {
+                let known = self.known.join(", ");
+                self.problems.push(format!(
+                    "unknown log opt '{key}' for {driver} log driver: supported options are {known}"
+                ));
+            }
+        }
+        self.problems
     }
 
     /// Consumes an option that is a comma-separated list. The list is empty if the option is not set.

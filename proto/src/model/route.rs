@@ -258,6 +258,10 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
     if !may_change {
         return path.into();
     }
+    remove_dot_segments(&decode_unreserved(path)).into()
+}
+
+fn decode_unreserved(path: &str) -> String {
     let mut parts = path.split('%');
     let mut decoded = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -272,6 +276,11 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
             None => decoded.extend(["%25", part]),
         }
     }
+    decoded
+}
+
+/// Resolves `.` and `..`, and merges repeated slashes.
+fn remove_dot_segments(decoded: &str) -> String {
     let mut segments = Vec::new();
     for segment in decoded.split('/') {
         match segment {
@@ -284,7 +293,7 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
     if matches!(decoded.rsplit('/').next(), Some("" | "." | "..")) {
         segments.push("");
     }
-    format!("/{}", segments.join("/")).into()
+    format!("/{}", segments.join("/"))
 }
 
 /// Returns whether the path is already normalized, and has no escapes or pattern characters.

@@ -303,9 +303,9 @@ impl ServiceRoutes {
 
     /// Returns the proxy's record with only the routes and their options filled in.
     ///
-    /// An older proxy reads only `spec`. If it would ignore an option or a pause, the real options go into `overrides`,
-    /// and `spec` admits nobody. `spec` still lists the routes, because their requests would otherwise go to routes
-    /// with shorter paths.
+    /// An older proxy reads only `spec`, and must not serve a route whose options or pause it would ignore. If so,
+    /// the real options go into `overrides`, and `spec` refuses every client. It still lists the routes, because their
+    /// requests would otherwise match routes with shorter paths.
     #[must_use]
     pub fn record(&self, has_paused_host: bool) -> ServiceRecord {
         if self.suits_older_nodes() && !has_paused_host {

@@ -15,6 +15,7 @@ pub(super) struct Function {
     pub(super) name: &'static str,
     kind: Kind,
     arguments: RangeInclusive<usize>,
+    /// Describes the expected arguments, for error messages.
     takes: &'static str,
 }
 
@@ -181,13 +182,7 @@ impl Function {
                 Value::text(self.printf(&format, others, budget)?)
             }
             Kind::Print => Value::text(print(arguments, budget)?),
-            Kind::Println => {
-                let texts = arguments
-                    .iter()
-                    .map(|value| render(value, budget))
-                    .collect::<Result<Vec<_>, _>>()?;
-                Value::text(texts.join(" ") + "\n")
-            }
+            Kind::Println => Value::text(join(arguments, " ", budget)? + "\n"),
             Kind::Escape => {
                 let text = print(arguments, budget)?;
                 // No escaper expands a byte to more than six bytes.
@@ -201,11 +196,7 @@ impl Function {
             Kind::Join => {
                 let separator = render(first, budget)?;
                 budget.spend(separator.len().saturating_mul(others.len()))?;
-                let texts = others
-                    .iter()
-                    .map(|value| render(value, budget))
-                    .collect::<Result<Vec<_>, _>>()?;
-                Value::text(texts.join(&*separator))
+                Value::text(join(others, &separator, budget)?)
             }
             Kind::Env | Kind::Secret | Kind::Config => {
                 let name = render(first, budget)?;
@@ -290,6 +281,14 @@ pub(super) fn render(value: &Value<'_>, budget: &mut Budget) -> Result<Rc<str>, 
     };
     budget.spend(text.len())?;
     Ok(text)
+}
+
+fn join(values: &[Value<'_>], separator: &str, budget: &mut Budget) -> Result<String, TemplateError> {
+    let mut texts = Vec::new();
+    for value in values {
+        texts.push(render(value, budget)?);
+    }
+    Ok(texts.join(separator))
 }
 
 /// Like Go's `Sprint`, adds a space between two operands if neither is a string.

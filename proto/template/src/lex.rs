@@ -49,12 +49,12 @@ pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error
     while let Some(at) = text.find("{{") {
         let rest = &text[at + 2..];
         let end = end_of_action(rest)?;
-        let (action, trims_before, trims_after) = without_trim_markers(&rest[..end], dialect);
+        let (action, trims) = without_trim_markers(&rest[..end], dialect);
         let mut leading_text = &text[..at];
         if previous_action_trims {
             leading_text = leading_text.trim_start();
         }
-        if trims_before {
+        if trims.before {
             leading_text = leading_text.trim_end();
         }
         parts.push(Part::Text(leading_text.to_owned()));
@@ -64,7 +64,7 @@ pub(crate) fn parts(mut text: &str, dialect: Dialect) -> Result<Vec<Part>, Error
                 tokens: tokens(action, dialect)?,
             }));
         }
-        previous_action_trims = trims_after;
+        previous_action_trims = trims.after;
         text = &rest[end + 2..];
     }
     let trailing_text = if previous_action_trims { text.trim_start() } else { text };
@@ -103,10 +103,16 @@ fn end_of_action(action: &str) -> Result<usize, Error> {
     })
 }
 
-/// Returns the action without its trim markers, and whether it trims the text before it and after it.
+/// The sides of an action on which white space is trimmed.
+struct TrimMarkers {
+    before: bool,
+    after: bool,
+}
+
+/// Separates an action's content from its trim markers.
 ///
 /// A trim marker is the `-` in `{{- ` and ` -}}`. The white space distinguishes it from the sign in `{{-3}}`.
-fn without_trim_markers(action: &str, dialect: Dialect) -> (&str, bool, bool) {
+fn without_trim_markers(action: &str, dialect: Dialect) -> (&str, TrimMarkers) {
     let after_start_marker = action
         .strip_prefix('-')
         .filter(|rest| rest.starts_with(char::is_whitespace));
@@ -115,7 +121,11 @@ fn without_trim_markers(action: &str, dialect: Dialect) -> (&str, bool, bool) {
     let may_precede_marker = |char: char| char.is_whitespace() || (char == '/' && dialect == Dialect::Format);
     let before_end_marker = rest.strip_suffix('-').filter(|rest| rest.ends_with(may_precede_marker));
     let content = before_end_marker.unwrap_or(rest).trim();
-    (content, after_start_marker.is_some(), before_end_marker.is_some())
+    let markers = TrimMarkers {
+        before: after_start_marker.is_some(),
+        after: before_end_marker.is_some(),
+    };
+    (content, markers)
 }
 
 fn is_comment(action: &str) -> bool {
