@@ -38,7 +38,7 @@ pub(crate) fn release(
     if let Some(known) = pending.tables().revision(release.id) {
         return Ok(ControlReply::Revisions(vec![view::of(pending.tables(), known)]));
     }
-    try_out(pending.fork(), random.clone(), reports, release)?;
+    dry_run(pending.fork(), random.clone(), reports, release)?;
     let mut admitted = store(pending, random, release)?;
     homes::settle(pending, random, reports, release, &mut admitted)?;
     for (entry, _) in &admitted.entries {
@@ -56,7 +56,7 @@ pub(crate) fn check(
     release: &Release,
 ) -> Result<ControlReply, ControlError> {
     let copy = PendingState::new(tables.clone(), tables.index() + 1, now);
-    let view = try_out(copy, Random::new(Default::default()), reports, release)?;
+    let view = dry_run(copy, Random::new(Default::default()), reports, release)?;
     Ok(ControlReply::Revisions(vec![view]))
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn preview_release(tables: &Tables, release: &Release) -> Result<(Tab
 
 /// Validates the release by applying all of it at once to a copy of the store. Returns the revision that it would
 /// become.
-fn try_out(
+fn dry_run(
     mut copy: PendingState,
     mut random: Random,
     reports: &ReportedVolumes,
@@ -95,13 +95,13 @@ fn try_out(
     for (entry, _) in admitted.entries.iter().filter(|(entry, _)| entry.after.is_none()) {
         apply::remove(&mut copy, &entry.name);
     }
-    let changed = || {
-        admitted
-            .entries
-            .iter()
-            .filter_map(|(entry, _)| Some((entry, entry.after.as_deref()?)))
-    };
-    for (entry, spec) in changed() {
+    let mut changed = Vec::new();
+    for (entry, _) in &admitted.entries {
+        if let Some(spec) = entry.after.as_deref() {
+            changed.push((entry, spec));
+        }
+    }
+    for &(entry, spec) in &changed {
         apply::write(
             &mut copy,
             &mut random,
@@ -111,7 +111,8 @@ fn try_out(
         )
         .map_err(|error| in_service(&entry.name, error))?;
     }
-    for (entry, spec) in changed() {
+    // These checks look at other services, so they run once all specs have been written.
+    for (entry, spec) in changed {
         direct::check_labels(copy.tables(), entry.before.as_deref(), spec)
             .map_err(|error| in_service(&entry.name, error))?;
         if release.policy.is_atomic || release.policy.is_compose {
@@ -152,7 +153,7 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
     let unfinished = active
         .as_deref()
         .filter(|active| active.state != RevisionState::Reverting);
-    let entries = entries(pending, random, release, &target, unfinished)?;
+    let entries = plan_entries(pending, random, release, &target, unfinished)?;
     let mut revision = StackRevision {
         origin: target.origin,
         policy: release.policy,
@@ -160,10 +161,11 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         ..history::next_revision(pending, release.id, &release.stack)
     };
     // Only the first atomic release of a stack keeps its services after a failure.
-    revision.policy.keeps_failed &= release.policy.is_atomic && is_first(pending.tables(), &release.stack, &entries);
+    revision.policy.keeps_failed &=
+        release.policy.is_atomic && is_first_release(pending.tables(), &release.stack, &entries);
     if let Some(active) = unfinished
         && active.policy == revision.policy
-        && is_same(pending.tables(), active, &entries)
+        && repeats_revision(pending.tables(), active, &entries)
     {
         return Ok(reply(pending.tables(), active, target.actions));
     }
@@ -186,7 +188,7 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
 
 /// Returns whether none of the entries has a working spec to return to: each creates its service, or follows a first
 /// release that did not succeed.
-fn is_first(tables: &Tables, stack: &str, entries: &[RevisionEntry]) -> bool {
+fn is_first_release(tables: &Tables, stack: &str, entries: &[RevisionEntry]) -> bool {
     let revisions = tables.stack_revisions(stack);
     let unsuccessful = revisions
         .iter()
@@ -250,8 +252,14 @@ fn is_open(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> 
     revision.policy.is_atomic || !entry.is_applied() || tables.entries_of(revision.id).iter().any(has_canary)
 }
 
+/// Returns the revision's entry for a service, if it [`is_open`].
+fn open_entry(tables: &Tables, revision: &StackRevision, service: &str) -> Option<Arc<RevisionEntry>> {
+    let entry = tables.entry_named(revision.id, service)?;
+    is_open(tables, revision, entry).then(|| Arc::clone(entry))
+}
+
 /// Returns whether the entries are exactly those that the active revision has yet to finish.
-fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -> bool {
+fn repeats_revision(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -> bool {
     let is_known = |entry: &RevisionEntry| {
         tables
             .entry_named(active.id, &entry.name)
@@ -268,8 +276,8 @@ fn is_same(tables: &Tables, active: &StackRevision, entries: &[RevisionEntry]) -
     open_count == entries.len()
 }
 
-/// Returns the spec to which a revert would return the service, if a release gives it the spec `after`. It must be the
-/// same spec as for the rollback of a canary.
+/// Returns the spec to which a revert would return the service, if a release gives it the spec `after`. If that
+/// starts a canary, this is the spec to which the canary itself would roll back.
 fn spec_to_revert_to<'a>(service: &'a Service, after: Option<&ServiceSpec>) -> &'a ServiceSpec {
     if after == Some(&service.spec) {
         return &service.spec;
@@ -284,7 +292,7 @@ fn spec_to_revert_to<'a>(service: &'a Service, after: Option<&ServiceSpec>) -> &
 }
 
 /// Returns an entry for each service that the release changes, or takes over from the unfinished revision.
-fn entries(
+fn plan_entries(
     pending: &mut PendingState,
     random: &mut Random,
     release: &Release,
@@ -294,14 +302,12 @@ fn entries(
     let mut entries = Vec::new();
     for (name, after) in &target.services {
         let service = pending.tables().service_named(name).cloned();
-        let inherited = unfinished.and_then(|active| {
-            let entry = pending.tables().entry_named(active.id, name)?;
-            is_open(pending.tables(), active, entry).then(|| Arc::clone(entry))
-        });
+        let inherited = unfinished.and_then(|active| open_entry(pending.tables(), active, name));
         let current = service.as_ref().map(|service| &service.spec);
         let stable = service
             .as_deref()
             .map(|service| spec_to_revert_to(service, after.as_ref()));
+        // A revert goes back past the superseded release, to the spec from which that one started.
         let before = inherited.as_ref().map_or(stable, |entry| entry.before.as_deref());
         let status = service.as_ref().and_then(|service| service.update_status.as_ref());
         let is_paused = status.is_some_and(|status| status.state == UpdateState::Paused);
@@ -339,6 +345,7 @@ fn entries(
             && inherited.after == entry.after
             && inherited.stage != EntryStage::Blocked
         {
+            // The superseded release wanted the same spec, so continue where it stopped.
             entry.stage = inherited.stage;
             entry.hooks.clone_from(&inherited.hooks);
         } else if !skips_hooks {

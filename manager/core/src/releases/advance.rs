@@ -44,7 +44,7 @@ pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, i
         step.watch_revert();
     } else if revision.policy.keeps_failed && revision.failure.is_some() {
         step.add_to_reason("a first release is not reverted, so its services stay");
-        step.give_up();
+        step.end_as_failed();
     } else if revision.policy.is_atomic && revision.failure.is_some() {
         step.revert();
     } else {
@@ -121,6 +121,7 @@ impl ReleaseStep<'_> {
         if !policy.is_atomic {
             self.prune();
         }
+        // The entries that can enter their next stage, and those that cannot, each with what it waits for.
         let mut due = Vec::new();
         let mut unready = Vec::new();
         let mut has_failed = self.revision.failure.is_some();
@@ -130,7 +131,7 @@ impl ReleaseStep<'_> {
                 Readiness::Ready => due.push(entry),
                 Readiness::Pending(detail) => unready.push((entry, detail)),
                 Readiness::Failed(failure) => {
-                    self.fail(Some(entry), failure);
+                    self.fail_entry(entry, failure);
                     has_failed = true;
                 }
             }
@@ -141,7 +142,7 @@ impl ReleaseStep<'_> {
         }
         for entry in &due {
             if let Err(error) = self.next_stage(entry) {
-                self.fail(Some(entry), failure(&entry.name, &error.message));
+                self.fail_entry(entry, failure(&entry.name, &error.message));
             }
         }
         if policy.is_compose {
@@ -151,8 +152,8 @@ impl ReleaseStep<'_> {
                 .iter()
                 .find_map(|(entry, _)| progress::unplaceable(tables, entry, now))
             {
-                self.fail(None, cause);
-                return self.give_up();
+                self.record_failure(cause);
+                return self.end_as_failed();
             }
         }
         // Blame a timeout on an entry that has begun, if there is one. An entry that only waits for others is not the
@@ -168,7 +169,7 @@ impl ReleaseStep<'_> {
             return;
         }
         if has_failed {
-            self.give_up();
+            self.end_as_failed();
         } else if policy.is_compose {
             set_state(self.pending, id, RevisionState::Succeeded);
         } else if is_applying {
@@ -191,9 +192,9 @@ impl ReleaseStep<'_> {
                 .and_then(|service| last_failed_task(tables, service, start));
             let mut cause = failure(name, &format!("timed out after {timeout:?}: {detail}"));
             cause.task = failed.map(|task| task.id);
-            self.fail(None, cause);
+            self.record_failure(cause);
             if !policy.is_atomic {
-                self.give_up();
+                self.end_as_failed();
             }
         }
     }
@@ -233,7 +234,7 @@ impl ReleaseStep<'_> {
         if policy.is_atomic
             && let Some(failure) = progress::broken_bystander(tables, self.revision)
         {
-            return self.fail(None, failure);
+            return self.record_failure(failure);
         }
         if policy.is_atomic
             && let Some(service) = progress::recovering(tables, self.revision, self.pending.now()).cloned()
@@ -269,22 +270,24 @@ impl ReleaseStep<'_> {
         }
     }
 
-    /// Records a failure, unless the revision has one already. A release that is not atomic blocks `entry`, and
-    /// continues with the services that do not depend on it.
-    fn fail(&mut self, entry: Option<&RevisionEntry>, failure: ReleaseFailure) {
+    /// Records a failure, unless the revision has one already. This alone does not end or revert the release.
+    fn record_failure(&mut self, failure: ReleaseFailure) {
         self.pending.change(self.revision.id, |revision| {
             revision.failure.get_or_insert(failure);
         });
-        if let Some(entry) = entry
-            && !entry.is_applied()
-            && !self.revision.policy.is_atomic
-        {
+    }
+
+    /// Records the failure of one entry. A release that is not atomic blocks the entry unless it has been applied, and
+    /// continues with the services that do not depend on it.
+    fn fail_entry(&mut self, entry: &RevisionEntry, failure: ReleaseFailure) {
+        self.record_failure(failure);
+        if !entry.is_applied() && !self.revision.policy.is_atomic {
             self.pending.change(entry.id, |entry| entry.stage = EntryStage::Blocked);
         }
     }
 
     /// Ends the release as failed, and leaves the changes that it has applied.
-    fn give_up(&mut self) {
+    fn end_as_failed(&mut self) {
         for entry in self.pending.tables().entries_of(self.revision.id) {
             abandon(self.pending, &entry);
         }

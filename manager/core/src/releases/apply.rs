@@ -25,7 +25,7 @@ use crate::versions::can_store;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     Forward,
-    /// To the spec of an earlier revision. Jobs and other commands that have completed do not run.
+    /// To the spec of an earlier revision. Jobs, and other commands that have completed, do not run again.
     Rollback,
     /// Like `Rollback`, but to the spec from before this revision and with the service's rollback settings.
     Revert,
@@ -102,15 +102,16 @@ fn write_spec(
     let is_changed = current
         .as_ref()
         .is_none_or(|current| current.is_held || current.spec != *spec);
-    let skips_tasks = direction != Direction::Forward
-        && is_changed
+    let returns_to_earlier_spec = direction != Direction::Forward && is_changed;
+    // A command that has run to completion must not run again. Only format version 13 and later can record that.
+    let skips_tasks = returns_to_earlier_spec
         && current
             .as_ref()
             .is_some_and(|current| has_completed(pending.tables(), current, spec))
         && can_store(pending.tables(), FormatVersion::V13);
     pending.change(id, |service| {
         service.is_held = false;
-        if direction == Direction::Forward || !is_changed {
+        if !returns_to_earlier_spec {
             return;
         }
         if spec.mode.is_job() {

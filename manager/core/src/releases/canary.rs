@@ -30,7 +30,7 @@ use crate::store::{PendingState, Slot, Tables};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UpdateKind {
     Forward,
-    /// The given spec is an earlier one.
+    /// The given spec is an earlier one, or skips the canary for another reason.
     Back,
     /// A client asks for the service's previous spec.
     Rollback(Rollback),
@@ -69,7 +69,8 @@ pub(crate) fn put_updated(
     let has_version_to_protect = || old_canary.is_some() || has_served(tables, before, stable);
     let starts = differs_from_stable && has_replicas && kind == UpdateKind::Forward && has_version_to_protect();
     let is_on_trial = continues || starts;
-    // Scaling keeps the version, and has already adjusted the previous spec.
+    // A rollback during the trial must return to the stable spec, not to an earlier canary's. An update that keeps the
+    // version, such as scaling, has kept that target already.
     if is_on_trial && service.spec_version != before.spec_version {
         service.previous_spec = Some(Box::new(stable.clone()));
         service.previous_spec_version = Some(stable_version);
@@ -110,7 +111,7 @@ fn has_served(tables: &Tables, service: &Service, stable: &ServiceSpec) -> bool 
     stable.labels.contains_key(ROUTE) && (service.has_slept() || tables.service_tasks(service.id).any(has_run))
 }
 
-/// Begins a comparison, unless one with this share is in progress.
+/// Starts a canary, or restarts it in its slots if its share has changed, and adds the slots that it lacks.
 fn begin(pending: &PendingState, service: &mut Service, share: Share) {
     if service.canary.as_ref().is_none_or(|canary| canary.share != share) {
         let slots = service.canary.take().map(|canary| canary.slots).unwrap_or_default();
@@ -192,14 +193,18 @@ pub(crate) fn promote(tables: &Tables, id: ServiceId, detail: &str) -> Vec<Step>
         .filter(|task| task.desired != TaskState::Remove)
         .map(|task| task.slot)
         .collect();
-    let (new, mut old): (Vec<u64>, Vec<u64>) = kept.into_iter().partition(|slot| service.is_canary_slot(*slot));
-    // Remove the canary slots that do not run. For each that does, remove one old slot as long as there are more slots
-    // than replicas, starting with the old slots that do not run.
-    let (ready, mut removed): (Vec<u64>, Vec<u64>) = new.into_iter().partition(|slot| is_running(tables, id, *slot));
-    old.sort_by_cached_key(|slot| Reverse(is_running(tables, id, *slot)));
+    let (canary_slots, mut old_slots): (Vec<u64>, Vec<u64>) =
+        kept.into_iter().partition(|slot| service.is_canary_slot(*slot));
+    // The canary slots that do not run are removed.
+    let (ready, mut removed): (Vec<u64>, Vec<u64>) =
+        canary_slots.into_iter().partition(|slot| is_running(tables, id, *slot));
+    // Each of the others displaces one old slot, as long as there are more slots than replicas.
     let replicas = service.mode().replicas().unwrap_or_default() as usize;
-    let excess = (old.len() + ready.len()).saturating_sub(replicas);
-    removed.extend(old.into_iter().rev().take(excess.min(ready.len())));
+    let excess = (old_slots.len() + ready.len()).saturating_sub(replicas);
+    let displaced = excess.min(ready.len());
+    // The old slots that do not run go first, and then those with the highest numbers.
+    old_slots.sort_by_cached_key(|slot| (is_running(tables, id, *slot), Reverse(*slot)));
+    removed.extend(old_slots.into_iter().take(displaced));
 
     let mut promoted = Service::clone(service);
     promoted.canary = None;
@@ -261,7 +266,8 @@ fn discard(tables: &Tables, service: &Service, reason: &str) -> Vec<Step> {
         else {
             continue;
         };
-        if entry.after.as_ref().is_none_or(|after| after.task != spec.task) {
+        let predates_canary = entry.after.as_ref().is_none_or(|after| after.task != spec.task);
+        if predates_canary {
             break;
         }
         steps.push(Step::FailRevision {

@@ -37,8 +37,8 @@ pub(crate) fn create(
     let name = spec.name.clone();
     let reply = create_service(pending, random, spec)?;
     if let Some(service) = pending.tables().service_named(&name).cloned() {
-        record(pending, random, None, Some(&service.spec));
-        hold(pending, &service);
+        add_to_history(pending, random, None, Some(&service.spec));
+        update_hold(pending, &service);
     }
     Ok(reply)
 }
@@ -69,10 +69,8 @@ pub(crate) fn update(
         );
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     }
-    if rollback == Rollback::No {
-        check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
-    }
     let kind = if rollback == Rollback::No {
+        check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
         UpdateKind::Forward
     } else {
         UpdateKind::Rollback(rollback)
@@ -86,7 +84,7 @@ pub(crate) fn update(
             return Ok(reply);
         }
     } else if before.spec.task != after.spec.task {
-        hold(pending, &after);
+        update_hold(pending, &after);
         // An update wakes a service that has scaled to zero. Undo that if the service is held, so that it does not
         // start ahead of its dependencies.
         if before.is_asleep() && after.can_sleep() && after.canary.is_none() && stored(pending)?.is_held {
@@ -99,7 +97,7 @@ pub(crate) fn update(
     } else {
         before.stable_spec().0
     };
-    record(pending, random, Some(earlier), Some(&after.spec));
+    add_to_history(pending, random, Some(earlier), Some(&after.spec));
     Ok(reply)
 }
 
@@ -136,7 +134,7 @@ pub(crate) fn remove(
 ) -> Result<ControlReply, ControlError> {
     let service = find_service(pending.tables(), reference)?.clone();
     pending.remove(ObjectKey::Service(service.id));
-    record(pending, random, Some(&service.spec), None);
+    add_to_history(pending, random, Some(&service.spec), None);
     Ok(ControlReply::ServiceRemoved { warnings: Vec::new() })
 }
 
@@ -154,11 +152,14 @@ pub(super) fn check_labels(
             "only Shoal sets the label {ONE_OFF_OF}: use `shoal service run`"
         )));
     }
+    // A return to an earlier spec is accepted even if that spec's label is invalid.
     let is_stored_as_is = spec.dependencies().is_err() && is_earlier_spec(tables, spec);
     if is_changed(DEPENDS_ON) && !is_stored_as_is {
         check_dependencies(tables, spec).map_err(invalid)?;
     }
-    if before.is_none_or(|before| RouteSpec::labels(&before.labels).ne(RouteSpec::labels(&spec.labels))) {
+    let are_routes_changed =
+        before.is_none_or(|before| RouteSpec::labels(&before.labels).ne(RouteSpec::labels(&spec.labels)));
+    if are_routes_changed {
         check_sign_in_services(tables, spec).map_err(invalid)?;
     }
     check_virtual_ips(tables, spec).map_err(|error| invalid(error.into()))?;
@@ -194,7 +195,7 @@ fn changes_only_mode(before: &ServiceSpec, after: &ServiceSpec) -> bool {
 }
 
 /// Holds the service's tasks back if its dependencies are not ready, and releases them otherwise.
-fn hold(pending: &mut PendingState, service: &Service) {
+fn update_hold(pending: &mut PendingState, service: &Service) {
     let is_held = dependencies(pending.tables(), &service.spec) != Readiness::Ready;
     if is_held != service.is_held {
         pending.change(service.id, |service| service.is_held = is_held);
@@ -202,14 +203,19 @@ fn hold(pending: &mut PendingState, service: &Service) {
 }
 
 /// Adds a change of one service to its stack's history. Changes by one author in quick succession share a revision.
-fn record(pending: &mut PendingState, random: &mut Random, before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) {
+fn add_to_history(
+    pending: &mut PendingState,
+    random: &mut Random,
+    before: Option<&ServiceSpec>,
+    after: Option<&ServiceSpec>,
+) {
     // A service whose stack label changes leaves one stack and joins another.
     if before
         .zip(after)
         .is_some_and(|(before, after)| before.stack() != after.stack())
     {
-        record(pending, random, before, None);
-        return record(pending, random, None, after);
+        add_to_history(pending, random, before, None);
+        return add_to_history(pending, random, None, after);
     }
     let Some(spec) = after.or(before).filter(|spec| !spec.is_one_off()) else {
         return;
@@ -275,7 +281,10 @@ fn override_release(
                 }
             });
         }
-    } else if after != entry.after.as_deref() || before != after {
+        return;
+    }
+    let repeats_applied_spec = after == entry.after.as_deref() && before == after;
+    if !repeats_applied_spec {
         history::supersede(pending, active, &[]);
     }
 }

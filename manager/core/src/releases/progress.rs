@@ -1,5 +1,8 @@
 //! Judges whether each service of a release is ready, still pending or has failed, and finds the services that a
 //! release has broken without changing them. Nothing here writes to the store.
+//!
+//! A release is stored as a *revision*, with one *entry* for each service that it changes. The stack's other services
+//! are *bystanders*. An *early exit* is an exit of a new task that the release tolerates until it [`is_fatal`].
 
 use std::sync::Arc;
 
@@ -55,6 +58,7 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
 
 /// Judges a service to which the release gave its spec at `since`.
 fn of_service(tables: &Tables, revision: &StackRevision, service: &Service, since: Timestamp) -> Readiness {
+    // The release fails if the service's update has been rolled back.
     if let Some(status) = &service.update_status
         && status.started_at >= since
         && matches!(

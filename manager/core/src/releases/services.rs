@@ -94,14 +94,7 @@ pub(super) fn update_service(
         .cloned()
         .ok_or_else(|| not_found("service", id))?;
     let mut service = Service::clone(&stored);
-    let mut resolved = spec.clone();
-    scale::keep_replicas(&stored, &mut resolved);
-    if kind == UpdateKind::Back {
-        returning::keep_data(&stored.spec, &mut resolved);
-    }
-    resolve_network_names(pending_state.tables(), &mut resolved);
-    preserve_list_order(&mut resolved.task.container, &service.spec.task.container);
-    keep_completed(&service.spec, &mut resolved);
+    let resolved = resolve_spec(pending_state.tables(), &stored, &spec, kind);
     let version_check = check_version(pending_state, ObjectKey::Service(id), version);
     if service.spec == resolved && matches!(rollback, Rollback::No) {
         // An unchanged spec succeeds regardless of the version, and keeps the rollback target. With a current version
@@ -122,7 +115,7 @@ pub(super) fn update_service(
     let new_version = pending_state.version();
     let old_spec = &stored.spec;
     match rollback {
-        // A later rollback must not stop the service again.
+        // Stopping or starting keeps the rollback target, so that a later rollback does not stop the service again.
         Rollback::No if only_stops_or_starts(old_spec, &resolved) => {
             service.spec = resolved;
             service.update_status = None;
@@ -167,6 +160,7 @@ pub(super) fn update_service(
             pending_state.now(),
         ));
     }
+    // `Back` is the kind of update that starts no canary.
     let kind = if skips_canary(baseline(&stored).0, &service.spec) {
         UpdateKind::Back
     } else {
@@ -174,6 +168,19 @@ pub(super) fn update_service(
     };
     canary::put_updated(pending_state, random, &stored, service, kind)?;
     Ok(ControlReply::Done)
+}
+
+/// Returns the requested spec as it would be stored: with network IDs, and with what it inherits from the stored one.
+fn resolve_spec(tables: &Tables, stored: &Service, requested: &ServiceSpec, kind: UpdateKind) -> ServiceSpec {
+    let mut resolved = requested.clone();
+    scale::keep_replicas(stored, &mut resolved);
+    if kind == UpdateKind::Back {
+        returning::keep_data(&stored.spec, &mut resolved);
+    }
+    resolve_network_names(tables, &mut resolved);
+    preserve_list_order(&mut resolved.task.container, &stored.spec.task.container);
+    keep_completed(&stored.spec, &mut resolved);
+    resolved
 }
 
 /// Gives the service a new spec, and keeps the current one as the target of a rollback.
@@ -244,6 +251,7 @@ fn keep_completed(current: &ServiceSpec, requested: &mut ServiceSpec) {
     if !current.labels.contains_key(COMPLETED) {
         return;
     }
+    // The placement and the registry credentials do not count as changes of the task.
     let mut task = requested.task.clone();
     task.placement.clone_from(&current.task.placement);
     task.container

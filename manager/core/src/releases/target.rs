@@ -121,6 +121,7 @@ fn write_objects(
             known.meta.version,
             spec.clone(),
         )?;
+        // New content is stored as a new object under the same name, so a different ID shows that it has changed.
         if stored(pending).is_some_and(|object| object.id != known.id) {
             actions.push(format!("Updating {kind} {}", spec.name));
         }
@@ -185,25 +186,12 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
         )
     };
     let revisions = tables.stack_revisions(stack);
-    let is_fully_applied =
-        |revision: &StackRevision| tables.entries_of(revision.id).iter().all(|entry| entry.is_applied());
-    let is_in_effect = |revision: &StackRevision| {
-        !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted)
-            || tables.entries_of(revision.id).iter().any(|entry| entry.is_kept)
-    };
-    let is_good = |revision: &StackRevision| {
-        let was_interrupted = revision.policy.is_atomic && revision.state == RevisionState::Superseded;
-        revision.failure.is_none() && !was_interrupted && is_fully_applied(revision)
-    };
     let chosen = match number {
         Some(number) => view::find(tables, stack, number)?,
-        None => {
-            let mut earlier = revisions.iter().rev().filter(|revision| is_in_effect(revision)).skip(1);
-            let last_good = earlier.find(|revision| is_good(revision)).cloned();
-            last_good.ok_or_else(|| refuse(format!("stack {stack} has no earlier revision to return to")))?
-        }
+        None => last_good_revision(tables, &revisions)
+            .ok_or_else(|| refuse(format!("stack {stack} has no earlier revision to return to")))?,
     };
-    if !is_fully_applied(&chosen) {
+    if !is_fully_applied(tables, &chosen) {
         return Err(refuse(format!(
             "revision {} was never applied in full, so choose another",
             chosen.number
@@ -216,6 +204,32 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
         actions: Vec::new(),
         awaited: BTreeSet::new(),
     })
+}
+
+/// Returns the newest revision before the current one that was applied in full, and neither failed nor was interrupted.
+fn last_good_revision(tables: &Tables, revisions: &[Arc<StackRevision>]) -> Option<Arc<StackRevision>> {
+    let newest_first = revisions
+        .iter()
+        .rev()
+        .filter(|revision| !is_fully_reverted(tables, revision));
+    // The first of these is the current revision.
+    for revision in newest_first.skip(1) {
+        let was_interrupted = revision.policy.is_atomic && revision.state == RevisionState::Superseded;
+        if revision.failure.is_none() && !was_interrupted && is_fully_applied(tables, revision) {
+            return Some(Arc::clone(revision));
+        }
+    }
+    None
+}
+
+fn is_fully_applied(tables: &Tables, revision: &StackRevision) -> bool {
+    tables.entries_of(revision.id).iter().all(|entry| entry.is_applied())
+}
+
+/// Returns whether a revert has undone the revision, and has let no service keep its new spec.
+fn is_fully_reverted(tables: &Tables, revision: &StackRevision) -> bool {
+    matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted)
+        && !tables.entries_of(revision.id).iter().any(|entry| entry.is_kept)
 }
 
 /// Returns the specs as of the `chosen` revision, for the services that it or a later revision has changed. If it did

@@ -6,8 +6,8 @@
 //! A host whose domain has a DNS provider uses DNS-01, and any other HTTP-01.
 //!
 //! The leader tests each challenge itself. A failed test delays an attempt but never prevents it, because a leader
-//! behind NAT or split DNS cannot reach an address that the CA can. A test that gets further than the last one ends the
-//! delay.
+//! behind NAT or split DNS cannot reach an address that the CA can. The test is repeated during the delay, which ends
+//! as soon as the result improves.
 //!
 //! The *issuer* of a certificate is the URL of an ACME directory, or empty for the swarm's own CA.
 
@@ -25,7 +25,7 @@ use crate::limits::{
 use crate::names::truncate_middle;
 use crate::store::Tables;
 
-/// What the shell does for one certificate.
+/// What the manager's I/O layer must do for one certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Order the certificate, or continue its order.
@@ -37,7 +37,7 @@ pub enum Action {
     Remove,
 }
 
-/// The work that is due. It changes nothing in the store: the shell talks to the CA, and stores results with requests.
+/// The work that is due. It changes nothing in the store: the caller talks to the CA and stores the results.
 #[derive(Debug, Default)]
 pub struct Agenda {
     /// The actions, each with the certificate to start from.
@@ -50,18 +50,18 @@ pub struct Agenda {
 
 impl Agenda {
     /// Returns whether the time has come. If it has not, the agenda wakes then.
-    fn is_due(&mut self, at: Timestamp, now: Timestamp) -> bool {
+    fn due_or_wake(&mut self, at: Timestamp, now: Timestamp) -> bool {
         if at > now {
             self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
         }
         at <= now
     }
 
-    fn is_cleanup_due(&mut self, certificate: &Certificate, now: Timestamp) -> bool {
+    fn cleanup_due_or_wake(&mut self, certificate: &Certificate, now: Timestamp) -> bool {
         certificate
             .challenge_record
             .as_ref()
-            .is_some_and(|record| self.is_due(record.remove_at, now))
+            .is_some_and(|record| self.due_or_wake(record.remove_at, now))
     }
 }
 
@@ -73,27 +73,27 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
     // The orders that count against the CA's limit. The agenda wakes when one of them stops counting.
     let mut orders = 0;
     for &ordered_at in tables.certificates().flat_map(|certificate| &certificate.ordered_at) {
-        if !agenda.is_due(ordered_at + ORDER_WINDOW, now) {
+        if !agenda.due_or_wake(ordered_at + ORDER_WINDOW, now) {
             orders += 1;
         }
     }
     let settings_changed_at = settings_version(tables);
     for (subject, issuer) in &wanted {
         let certificate = starting_point(tables, subject, issuer);
-        if certificate.order.is_none() && agenda.is_cleanup_due(&certificate, now) {
+        if certificate.order.is_none() && agenda.cleanup_due_or_wake(&certificate, now) {
             agenda.due.push((Action::CleanUp, certificate));
             continue;
         }
         // A change of the settings ends the back-off if it may have fixed the last failure.
         let settings_may_fix_it =
             settings_changed_at > certificate.meta.version && depends_on_settings(tables, &certificate);
-        if !settings_may_fix_it && !agenda.is_due(certificate.retry_at, now) {
+        if !settings_may_fix_it && !agenda.due_or_wake(certificate.retry_at, now) {
             if has_failed_test(&certificate) {
                 agenda.to_test.push(certificate);
             }
             continue;
         }
-        if certificate.order.is_some() || agenda.is_due(certificate.renew_at, now) {
+        if certificate.order.is_some() || agenda.due_or_wake(certificate.renew_at, now) {
             let places_acme_order =
                 certificate.order.is_none() && !issuer.is_empty() && matches!(subject, CertificateSubject::Host(_));
             if places_acme_order {
@@ -102,7 +102,7 @@ pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
             if !places_acme_order || orders <= ORDERS_MAX {
                 agenda.due.push((Action::Obtain, certificate));
             }
-        } else if certificate.check_at.is_some_and(|at| agenda.is_due(at, now)) {
+        } else if certificate.check_at.is_some_and(|at| agenda.due_or_wake(at, now)) {
             agenda.due.push((Action::CheckRenewal, certificate));
         }
     }
@@ -125,14 +125,14 @@ fn retire(tables: &Tables, certificate: &Certificate, now: Timestamp, agenda: &m
                 .map(|issued| issued.not_after)
                 .unwrap_or_default();
             let kept_until = expiry.max(certificate.meta.updated_at + ORDER_WINDOW);
-            !agenda.is_due(kept_until, now)
+            !agenda.due_or_wake(kept_until, now)
         }
         CertificateSubject::SwarmCa => true,
         account @ CertificateSubject::Account(_) => {
             AcmeSettings::of(tables).is_none_or(|acme| acme.subject() == *account)
         }
     };
-    if agenda.is_cleanup_due(certificate, now) {
+    if agenda.cleanup_due_or_wake(certificate, now) {
         agenda.due.push((Action::CleanUp, certificate.clone()));
     } else if !is_needed {
         agenda.due.push((Action::Remove, certificate.clone()));
@@ -173,14 +173,15 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
             Some(CertificateSource::Acme(Some(acme))) => (acme.subject(), acme.directory),
             Some(CertificateSource::Secret(_) | CertificateSource::Acme(None)) | None => continue,
         };
-        let name = if issuer.is_empty() {
+        let is_swarm_ca = issuer.is_empty();
+        let name = if is_swarm_ca {
             host.clone()
         } else {
             certified_name(tables, host)
         };
         // A public CA issues a wildcard only after a DNS challenge.
-        let has_challenge = issuer.is_empty() || !name.starts_with('*') || has_provider(tables, &name);
-        if has_challenge
+        let can_be_issued = is_swarm_ca || !name.starts_with('*') || has_provider(tables, &name);
+        if can_be_issued
             && let Some(stored) = tables.certificate_of(&prerequisite)
             && stored.issuer == issuer
             && stored.issued.is_some()
@@ -287,6 +288,7 @@ fn end_wait(certificate: &mut Certificate, now: Timestamp) {
 
 /// Returns the first time from `at` when the certificate's next attempt is within the CA's limit for a name.
 fn within_rate_limit(certificate: &Certificate, at: Timestamp) -> Timestamp {
+    // A new order waits until the oldest of the last `HOST_ORDERS_MAX` has left the window. An open order may continue.
     match certificate.ordered_at.iter().nth_back(HOST_ORDERS_MAX - 1) {
         Some(oldest) if certificate.order.is_none() => at.max(*oldest + HOST_ORDER_WINDOW),
         _ => at,
@@ -332,6 +334,7 @@ fn delay(delays_in_seconds: [u64; 6], earlier_failures: u32) -> Duration {
 
 /// Records a failed attempt, and chooses the time of the next.
 pub fn record_failure(certificate: &mut Certificate, failure: Failure, error: String, now: Timestamp) {
+    // Only consecutive outages count, so any other failure resets their number.
     let outages = std::mem::take(&mut certificate.outages);
     certificate.error = truncate_middle(error);
     if matches!(failure, Failure::Outage | Failure::Throttled(_)) && has_failed_test(certificate) {

@@ -63,19 +63,21 @@ impl Comparison {
         let has_passed = |deadline: Option<Duration>| deadline.is_some_and(|deadline| elapsed >= deadline);
         let roll_back = |reason: String| canary::roll_back(tables, service, &reason, None, now);
         match judge.verdict(elapsed) {
-            Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.promote_after) && !judge.is_suspect() => {
-                canary::promote(tables, id, &format!(" by {PROMOTE_AFTER}: {}", judge.evidence()))
+            undecided @ (Verdict::Wait | Verdict::TooLittleTraffic) => {
+                if has_passed(deadlines.promote_after) && !judge.is_suspect() {
+                    return canary::promote(tables, id, &format!(" by {PROMOTE_AFTER}: {}", judge.evidence()));
+                }
+                if has_passed(deadlines.rollback_after) {
+                    let evidence = judge.evidence();
+                    return roll_back(format!("the canary had no verdict within {ROLLBACK_AFTER}: {evidence}"));
+                }
+                if undecided == Verdict::TooLittleTraffic && canary.stage != CanaryStage::Inconclusive {
+                    let mut service = Service::clone(service);
+                    set_stage(&mut service, CanaryStage::Inconclusive);
+                    return vec![Step::SetService(Box::new(service))];
+                }
+                Vec::new()
             }
-            Verdict::Wait | Verdict::TooLittleTraffic if has_passed(deadlines.rollback_after) => roll_back(format!(
-                "the canary had no verdict within {ROLLBACK_AFTER}: {}",
-                judge.evidence()
-            )),
-            Verdict::TooLittleTraffic if canary.stage != CanaryStage::Inconclusive => {
-                let mut service = Service::clone(service);
-                set_stage(&mut service, CanaryStage::Inconclusive);
-                vec![Step::SetService(Box::new(service))]
-            }
-            Verdict::Wait | Verdict::TooLittleTraffic => Vec::new(),
             Verdict::Promote => canary::promote(tables, id, &format!(": {}", judge.evidence())),
             Verdict::RollBack(fault) => roll_back(format!("the canary {fault}: {}", judge.evidence())),
         }
@@ -83,7 +85,7 @@ impl Comparison {
 }
 
 impl Controller {
-    /// Starts a term without evidence or samples.
+    /// Creates the controller of a new leader, which inherits no evidence or samples.
     pub(crate) fn new(tables: &Tables, now: Timestamp) -> Self {
         let mut controller = Self::default();
         for service in tables.services() {

@@ -36,6 +36,8 @@ pub enum Verdict {
 struct SequentialTest([f64; ODDS.len()]);
 
 impl SequentialTest {
+    const NO_EVIDENCE: Self = Self([1.0; ODDS.len()]);
+
     /// Adds the number of events of each version. `expected` is the probability that an event falls on the canary if
     /// the versions are equal.
     fn add(&mut self, canary: f64, stable: f64, expected: f64) {
@@ -57,11 +59,13 @@ impl SequentialTest {
 
 /// The bursts that were reported at about the same time. Several proxies may have reported the same burst.
 #[derive(Debug, Default)]
-struct ErrorBatch {
+struct BurstBatch {
     since: Duration,
+    /// The canary's bursts, summed over all reports.
     canary: f64,
+    /// The stable version's bursts, summed over all reports.
     stable: f64,
-    /// The most bursts of the canary in one report, which are certainly different ones.
+    /// The highest number of canary bursts in a single report. At least this many are not duplicates.
     distinct: f64,
 }
 
@@ -70,7 +74,7 @@ struct ErrorBatch {
 struct FaultTest {
     fault: RequestFault,
     test: SequentialTest,
-    batch: Option<ErrorBatch>,
+    batch: Option<BurstBatch>,
     /// The canary's counts since the last burst that the test counted, or `None` if it has counted none.
     since_burst: Option<RequestCounts>,
 }
@@ -79,7 +83,7 @@ impl FaultTest {
     fn new(fault: RequestFault) -> Self {
         Self {
             fault,
-            test: SequentialTest([1.0; ODDS.len()]),
+            test: SequentialTest::NO_EVIDENCE,
             batch: None,
             since_burst: None,
         }
@@ -92,9 +96,9 @@ impl FaultTest {
         let canary = counts.canary.faults(self.fault).bursts;
         let stable = counts.stable.faults(self.fault).bursts;
         if canary > 0 || stable > 0 {
-            let batch = self.batch.get_or_insert(ErrorBatch {
+            let batch = self.batch.get_or_insert(BurstBatch {
                 since: now,
-                ..ErrorBatch::default()
+                ..BurstBatch::default()
             });
             batch.canary += canary as f64;
             batch.stable += stable as f64;
@@ -151,7 +155,7 @@ impl FaultTest {
         let CanaryCounts { stable, canary } = total;
         let does_stable_work = stable.requests > 0 && stable.rate(self.fault) < 0.25;
         let failures = canary.faults(self.fault).count;
-        let has_always_failed = failures >= FAILURES_AT_START.max(canary.requests) && canary.successes() == 0;
+        let has_always_failed = failures >= FAILURES_AT_START && failures >= canary.requests && canary.successes() == 0;
         if has_always_failed && does_stable_work {
             return Some(always_failed_reason);
         }
@@ -169,7 +173,9 @@ pub struct Judge {
     total: CanaryCounts,
     faults: [FaultTest; 3],
     latency: SequentialTest,
+    /// The counts since the last comparison of latencies.
     latency_batch: CanaryCounts,
+    /// The earliest time of the next comparison.
     latency_due: Duration,
 }
 
@@ -181,7 +187,7 @@ impl Judge {
             share,
             total: CanaryCounts::default(),
             faults: RequestFault::ALL.map(FaultTest::new),
-            latency: SequentialTest([1.0; ODDS.len()]),
+            latency: SequentialTest::NO_EVIDENCE,
             latency_batch: CanaryCounts::default(),
             latency_due: Duration::ZERO,
         }
