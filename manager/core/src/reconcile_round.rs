@@ -2,6 +2,10 @@
 //!
 //! This module owns that order. The [`ReconcileTarget`] decides where the steps go: to the leader's pending state and
 //! from there to the log, or to a dry-run copy.
+//!
+//! Each reconciler has a `decide` function that reads the store and returns a [`Plan`]. An object is *dirty* if it must
+//! be reconciled again. A *move* takes local volumes to another node, and a *home* is the node to which local data ties
+//! a group of services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,21 +70,7 @@ pub(crate) type ReconcileFn<F> = fn(&mut F, ServiceId, usize) -> Result<bool, <F
 /// stays dirty.
 pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
     reconcile_volume_records(target, dirty)?;
-    let mut changed = BTreeSet::new();
-    let mut unfinished = BTreeSet::new();
-    while let Some(service) = dirty.take_service() {
-        changed.insert(service);
-        let is_complete = target.reconcile_throttled(service, orchestrate)?;
-        if !is_complete {
-            unfinished.insert(service);
-        }
-        if !target.spend_and_may_continue(1) {
-            break;
-        }
-    }
-    // Allocate for a large plan's tasks in the same round that created them.
-    dirty.allocate |= !unfinished.is_empty();
-    dirty.services.append(&mut unfinished);
+    let mut changed = reconcile_services(target, dirty)?;
     let mut needs_scheduling = std::mem::take(&mut dirty.schedule);
     if dirty.allocate {
         // Newly created tasks also need a node.
@@ -93,11 +83,12 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
         let is_allocation_complete = allocate(target, changed)?;
         dirty.allocate = !is_allocation_complete || !dirty.services.is_empty();
     }
+    // Every round reconciles the moves, whether or not they are dirty.
     dirty.moves = false;
     reconcile_moves(target)?;
     reconcile_homes(target, std::mem::take(&mut dirty.homes), needs_scheduling)?;
-    // Release before scheduling and unpublish after it, so that a volume stays on its node for a replacement task
-    // there.
+    // Release cluster volumes before scheduling and unpublish them after it, so that a volume stays attached to its
+    // node if the replacement task is placed there.
     let changed_volumes = std::mem::take(&mut dirty.volumes);
     reconcile_volumes(target, &changed_volumes, volumes::decide_users)?;
     if needs_scheduling {
@@ -114,6 +105,26 @@ pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -
     }
     enforce(target, &mut dirty.nodes)?;
     reap(target, &mut dirty.slots)
+}
+
+/// Reconciles the dirty services, as far as the round's budget allows. Returns those that it has taken up.
+fn reconcile_services<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<BTreeSet<ServiceId>, F::Stop> {
+    let mut changed = BTreeSet::new();
+    let mut unfinished = BTreeSet::new();
+    while let Some(service) = dirty.take_service() {
+        changed.insert(service);
+        let is_complete = target.reconcile_throttled(service, orchestrate)?;
+        if !is_complete {
+            unfinished.insert(service);
+        }
+        if !target.spend_and_may_continue(1) {
+            break;
+        }
+    }
+    // Allocate for a large plan's tasks in the same round that created them.
+    dirty.allocate |= !unfinished.is_empty();
+    dirty.services.append(&mut unfinished);
+    Ok(changed)
 }
 
 /// Runs only the part of a round that replaces tasks that lost their node and schedules the replacements.

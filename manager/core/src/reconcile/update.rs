@@ -8,7 +8,7 @@
 //! passed the monitor period.
 //!
 //! A new task with Compose's life cycle may never become healthy, so it counts as running once it is unhealthy. If it
-//! continues the old task's container, its slot is updated stop-first.
+//! continues the old task's container (see [`is_continued`]), its slot is updated stop-first.
 
 mod status;
 
@@ -201,6 +201,7 @@ struct Update<'a> {
     config: &'a UpdateConfig,
     lagging: Lagging<'a>,
     now: Timestamp,
+    /// When the update or rollback began. Only tasks created since then are its own.
     started: Timestamp,
     /// The update is part of an atomic release.
     is_released: bool,
@@ -301,6 +302,7 @@ impl<'a> SlotView<'a> {
             return false;
         }
         match self.ran_or_exited_at(update) {
+            // The slot counts while its new task is starting, and then until the update delay has passed.
             None => !self.has_running_new_task() && self.tasks.last().is_some_and(|newest| is_live(newest)),
             Some(at) => update.now < at + update.config.delay,
         }
@@ -460,6 +462,7 @@ impl Update<'_> {
             .iter()
             .filter(|slot| slot.is_in_progress(self) && slot.is_unschedulable())
             .count();
+        // Stopping an old task with the same requirements makes room for a new one, so the update can go on.
         let is_excess = unschedulable > 0 && self.slots.iter().flat_map(|slot| &slot.old).any(frees_capacity);
         if is_excess {
             unschedulable.min(self.unplaced_slots())
@@ -519,7 +522,8 @@ impl Update<'_> {
         let slot_id = slot.slot;
         // The new tasks have exhausted their restart attempts and the update continues. Leave the slot as if the old
         // task had stopped first.
-        let was_tried = slot.new_tasks(self).last().map(|task| task.id) == slot.tasks.last().map(|task| task.id);
+        let last_new_task = slot.new_tasks(self).last().map(|task| task.id);
+        let was_tried = last_new_task == slot.tasks.last().map(|task| task.id);
         if was_tried
             && let Some(old) = slot.serving()
             && is_finished(self.service, &slot.tasks)
@@ -749,6 +753,7 @@ impl Update<'_> {
     }
 }
 
+/// Returns whether the scheduler has found no node for the task. It leaves such a task pending, with an error.
 fn fits_nowhere(task: &Task) -> bool {
     task.status.state == TaskState::Pending && !task.status.error.is_empty()
 }

@@ -62,7 +62,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
 
     pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let at = self.find(key).ok()?;
-        Some(self.at(at))
+        Some(self.value_mut(at))
     }
 
     pub(super) fn contains_key(&self, key: &K) -> bool {
@@ -72,9 +72,9 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     /// Inserts a value and returns the previous one.
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.find(&key) {
-            Ok(at) => Some(std::mem::replace(self.at(at), value)),
+            Ok(at) => Some(std::mem::replace(self.value_mut(at), value)),
             Err(at) => {
-                self.add(at, key, value);
+                self.insert_at(at, key, value);
                 None
             }
         }
@@ -87,9 +87,9 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     {
         let at = match self.find(&key) {
             Ok(occupied) => occupied,
-            Err(vacant) => self.add(vacant, key, V::default()),
+            Err(vacant) => self.insert_at(vacant, key, V::default()),
         };
-        self.at(at)
+        self.value_mut(at)
     }
 
     /// Removes a key and returns its value.
@@ -99,6 +99,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         let entries = Arc::make_mut(&mut self.chunks[chunk].entries);
         let (_, value) = entries.remove(offset);
         let remaining = entries.len();
+        // Merge the chunk into its predecessor if together they fill at most half a chunk.
         let can_merge = || chunk > 0 && self.chunks[chunk - 1].entries.len() + remaining <= CHUNK_ENTRIES / 2;
         if remaining == 0 {
             self.chunks.remove(chunk);
@@ -151,8 +152,8 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
             .map(|(key, value)| (key, value))
     }
 
-    /// Returns the position of a key, or `Err` with the position where it belongs.
-    fn find(&self, key: &K) -> Result<Position, Position> {
+    /// Returns the index of the last chunk that starts at or before the key, or 0 if there is none.
+    fn find_chunk(&self, key: &K) -> usize {
         let mut chunk = self.recent.0.load(Ordering::Relaxed);
         let starts_at_or_before_key = |chunk: &Chunk<K, V>| chunk.from.cmp(key).is_le();
         let is_in_recent_chunk = self.chunks.get(chunk).is_some_and(starts_at_or_before_key)
@@ -161,6 +162,12 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
             chunk = self.chunks.partition_point(starts_at_or_before_key).saturating_sub(1);
             self.recent.0.store(chunk, Ordering::Relaxed);
         }
+        chunk
+    }
+
+    /// Returns the position of a key, or `Err` with the position where it belongs.
+    fn find(&self, key: &K) -> Result<Position, Position> {
+        let chunk = self.find_chunk(key);
         let Some(found) = self.chunks.get(chunk) else {
             return Err((0, 0));
         };
@@ -181,12 +188,12 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
     }
 
     /// Returns the value at a position for writing, which copies its chunk if that is shared.
-    fn at(&mut self, (chunk, offset): Position) -> &mut V {
+    fn value_mut(&mut self, (chunk, offset): Position) -> &mut V {
         &mut Arc::make_mut(&mut self.chunks[chunk].entries)[offset].1
     }
 
     /// Inserts an entry at the position that [`CowMap::find`] returned, and returns its final position.
-    fn add(&mut self, (mut chunk, mut offset): Position, key: K, value: V) -> Position {
+    fn insert_at(&mut self, (mut chunk, mut offset): Position, key: K, value: V) -> Position {
         self.len += 1;
         let is_full = self
             .chunks

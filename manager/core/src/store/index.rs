@@ -26,9 +26,8 @@ pub(super) struct TaskIndex {
     pub(super) fresh: CowMap<TaskId, Arc<Task>>,
     /// The live `Pending` tasks with a preassigned node.
     pub(super) bound: CowMap<TaskId, Arc<Task>>,
-    /// The live `Pending` tasks without a node, ordered so that each scheduling batch is contiguous. The first part of
-    /// the key is false for a task with local data, so that those come first. The `u64` is the slot number.
-    pub(super) unplaced: CowMap<(bool, ServiceId, Version, u64, TaskId), Arc<Task>>,
+    /// The live `Pending` tasks without a node, ordered so that each scheduling batch is contiguous.
+    pub(super) unplaced: CowMap<SchedulingOrder, Arc<Task>>,
     /// The running tasks that are about to be stopped.
     pub(super) leaving: CowMap<TaskId, Arc<Task>>,
     /// The non-terminal at-most-one tasks, by service name.
@@ -45,7 +44,18 @@ pub(super) struct TaskIndex {
     pub(super) specs: CowMap<(ServiceId, Version), (Arc<TaskSpec>, usize)>,
 }
 
-/// A task before and after a change. Either may be absent.
+/// The position of a task in the scheduler's queue. The fields are compared in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SchedulingOrder {
+    /// False for a task with local data, so that those come first.
+    is_stateless: bool,
+    service: ServiceId,
+    spec_version: Version,
+    slot: u64,
+    task: TaskId,
+}
+
+/// A task as `[before, after]` a change. The first is `None` for a new task, and the second for a removed one.
 type Versions<'a> = [Option<&'a Arc<Task>>; 2];
 
 /// Returns a task's key in an index, or `None` if it does not belong in that index.
@@ -62,11 +72,11 @@ impl TaskIndex {
         }
         self.slots = index_by(tasks, |task| Some(((task.service, Slot::of(task)), task.id)));
         self.slot_status = SlotStatusIndex::build(&self.slots);
-        self.fresh = index_by(tasks, if_fresh);
-        self.bound = index_by(tasks, if_bound);
-        self.unplaced = index_by(tasks, if_unplaced);
-        self.leaving = index_by(tasks, if_leaving);
-        self.leased = index_by(tasks, if_leased);
+        self.fresh = index_by(tasks, fresh_key);
+        self.bound = index_by(tasks, bound_key);
+        self.unplaced = index_by(tasks, unplaced_key);
+        self.leaving = index_by(tasks, leaving_key);
+        self.leased = index_by(tasks, leased_key);
         self.by_node = tasks
             .iter()
             .filter_map(|task| Some(((task.node?, task.id), ())))
@@ -78,6 +88,7 @@ impl TaskIndex {
                 self.loads.entry(node).add(task);
             }
         }
+        // The nodes are in `by_load` already, but were added without their tasks.
         self.by_load = self
             .by_load
             .keys()
@@ -102,11 +113,11 @@ impl TaskIndex {
     /// Updates the indexes for a task that was created, changed or removed.
     pub(super) fn update(&mut self, versions: Versions<'_>) {
         self.update_slot(versions);
-        move_task(&mut self.fresh, versions, if_fresh);
-        move_task(&mut self.bound, versions, if_bound);
-        move_task(&mut self.unplaced, versions, if_unplaced);
-        move_task(&mut self.leaving, versions, if_leaving);
-        move_task(&mut self.leased, versions, if_leased);
+        move_task(&mut self.fresh, versions, fresh_key);
+        move_task(&mut self.bound, versions, bound_key);
+        move_task(&mut self.unplaced, versions, unplaced_key);
+        move_task(&mut self.leaving, versions, leaving_key);
+        move_task(&mut self.leased, versions, leased_key);
         let [old_key, new_key] = versions.map(|task| task.and_then(|task| Some((task.node?, task.id))));
         if old_key != new_key {
             if let Some(key) = old_key {
@@ -134,18 +145,12 @@ impl TaskIndex {
         if let Some(task) = old
             && let Some(node) = task.node
         {
-            self.unload(node, task);
+            self.subtract_load(node, task);
         }
         if let Some(task) = new
             && let Some(node) = task.node
         {
-            let load = self.loads.entry(node);
-            let before = load.active;
-            load.add(task);
-            reorder(&mut self.by_load, node, before, load.active);
-            if is_active(task) {
-                *self.active.entry((task.service, node)) += 1;
-            }
+            self.add_load(node, task);
         }
     }
 
@@ -163,7 +168,17 @@ impl TaskIndex {
         (self.loads.get(&node).map_or(0, |load| load.active), node)
     }
 
-    fn unload(&mut self, node: NodeId, task: &Task) {
+    fn add_load(&mut self, node: NodeId, task: &Task) {
+        let load = self.loads.entry(node);
+        let before = load.active;
+        load.add(task);
+        reorder(&mut self.by_load, node, before, load.active);
+        if is_active(task) {
+            *self.active.entry((task.service, node)) += 1;
+        }
+    }
+
+    fn subtract_load(&mut self, node: NodeId, task: &Task) {
         if let Some(load) = self.loads.get_mut(&node) {
             let before = load.active;
             load.subtract(task);
@@ -238,33 +253,38 @@ fn reorder(by_load: &mut CowMap<(u64, NodeId), ()>, node: NodeId, before: u64, a
     }
 }
 
-/// This function and the `if_` functions below are the [`Key`]s of the indexes with the same names.
-fn if_fresh(task: &Task) -> Option<TaskId> {
+fn fresh_key(task: &Task) -> Option<TaskId> {
     (task.status.state == TaskState::New).then_some(task.id)
 }
 
-fn if_bound(task: &Task) -> Option<TaskId> {
+fn bound_key(task: &Task) -> Option<TaskId> {
     (awaits_scheduling(task) && task.node.is_some()).then_some(task.id)
 }
 
-fn if_unplaced(task: &Task) -> Option<(bool, ServiceId, Version, u64, TaskId)> {
+fn unplaced_key(task: &Task) -> Option<SchedulingOrder> {
     if !awaits_scheduling(task) || task.node.is_some() {
         return None;
     }
     let has_local_data = has_local_volumes(&task.spec) || task.service_labels.contains_key(HOME);
-    Some((!has_local_data, task.service, task.spec_version, task.slot, task.id))
+    Some(SchedulingOrder {
+        is_stateless: !has_local_data,
+        service: task.service,
+        spec_version: task.spec_version,
+        slot: task.slot,
+        task: task.id,
+    })
 }
 
 fn awaits_scheduling(task: &Task) -> bool {
     task.status.state == TaskState::Pending && task.desired <= TaskState::Complete
 }
 
-fn if_leaving(task: &Task) -> Option<TaskId> {
+fn leaving_key(task: &Task) -> Option<TaskId> {
     let leaves = task.desired >= TaskState::Shutdown || task.status.draining;
     (leaves && task.status.state == TaskState::Running).then_some(task.id)
 }
 
-fn if_leased(task: &Task) -> Option<(String, TaskId)> {
+fn leased_key(task: &Task) -> Option<(String, TaskId)> {
     (task.is_at_most_one() && !task.status.state.is_terminal()).then(|| (task.service_name.clone(), task.id))
 }
 

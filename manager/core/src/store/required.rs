@@ -9,10 +9,10 @@ mod fields;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AccessRequest, AssignmentDiff, BackupRecord, ClusterSpec, ContainerSpec, ControlRequest, DataWork, EndpointOptions,
-    Labels, MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, Release, ReleasePolicy, ReleaseTarget,
-    Resources, Rollback, Route, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, ServiceMode, ServiceSpec,
-    Task, TaskSpec, TmpfsOptions, VolumeSpec, WaitForVolumes,
+    AccessRequest, AssignmentDiff, BackupRecord, Cluster, ClusterSpec, ContainerSpec, ControlRequest, DataWork,
+    EndpointOptions, Labels, MountKind, NetworkSpec, NodeSpec, Privileges, ProxySettings, Release, ReleasePolicy,
+    ReleaseTarget, Resources, Rollback, Route, SecretOrConfigRef, SecretOrConfigSpec, SecretOrConfigTarget, Service,
+    ServiceMode, ServiceSpec, Task, TaskSpec, TmpfsOptions, VolumeSpec, WaitForVolumes,
 };
 use shoal_syntax::access::{Allowance, Allowances};
 use shoal_syntax::host_access::HostAccess;
@@ -28,6 +28,7 @@ use crate::labels::routes::effective_routes;
 const V1: FormatVersion = FormatVersion::V1;
 const V3: FormatVersion = FormatVersion::V3;
 const V4: FormatVersion = FormatVersion::V4;
+const V5: FormatVersion = FormatVersion::V5;
 const V6: FormatVersion = FormatVersion::V6;
 const V7: FormatVersion = FormatVersion::V7;
 const V8: FormatVersion = FormatVersion::V8;
@@ -37,11 +38,13 @@ const V11: FormatVersion = FormatVersion::V11;
 const V12: FormatVersion = FormatVersion::V12;
 const V13: FormatVersion = FormatVersion::V13;
 const V14: FormatVersion = FormatVersion::V14;
+const V15: FormatVersion = FormatVersion::V15;
 const V16: FormatVersion = FormatVersion::V16;
 const V17: FormatVersion = FormatVersion::V17;
 
-/// Returns the newest version in one column of the table of labels, among the labels that apply to the object.
-fn for_rows(labels: &Labels, object: Object, column: fn(&Label) -> u32) -> FormatVersion {
+/// Returns the newest version that the labels of an object require. Each known label has a row in the table of
+/// [`label`], from which `column` picks the version for managers or the one for workers.
+fn for_labels(labels: &Labels, object: Object, column: fn(&Label) -> u32) -> FormatVersion {
     let rows = labels
         .keys()
         .filter_map(|key| label::find(key))
@@ -68,8 +71,8 @@ fn for_service_labels(spec: &ServiceSpec) -> FormatVersion {
         (is_manual(&spec.labels), V12),
         (always_waits, V6),
     ]);
-    let for_container = for_rows(&spec.task.container.labels, Object::Container, |row| row.manager_format);
-    for_rows(&spec.labels, Object::Service, |row| row.manager_format)
+    let for_container = for_labels(&spec.task.container.labels, Object::Container, |row| row.manager_format);
+    for_labels(&spec.labels, Object::Service, |row| row.manager_format)
         .max(for_container)
         .max(for_values)
 }
@@ -94,7 +97,7 @@ fn for_swarm_labels(tables: &Tables, labels: &Labels) -> FormatVersion {
         (configures_routes, V8),
         (sets_wait_policy, V6),
     ]);
-    for_rows(labels, Object::Swarm, |row| row.manager_format).max(for_values)
+    for_labels(labels, Object::Swarm, |row| row.manager_format).max(for_values)
 }
 
 /// The version that the managers need for the writes that a request causes.
@@ -106,7 +109,7 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
         Request::GetProjectDirectories { .. } | Request::SetProjectDirectories { .. } => V17,
         Request::GetMaintenance | Request::Maintain { .. } => V17,
         Request::PauseHost { .. } => V16,
-        Request::GetFloating => FormatVersion::V15,
+        Request::GetFloating => V15,
         Request::ListProblems { .. } | Request::ListAlerts | Request::Alert { .. } => V14,
         // An older leader would run the service's entrypoint.
         Request::RunTask { one_off, .. } if !one_off.command.is_empty() => V13,
@@ -127,14 +130,12 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
         Request::PutCertificate { .. } | Request::RemoveCertificate { .. } => V8,
         Request::UpdateCluster { spec, .. } => for_cluster(spec).max(for_swarm_labels(tables, &spec.labels)),
         // An older leader would store the label, and start the node's tasks elsewhere without their data.
-        Request::UpdateNode { spec, .. } if label::boolean(&spec.labels, label::MAINTENANCE) == Ok(Some(true)) => {
-            FormatVersion::V15
-        }
+        Request::UpdateNode { spec, .. } if label::boolean(&spec.labels, label::MAINTENANCE) == Ok(Some(true)) => V15,
         Request::UpdateNode { spec, .. } => for_node(spec),
         Request::CreateService { spec } | Request::UpdateService { spec, .. } => {
             // An older leader would schedule the tasks on nodes that ignore the labels.
             for_service(spec)
-                .max(for_labels(&spec.task.container))
+                .max(for_host_access(&spec.task.container))
                 .max(for_service_labels(spec))
         }
         Request::CreateNetwork { spec } => for_network(spec),
@@ -147,7 +148,7 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
         | Request::DrainWithVolumes { .. }
         | Request::CancelMove { .. }
         | Request::ListMoves
-        | Request::GetMove { .. } => FormatVersion::V5,
+        | Request::GetMove { .. } => V5,
         Request::ListVolumeRecords | Request::ForgetVolume { .. } => V6,
         Request::ListRevisions { .. }
         | Request::RunTask { .. }
@@ -206,47 +207,38 @@ fn for_release(release: &Release) -> FormatVersion {
     let steps = || specs.services.iter().flat_map(|(_, steps)| steps);
     let has_command = steps().any(|step| !step.command.is_empty());
     let has_fresh_volumes = steps().any(|step| step.fresh_volumes);
-    let is_plain = specs.external_volumes.is_empty() && specs.recreate.is_empty() && !has_command;
-    let for_lists = newest(&[(has_fresh_volumes, V17), (!is_plain, V13)]);
+    let has_v13_options = !specs.external_volumes.is_empty() || !specs.recreate.is_empty() || has_command;
+    let for_options = newest(&[(has_fresh_volumes, V17), (has_v13_options, V13)]);
     let for_services = specs
         .services
         .iter()
         .map(|(spec, _)| for_service(spec).max(for_service_labels(spec)));
-    for_services.fold(for_policy.max(for_lists), Ord::max)
+    for_services.fold(for_policy.max(for_options), Ord::max)
 }
 
 /// The version that a manager needs to apply a write. The first matching arm wins, so the arms of one kind of object go
 /// from the newest version to the oldest.
 pub(crate) fn for_write(write: &Write) -> FormatVersion {
     match write {
-        Write::Service { object, .. } if object.skips_tasks() => for_service(&object.spec).max(V13),
-        Write::Service { object, .. } if object.canary.is_some() || object.scale.is_some() => {
-            for_service(&object.spec).max(V11)
-        }
+        Write::Cluster { object, .. } => for_stored_cluster(object),
+        Write::Service { object, .. } => for_stored_service(object),
         Write::ProjectRecord { .. } | Write::MaintenanceRun { .. } => V17,
         Write::FloatingAddress { object, .. } if !object.terms.is_default() => V17,
-        Write::FloatingAddress { .. } => FormatVersion::V15,
+        Write::FloatingAddress { .. } => V15,
         Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,
         Write::User { .. } => V10,
         Write::StackPolicy { object, .. } => for_allowances(&object.allowed),
-        Write::Cluster { object, .. } if !object.routes.is_empty() => V16,
-        Write::Cluster { object, .. } if object.spec.labels.contains_key(label::DNS_PROVIDERS) => V16,
         Write::Certificate { object, .. } if object.challenge_record.is_some() => V16,
-        // An older manager that joined later would create unencrypted networks.
-        Write::Cluster { object, .. } if encrypts_by_default(&object.spec) => FormatVersion::V15,
-        // An older manager would show the floating addresses' command to viewers.
-        Write::Cluster { object, .. } if object.spec.labels.contains_key(label::FLOATING_COMMAND) => FormatVersion::V15,
-        Write::Cluster { object, .. } if object.restored_at.is_some() => V12,
-        Write::Cluster { object, .. } if object.user_ca.is_some() => V10,
-        Write::Cluster { object, .. } if object.has_volume_records => V6,
+        Write::Certificate { .. } => V8,
         Write::Node { object, .. } if object.has_recorded_volumes => V6,
+        Write::Node { object, .. } => for_node(&object.spec),
         Write::VolumeRecord { object, .. } if object.identity.is_some() => V12,
         Write::VolumeRecord { object, .. } if object.user.as_ref().is_some_and(|user| user.stack.is_some()) => V12,
+        Write::VolumeRecord { .. } => V6,
         Write::Move { object, .. } if !object.subject.members().is_empty() => V13,
         Write::Move { object, .. } if object.confinement.is_some() => V12,
-        Write::VolumeRecord { .. } => V6,
-        Write::Certificate { .. } => V8,
+        Write::Move { .. } => V5,
         Write::BackupRecord { object, .. } => for_backup_record(object),
         Write::StackRevision { object, .. } => for_policy(&object.policy),
         Write::RevisionEntry { object, .. } if object.hooks.iter().any(|step| step.fresh_volumes) => V17,
@@ -254,14 +246,9 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             object.specs().map(for_service).fold(V13, Ord::max)
         }
         Write::RevisionEntry { object, .. } => object.specs().map(for_service).fold(V7, Ord::max),
-        Write::Service { object, .. } if object.is_held => for_service(&object.spec).max(V7),
-        Write::Cluster { object, .. } => for_cluster(&object.spec),
-        Write::Node { object, .. } => for_node(&object.spec),
-        Write::Service { object, .. } => for_service(&object.spec),
         Write::Network { object, .. } => for_network(&object.spec),
         Write::SecretOrConfig { object, .. } => for_secret_or_config(&object.spec),
         Write::Volume { object, .. } => for_volume(&object.spec),
-        Write::Move { .. } => FormatVersion::V5,
         // The task's spec was written with its service.
         Write::Task { .. } | Write::TaskPatch(_) => V1,
         Write::Remove { key, .. } => match key {
@@ -272,18 +259,50 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
             | ObjectKey::Task(_)
             | ObjectKey::SecretOrConfig(_)
             | ObjectKey::Volume(_) => V1,
-            ObjectKey::Move(_) => FormatVersion::V5,
+            ObjectKey::Move(_) => V5,
             ObjectKey::VolumeRecord(_) => V6,
             ObjectKey::ProjectRecord(_) | ObjectKey::MaintenanceRun(_) => V17,
             ObjectKey::Home(_) => V13,
             ObjectKey::ProblemRecord(_) | ObjectKey::AlertChannel(_) | ObjectKey::Silence(_) => V14,
-            ObjectKey::FloatingAddress(_) => FormatVersion::V15,
+            ObjectKey::FloatingAddress(_) => V15,
             ObjectKey::Certificate(_) => V8,
             ObjectKey::BackupRecord(_) => V9,
             ObjectKey::User(_) | ObjectKey::StackPolicy(_) => V10,
             ObjectKey::StackRevision(_) | ObjectKey::RevisionEntry(_) => V7,
         },
     }
+}
+
+fn for_stored_cluster(cluster: &Cluster) -> FormatVersion {
+    let labels = &cluster.spec.labels;
+    if !cluster.routes.is_empty() || labels.contains_key(label::DNS_PROVIDERS) {
+        V16
+    } else if encrypts_by_default(&cluster.spec) || labels.contains_key(label::FLOATING_COMMAND) {
+        // An older manager that joined later would create unencrypted networks, or show the floating addresses' command
+        // to viewers.
+        V15
+    } else if cluster.restored_at.is_some() {
+        V12
+    } else if cluster.user_ca.is_some() {
+        V10
+    } else if cluster.has_volume_records {
+        V6
+    } else {
+        for_cluster(&cluster.spec)
+    }
+}
+
+fn for_stored_service(service: &Service) -> FormatVersion {
+    let for_state = if service.skips_tasks() {
+        V13
+    } else if service.canary.is_some() || service.scale.is_some() {
+        V11
+    } else if service.is_held {
+        V7
+    } else {
+        V1
+    };
+    for_service(&service.spec).max(for_state)
 }
 
 fn for_policy(policy: &ReleasePolicy) -> FormatVersion {
@@ -318,13 +337,13 @@ pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVe
 
 /// The version that a worker needs to run a task.
 pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
-    for_task_fields(spec).max(for_labels(&spec.container))
+    for_task_fields(spec).max(for_host_access(&spec.container))
 }
 
 /// The version that a worker needs to run a task and to act on all its labels.
 pub(crate) fn for_labelled_task(task: &Task) -> FormatVersion {
-    let for_service = for_rows(&task.service_labels, Object::Service, |row| row.worker_format);
-    let for_container = for_rows(&task.spec.container.labels, Object::Container, |row| row.worker_format);
+    let for_service = for_labels(&task.service_labels, Object::Service, |row| row.worker_format);
+    let for_container = for_labels(&task.spec.container.labels, Object::Container, |row| row.worker_format);
     for_task(&task.spec).max(for_service).max(for_container)
 }
 
@@ -366,16 +385,16 @@ fn for_task_fields(spec: &TaskSpec) -> FormatVersion {
         .max(for_log_driver(log_driver.as_ref()))
 }
 
-/// The version that a container's labels need. This is not part of [`for_write`]: an older release may have stored such
+/// The version that host access labels need. This is not part of [`for_write`]: an older release may have stored such
 /// labels, and the leader must be able to write that service while older managers remain.
-fn for_labels(spec: &ContainerSpec) -> FormatVersion {
+fn for_host_access(spec: &ContainerSpec) -> FormatVersion {
     if HostAccess::is_requested(&spec.labels) { V4 } else { V1 }
 }
 
 /// An older node has no log plugins, and would refuse the driver.
 fn for_log_driver(driver: Option<&shoal_proto::model::LogDriver>) -> FormatVersion {
     if driver.is_some_and(|driver| driver.is_plugin()) {
-        FormatVersion::V5
+        V5
     } else {
         V1
     }
@@ -429,7 +448,7 @@ fn for_mount(kind: &MountKind) -> FormatVersion {
         MountKind::Image { .. } => V13,
         // A volume's labels may name an image that fills it. An older manager would not keep that image, and an older
         // worker would create the volume empty.
-        MountKind::Volume { options, .. } => for_rows(&options.labels, Object::Volume, |row| row.worker_format),
+        MountKind::Volume { options, .. } => for_labels(&options.labels, Object::Volume, |row| row.worker_format),
         MountKind::Tmpfs { options } => {
             let TmpfsOptions {
                 uid,

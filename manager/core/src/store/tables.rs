@@ -85,7 +85,7 @@ impl Tables {
         self.nodes.by_id.values()
     }
 
-    /// Returns all nodes in ID order, each with its resource usage. `None` means that it has none.
+    /// Returns all nodes in ID order, each with its resource usage. `None` means that no task uses any.
     pub fn loaded_nodes(&self) -> impl Iterator<Item = (NodeId, &Arc<Node>, Option<&NodeLoad>)> {
         let mut loads = self.task_index.loads.iter().peekable();
         self.nodes.by_id.iter().map(move |(id, node)| {
@@ -101,7 +101,7 @@ impl Tables {
         Some((self.node(id)?, self.task_index.loads.get(&id)))
     }
 
-    /// Returns the node that follows `last` in the order of their numbers of active tasks, and then of their IDs.
+    /// Steps through the nodes from the least loaded. Returns the `(active tasks, node)` pair that follows `last`.
     pub(crate) fn node_by_load_after(&self, last: Option<(u64, NodeId)>) -> Option<(u64, NodeId)> {
         let from = self
             .task_index
@@ -134,6 +134,7 @@ impl Tables {
 
     /// Returns the nodes with an address on the current or a removed ingress network, in ID order.
     pub fn addressed_nodes(&self) -> impl Iterator<Item = NodeId> {
+        // The counts show whether any node has an address, which saves reading each node if none has.
         let has_addressed_node = self.nodes.unaddressed.len() < self.nodes.by_id.len();
         let nodes = self
             .nodes()

@@ -2,7 +2,8 @@
 //! first, and advice that loses it says so.
 //!
 //! A *copy* is a volume on one node, and a record's *user* is the slot that uses the copy. A copy is *left behind* if
-//! its user was started on another node without it.
+//! its user was started on another node without it. A *group* is a set of services that must run on one node, its
+//! *home*. A *standby copy* is a snapshot on another node, to which a slot can fail over.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

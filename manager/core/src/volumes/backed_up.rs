@@ -1,7 +1,7 @@
-//! Describes what the backups and the standby copy of a slot hold, and which node has the slot's data. In a group, they
-//! hold the data of every member. Placement and moves depend on this, and `backups` decides when copies are made and
-//! used.
+//! Describes what the backups and the standby copy of a slot hold, and which node has the slot's data. Placement and
+//! moves depend on this module. The `backups` module decides when copies are made and used.
 //!
+//! - A *group* is a set of services, its *members*, that must run on one node. Its copies hold the data of all members.
 //! - A *tree* is a volume or a host directory that a snapshot holds.
 //! - A slot's *home* is the node that has its data, and its *next task* is the task that it would get now.
 //! - A *switch* is a restore or a failover.
@@ -73,16 +73,17 @@ impl<'a> BackedUpSlot<'a> {
         let Some(service) = service else { return slot };
         slot.slots = SlotSet::around(tables, next_task(tables, service.id, &record.service, record.slot));
         if slot.slots.is_group() {
-            slot.join_group(&service.spec, record.slot);
+            slot.exclude_foreign_members(&service.spec);
+            slot.tasks = member_tasks(tables, &slot.slots.members, &[]);
+            slot.disable_duplicate_copies(&service.spec, record.slot);
         } else {
             slot.tasks = tables.slot_tasks((service.id, Slot::Number(record.slot)));
         }
         slot
     }
 
-    /// Adapts the slot to its group. This leaves out the members that the labels may not act on, and turns off the
-    /// copies that another record of the group already makes.
-    fn join_group(&mut self, spec: &ServiceSpec, slot_number: u64) {
+    /// Moves the members that the labels of `spec` may not act on from `slots` to `foreign`.
+    fn exclude_foreign_members(&mut self, spec: &ServiceSpec) {
         let tables = self.tables;
         for name in std::mem::take(&mut self.slots.members) {
             let member = tables.service_named(&name);
@@ -95,7 +96,10 @@ impl<'a> BackedUpSlot<'a> {
         self.slots
             .next
             .retain(|next| !self.foreign.contains(&next.service_name));
-        self.tasks = member_tasks(tables, &self.slots.members, &[]);
+    }
+
+    /// Turns off the standby copy and the scheduled backups if another record of the group already makes them.
+    fn disable_duplicate_copies(&mut self, spec: &ServiceSpec, slot_number: u64) {
         // Of the members that ask for the same standby copy, the first by name makes it, and only for its slot 1.
         let makes_same_copy = |other: &ServiceSpec| {
             let keys = [STANDBY, FAILOVER_AFTER, STANDBY_MAX_AGE, SNAPSHOT_MAX_FREEZE];
@@ -180,7 +184,12 @@ impl<'a> BackedUpSlot<'a> {
         if let Some(volume) = preferred {
             return Some(volume.node);
         }
-        // Bind mounts have no volume records, so their node is that of the running task, or else the recorded home.
+        self.node_with_binds(record)
+    }
+
+    /// Returns the node that has the slot's backed-up bind mounts, if there are any. They have no volume records, so
+    /// this is the node of the running task, or else the recorded home.
+    fn node_with_binds(&self, record: &BackupRecord) -> Option<NodeId> {
         let has_copied_binds = record
             .standby
             .as_ref()
@@ -202,12 +211,8 @@ impl<'a> BackedUpSlot<'a> {
             self.add_volumes(next, &mut trees);
             // The first task is that of the record's own slot. Its binds get no prefix, so that they have the same
             // names with and without a group.
-            let owner = if index == 0 {
-                String::new()
-            } else {
-                format!("{}.{}:", next.service_name, next.slot)
-            };
-            self.add_binds(next, &owner, &mut trees);
+            let slot_prefix = (index > 0).then(|| format!("{}.{}:", next.service_name, next.slot));
+            self.add_binds(next, slot_prefix.as_deref(), &mut trees);
         }
         trees.into_iter().collect()
     }
@@ -235,15 +240,17 @@ impl<'a> BackedUpSlot<'a> {
         }
     }
 
-    /// Adds the bind mounts that the task's service lists for its snapshots. `owner` goes into their names, and is
-    /// empty for the record's own slot.
-    fn add_binds(&self, next: &Task, owner: &str, trees: &mut BTreeSet<Tree>) {
+    /// Adds the bind mounts that the task's service lists for its snapshots. `slot_prefix` goes into their names, and
+    /// is `None` for the record's own slot.
+    fn add_binds(&self, next: &Task, slot_prefix: Option<&str>, trees: &mut BTreeSet<Tree>) {
         let Some(labels) = self.tables.service(next.service).map(|service| &service.spec.labels) else {
             return;
         };
         // A backup job that an administrator's labels request leaves out a deployer's paths, because the node checks
         // paths for symlinks only in a deployer's job.
-        if labels.contains_key(CONFINED) && !self.labels.is_some_and(|own| own.contains_key(CONFINED)) {
+        let is_deployers_service = labels.contains_key(CONFINED);
+        let is_deployers_job = self.labels.is_some_and(|requester| requester.contains_key(CONFINED));
+        if is_deployers_service && !is_deployers_job {
             return;
         }
         let binds = label::entries(labels, SNAPSHOT_BINDS);
@@ -254,9 +261,9 @@ impl<'a> BackedUpSlot<'a> {
             let name = escape_target(&mount.target);
             let path = volume_name(next, &NodeDescription::default(), source);
             // Another slot's path is skipped if one of the trees already contains it.
-            if owner.is_empty() || !has_path(trees.iter(), &path) {
+            if slot_prefix.is_none() || !has_path(trees.iter(), &path) {
                 trees.insert(Tree::Directory {
-                    name: format!("{BIND_PREFIX}{owner}{name}"),
+                    name: format!("{BIND_PREFIX}{}{name}", slot_prefix.unwrap_or_default()),
                     path,
                 });
             }

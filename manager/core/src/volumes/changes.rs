@@ -1,7 +1,7 @@
 //! Decides how the volume records change when a task is assigned, a move commits or is abandoned, or a copy is gone.
 //!
 //! A *copy* is a volume on one node, and has a record for each slot that uses it. Of the copies of one volume, at most
-//! one is *current* for a slot, and the slot has *left behind* the others that it wrote. The tasks of a global service
+//! one is *current* for a slot. Any other that the slot has written is *left behind*. The tasks of a global service
 //! have slot 0. Each of them keeps its own copy, so they leave none behind.
 
 use std::collections::BTreeMap;
@@ -107,6 +107,11 @@ fn leave_other_copies(tables: &Tables, task: &Task, mount: LocalMount<'_>, assig
     if !mount.is_writable {
         return Vec::new();
     }
+    leave_unused_copies(tables, task, assigned)
+}
+
+/// Records the copies that no service uses as left behind by the task's slot, unless its own node has the data.
+fn leave_unused_copies(tables: &Tables, task: &Task, assigned: &VolumeRecord) -> Vec<Step> {
     let node_has_data = tables
         .copy_records(assigned.node, &assigned.name)
         .any(|record| record.is_written);
@@ -144,8 +149,8 @@ pub(crate) fn for_move(tables: &Tables, before: &Move, after: &Move) -> Vec<Step
     if !was_committed && after.phase == MovePhase::Committed {
         steps.extend(records_on(after.source).map(|record| set(relocated(record, after.target))));
     } else if was_committed && after.phase == MovePhase::Abandoned {
-        // Both nodes keep what they have, which may be nothing. Each gets a record without an identity, and the record
-        // on the move's home is the current one.
+        // Both nodes keep what they have, which may be nothing. Each gets a record that expects no particular data.
+        // The current one is on `after.home`, the node where the service continues.
         for record in records_on(after.target).filter(|record| record.is_current) {
             let returns_to_source = after.home == after.source;
             let record = VolumeRecord {

@@ -37,7 +37,7 @@ struct Part {
 impl Part {
     /// Returns whether members have written to copies on several nodes, so that none of them has all data.
     fn is_split(&self) -> bool {
-        self.kind == Kind::Used && self.copies.len() > 1
+        self.kind == Kind::Written && self.copies.len() > 1
     }
 }
 
@@ -45,9 +45,9 @@ impl Part {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// The members have written each copy, so none may be passed over.
-    Used,
-    /// The group takes over one of the copies.
-    Unused,
+    Written,
+    /// No member has written the copies, so the group may take over any one of them.
+    Adoptable,
     /// A network share. It is the same data on each node that defines it.
     Share,
 }
@@ -82,6 +82,16 @@ impl<'a> Evidence<'a> {
         part.copies.entry(node).or_default().extend(commands);
     }
 
+    /// Adds a host path that the service's tasks have written on a node. Stopping the service gives it up.
+    fn add_written_path(&mut self, path: &str, node: NodeId, service: &Service) {
+        self.add(
+            format!("host path {path}"),
+            Kind::Written,
+            node,
+            [stop_command(service)],
+        );
+    }
+
     /// Adds the copies of a volume. It looks at four classes in turn, and stops at the first that has a copy: written
     /// by members, written by other services, not written by any slot, and only read.
     fn add_volume(&mut self, group: &Group<'a>, reports: Option<&ReportedVolumes>, name: &str) -> Result<(), NodeId> {
@@ -101,7 +111,7 @@ impl<'a> Evidence<'a> {
                 commands.push(stop_command(service));
             }
             commands.push(advice::forget_command(tables, record));
-            self.add(part.clone(), Kind::Used, record.node, commands);
+            self.add(part.clone(), Kind::Written, record.node, commands);
         }
         // A group that has left its copies behind and has no current one was allowed to start empty, so it does not
         // take over another copy.
@@ -122,7 +132,7 @@ impl<'a> Evidence<'a> {
             if is_written_by_slot || is_read_at_home() {
                 self.add(
                     part.clone(),
-                    Kind::Unused,
+                    Kind::Adoptable,
                     record.node,
                     [advice::forget_command(tables, record)],
                 );
@@ -139,7 +149,7 @@ impl<'a> Evidence<'a> {
         for record in current.iter().filter(|record| record.is_written) {
             self.add(
                 part.clone(),
-                Kind::Unused,
+                Kind::Adoptable,
                 record.node,
                 [discard_command(tables, name, record)],
             );
@@ -149,7 +159,7 @@ impl<'a> Evidence<'a> {
             let kind = if storage == VolumeStorage::Anywhere {
                 Kind::Share
             } else {
-                Kind::Unused
+                Kind::Adoptable
             };
             self.add(part.clone(), kind, node, [remove_command(tables, name, node)]);
         }
@@ -161,7 +171,7 @@ impl<'a> Evidence<'a> {
         for record in current.iter().filter(|record| has_numbered_slot(record)) {
             self.add(
                 part.clone(),
-                Kind::Unused,
+                Kind::Adoptable,
                 record.node,
                 [discard_command(tables, name, record)],
             );
@@ -176,18 +186,18 @@ impl<'a> Evidence<'a> {
         let stored = tables.service_named(&spec.name);
         let mut has_found_paths = false;
         if let Some(stored) = stored.filter(|stored| groups::required_home(tables, stored).is_none()) {
-            has_found_paths |= self.add_tasks(spec, stored);
+            has_found_paths |= self.add_task_data(spec, stored);
         }
         if host_paths(&spec.task).next().is_some() {
             for home in tables.stack_homes(spec.stack().unwrap_or_default()) {
-                has_found_paths |= self.add_home(spec, home);
+                has_found_paths |= self.add_recorded_paths(spec, home);
             }
         }
         // The service may have been renamed, so look at the tasks of the stack's services that have no home label.
         if !has_found_paths && data_paths(&spec.task).next().is_some() {
             let others = spec.stack().into_iter().flat_map(|stack| tables.stack_services(stack));
             for other in others.filter(|other| !other.spec.labels.contains_key(HOME)) {
-                has_found_paths |= self.add_tasks(spec, other);
+                has_found_paths |= self.add_task_data(spec, other);
             }
         }
         // The label counts only when it is new. Afterwards the home's record counts instead, because a failover changes
@@ -202,7 +212,7 @@ impl<'a> Evidence<'a> {
             let part = format!("the project directory of {}", spec.name);
             self.add(
                 part,
-                Kind::Used,
+                Kind::Written,
                 node.id,
                 ["run `shoal up` on the other node".to_owned()],
             );
@@ -210,7 +220,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// Adds the paths in a home's record that the spec mounts. Returns whether there are any.
-    fn add_home(&mut self, spec: &ServiceSpec, home: &Home) -> bool {
+    fn add_recorded_paths(&mut self, spec: &ServiceSpec, home: &Home) -> bool {
         let tables = self.tables;
         let paths: Vec<_> = home.all_paths().filter(|(_, path)| mounts_path(spec, path)).collect();
         for (node, path) in &paths {
@@ -219,13 +229,13 @@ impl<'a> Evidence<'a> {
                 .filter(|user| mounts_path(&user.spec, path));
             let commands = user.map(|user| stop_command(user)).into_iter();
             let commands = commands.chain([groups::forget_command(tables, &home.service, *node)]);
-            self.add(format!("host path {path}"), Kind::Used, *node, commands);
+            self.add(format!("host path {path}"), Kind::Written, *node, commands);
         }
         !paths.is_empty()
     }
 
     /// Adds the data of a service's last tasks that ran without a home. Returns whether the spec mounts a path of theirs.
-    fn add_tasks(&mut self, spec: &ServiceSpec, service: &Service) -> bool {
+    fn add_task_data(&mut self, spec: &ServiceSpec, service: &Service) -> bool {
         let tables = self.tables;
         let mut has_paths = false;
         // The tasks of a sleeping service have been deleted, but the service remembers the node of the last one.
@@ -235,12 +245,7 @@ impl<'a> Evidence<'a> {
             && !service.spec.has_home()
         {
             for path in data_paths(&service.spec.task).filter(|path| mounts_path(spec, path)) {
-                self.add(
-                    format!("host path {path}"),
-                    Kind::Used,
-                    node.id,
-                    [stop_command(service)],
-                );
+                self.add_written_path(path, node.id, service);
                 has_paths = true;
             }
         }
@@ -262,18 +267,13 @@ impl<'a> Evidence<'a> {
                 continue;
             }
             for path in data_paths(&task.spec).filter(|path| mounts_path(spec, path)) {
-                self.add(
-                    format!("host path {path}"),
-                    Kind::Used,
-                    node.id,
-                    [stop_command(service)],
-                );
+                self.add_written_path(path, node.id, service);
                 has_paths = true;
             }
             if service.spec.name == spec.name && has_anonymous_volume(&spec.task) {
                 self.add(
                     format!("an anonymous volume of {}", spec.name),
-                    Kind::Used,
+                    Kind::Written,
                     node.id,
                     [stop_command(service)],
                 );
@@ -282,7 +282,7 @@ impl<'a> Evidence<'a> {
         has_paths
     }
 
-    /// Returns whether any node has data that the others lack.
+    /// Returns whether the group has any data that ties it to a node, which a network share does not.
     pub(crate) fn has_data(&self) -> bool {
         self.parts.values().any(|part| part.kind != Kind::Share)
     }
@@ -317,7 +317,7 @@ impl<'a> Evidence<'a> {
         name_list(clauses)
     }
 
-    /// Says how to get the data onto one node. Separate copies come first, because no move can merge them.
+    /// Says how to get the data onto one node. If a part is split, no move is suggested, as it cannot merge copies.
     pub(crate) fn remedy(&self) -> String {
         let split: Vec<&Part> = self.parts.values().filter(|part| part.is_split()).collect();
         if split.is_empty() {

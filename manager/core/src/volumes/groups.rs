@@ -1,6 +1,7 @@
 //! Derives the groups of services that share a home node, and plans the changes of their records.
 //!
-//! Groups are not stored. Each member has its own record, so groups merge and split with their specs.
+//! Groups are not stored, so they merge and split as the specs change. Each member has its own [`Home`] record, which
+//! names its node and the host paths that it has written. Local volumes are tracked in [`VolumeRecord`]s.
 //!
 //! A group's *home* is the one node on which its members run. The groups are derived from *planned* specs: the spec
 //! that a running release is about to give a service (its *awaited* spec), or else the stored one.
@@ -143,7 +144,7 @@ impl<'a> Group<'a> {
         names
     }
 
-    /// Returns whether the record's user is a member.
+    /// Returns whether the volume is used by a numbered slot of a member. Global tasks have slot 0.
     pub(crate) fn uses(&self, record: &VolumeRecord) -> bool {
         record
             .user
@@ -164,7 +165,7 @@ impl<'a> Group<'a> {
         records
     }
 
-    /// Marks the group's volumes on a node as left behind.
+    /// Returns the steps that mark the group's volumes on a node as no longer holding its current data.
     pub(crate) fn leave(&self, node: NodeId) -> Vec<Step> {
         let left = |record: &Arc<VolumeRecord>| VolumeRecord {
             is_current: false,
@@ -191,6 +192,7 @@ impl<'a> Group<'a> {
             }
             homes.push(new_home(tables, spec, node, earlier.as_ref()));
         }
+        // Drop the group's paths from the records of the other services in the members' stacks as well.
         let with_paths = self
             .members
             .iter()
@@ -261,9 +263,12 @@ fn are_joined(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         namespace_owners(&guest.task).any(|name| name.eq_ignore_ascii_case(&owner.name))
     };
     let share_volume =
-        shared_volumes(&one.task).any(|own| shared_volumes(&other.task).any(|mount| mount.source == own.source));
-    let share_path = host_paths(&one.task).any(|own| {
-        host_paths(&other.task).any(|path| (own.is_writable || path.is_writable) && overlap(own.source, path.source))
+        shared_volumes(&one.task).any(|ours| shared_volumes(&other.task).any(|theirs| theirs.source == ours.source));
+    let share_path = host_paths(&one.task).any(|ours| {
+        host_paths(&other.task).any(|theirs| {
+            let is_written = ours.is_writable || theirs.is_writable;
+            is_written && overlap(ours.source, theirs.source)
+        })
     });
     let share_name = named_group(one).is_some() && named_group(one) == named_group(other);
     // Host paths and group names join services only within a stack.

@@ -1,4 +1,6 @@
 //! Selects the cluster volumes that a task gets on a node, or explains why it cannot have them.
+//!
+//! As in CSI, a volume is *published* on a node when it is attached there. Its *users* are the tasks that hold it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,10 +97,9 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
             .volumes_by_source(&volume_name(task, &node.description, source))
             .collect();
         volumes.sort_by_key(|volume| {
-            (
-                chosen.contains_key(&volume.id),
-                !volume.publications.contains_key(&node.id),
-            )
+            let is_taken = chosen.contains_key(&volume.id);
+            let needs_attach = !volume.publications.contains_key(&node.id);
+            (is_taken, needs_attach)
         });
         let mut cause = ObstacleCause::Missing;
         let mut found = None;
@@ -112,15 +113,14 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
                 Err(obstacle) => cause = cause.max(obstacle),
             }
         }
-        let unused = VolumeUse {
-            node: node.id,
-            mounts: BTreeSet::new(),
-            writes: false,
-        };
         let Some(volume) = found else {
             return Err(VolumeObstacle { source, cause });
         };
-        let volume_user = chosen.entry(volume.id).or_insert(unused);
+        let volume_user = chosen.entry(volume.id).or_insert(VolumeUse {
+            node: node.id,
+            mounts: BTreeSet::new(),
+            writes: false,
+        });
         volume_user.mounts.insert(index);
         volume_user.writes |= !mount.read_only;
     }
