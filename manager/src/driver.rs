@@ -81,11 +81,11 @@ pub(crate) struct DriverState {
     saving: Option<oneshot::Receiver<SnapshotWriteResult>>,
     /// Set if the [`SwarmInfo`] sent to workers may have changed.
     swarm_info_changed: bool,
-    /// Whether this manager has been among the Raft members. A joining manager is not yet, which is no demotion.
+    /// Whether this manager has been among the Raft members. This tells a demoted manager from a joining one.
     was_member: bool,
     /// When a leader first reported that this manager is not a Raft member. Cleared when leadership changes.
     removed_since: Option<Instant>,
-    /// Set once those reports have continued for long enough.
+    /// Set once those reports have continued for [`REMOVAL_CONFIRM_DELAY`].
     removed: bool,
     /// Set by a graceful stop: the deadline for the leadership transfer.
     stop_by: Option<Instant>,
@@ -185,8 +185,7 @@ impl Driver {
         let text =
             format!("this manager stopped before it could reply; check whether the request took effect: {cause}");
         for reply in std::mem::take(&mut self.state.pending).into_values() {
-            // Fails only if the caller has stopped waiting.
-            let _ = reply.send(Err(ControlError::new(ControlErrorKind::Internal, text.clone())));
+            send_reply(reply, Err(ControlError::new(ControlErrorKind::Internal, text.clone())));
         }
     }
 
@@ -245,30 +244,24 @@ impl Driver {
             }
             Message::Sender(member) => self.peers.learn(member),
             Message::NodeAuth { node, reply } => {
-                // Fails only if the caller has stopped waiting.
-                let _ = reply.send(self.node_auth(node));
+                send_reply(reply, self.node_auth(node));
             }
             Message::Node { node, reply } => {
-                // Fails only if the caller has stopped waiting.
-                let _ = reply.send(self.core.tables().node(node).cloned());
+                send_reply(reply, self.core.tables().node(node).cloned());
             }
             Message::DeletesExisting { request, reply } => {
-                // Fails only if the caller has stopped waiting.
-                let _ = reply.send(removal_target_exists(self.core.tables(), &request));
+                send_reply(reply, removal_target_exists(self.core.tables(), &request));
             }
             Message::RequestLogs { node, wanted, reply } => {
-                // Fails only if the caller has stopped waiting.
-                let _ = reply.send(self.state.sessions.offer(node, &SessionEvent::Logs(wanted)));
+                send_reply(reply, self.state.sessions.offer(node, &SessionEvent::Logs(wanted)));
             }
             Message::Snapshot { at_least, reply } => {
                 let tables = self.core.tables();
                 let snapshot = (tables.index() >= at_least).then(|| StoreSnapshot::new(tables, Vec::new(), Vec::new()));
-                // Fails only if the caller has stopped waiting.
-                let _ = reply.send(snapshot);
+                send_reply(reply, snapshot);
             }
             Message::Rekey { key, reply } => {
-                // Fails only if the caller has stopped waiting.
-                let _ = reply.send(self.log.rekey(&key));
+                send_reply(reply, self.log.rekey(&key));
             }
             Message::Stop => {
                 self.state
@@ -348,8 +341,7 @@ impl Driver {
         // Reply last, so that a caller can observe the effect of its request in everything that this manager publishes.
         for (id, outcome, index) in replies {
             if let Some(reply) = self.state.pending.remove(&id) {
-                // Fails only if the caller has stopped waiting.
-                let _ = reply.send(outcome.map(|answer| (answer, index)));
+                send_reply(reply, outcome.map(|answer| (answer, index)));
             }
         }
         Ok(())
@@ -556,6 +548,11 @@ impl Driver {
             .iter()
             .any(|member| member.raft_id == own_raft_id)
     }
+}
+
+/// Sends a reply, and ignores the error, which only means that the caller has stopped waiting.
+fn send_reply<T>(reply: oneshot::Sender<T>, value: T) {
+    let _ = reply.send(value);
 }
 
 /// A finished snapshot write, with the input to send to the control plane once the snapshot is committed.

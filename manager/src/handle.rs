@@ -2,7 +2,8 @@
 //!
 //! Any manager accepts requests. Leader-only requests are forwarded to the leader and retried for a bounded time during
 //! an election. Control requests are safe to retry, because names are unique and updates specify the version that they
-//! change. If an earlier attempt was lost and may have caused an error, the error message says so.
+//! change. An attempt is *lost* if it ends without a reply. It may still have taken effect and so make the retry fail,
+//! in which case the error message says so.
 
 mod attempt;
 
@@ -251,7 +252,8 @@ impl ManagerHandle {
                 address: address.to_owned(),
                 ..member.clone()
             };
-            // Fails only if the driver has exited, and then the address is not needed.
+            // The driver treats this like a peer that announces its address. Sending fails only if the driver has
+            // exited, and then the address is not needed.
             let _ = self.0.mailbox.send(Message::Sender(moved)).await;
         }
         Ok(())

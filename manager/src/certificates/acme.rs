@@ -122,16 +122,7 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
             None => "check the domain's DNS provider and name servers".to_owned(),
         };
     } else if order.state().status == OrderStatus::Pending {
-        // Failed validations count toward the CA's rate limits, so the leader tests the challenge first.
-        let (result, reason) = self_test::run(&job.tables, host).await;
-        let must_postpone = record_test(&job.tables, &mut job.certificate, result);
-        if must_postpone {
-            let message = format!("the leader's own test of the challenge failed: {reason}; {DNS_ADVICE}");
-            return Err(JobError {
-                failure: Failure::SelfTest,
-                message,
-            });
-        }
+        test_http_challenge(job, host).await?;
     }
     let parameters = for_host(host)?;
     let key_pair = KeyPair::from_pem(&key.0)?;
@@ -159,6 +150,42 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
         private: key,
         not_after,
     })
+}
+
+/// Tests the challenge from the leader first, because failed validations count toward the CA's rate limits. Fails only
+/// if the attempt should be postponed.
+async fn test_http_challenge(job: &mut Job<'_>, host: &str) -> Result<(), JobError> {
+    let (result, reason) = self_test::run(&job.tables, host).await;
+    let must_postpone = record_test(&job.tables, &mut job.certificate, result);
+    if must_postpone {
+        return Err(JobError {
+            failure: Failure::SelfTest,
+            message: format!("the leader's own test of the challenge failed: {reason}; {DNS_ADVICE}"),
+        });
+    }
+    Ok(())
+}
+
+/// Picks a random time of renewal from `start` to `end`, unless the current one is in that window already.
+fn move_renewal_into_window(certificate: &mut Certificate, start: Timestamp, end: Timestamp) {
+    let mut chosen = start + end.since(start).mul_f64(rand::random());
+    let is_in_window = (start..=end).contains(&certificate.renew_at);
+    let is_before_expiry = certificate
+        .issued
+        .as_ref()
+        .is_some_and(|issued| chosen < issued.not_after);
+    if is_in_window || !is_before_expiry {
+        return;
+    }
+    // A window that is always in the past must not cause one order after another. Such a renewal therefore waits for a
+    // pause after the last order, unless it was due sooner anyway.
+    if chosen < now()
+        && let Some(last_order) = certificate.ordered_at.last()
+    {
+        let earliest = (*last_order + ACME_PAUSE).min(certificate.renew_at);
+        chosen = chosen.max(earliest);
+    }
+    certificate.renew_at = chosen;
 }
 
 /// Returns whether the CA has lost or deactivated the account. `unauthorized` alone is not enough, because it also has
@@ -266,21 +293,7 @@ pub(super) async fn check_renewal(job: &mut Job<'_>) {
         Ok((info, pause)) => {
             let start = timestamp(info.suggested_window.start);
             let end = timestamp(info.suggested_window.end);
-            let chosen = start + end.since(start).mul_f64(rand::random());
-            // A window that is always in the past must not cause one order after another. A renewal that moves into the
-            // past therefore waits for a pause after the last order, unless it was due sooner anyway.
-            let earliest = certificate
-                .ordered_at
-                .last()
-                .map_or(chosen, |at| (*at + ACME_PAUSE).min(certificate.renew_at));
-            let is_in_window = (start..=end).contains(&certificate.renew_at);
-            let is_before_expiry = certificate
-                .issued
-                .as_ref()
-                .is_some_and(|issued| chosen < issued.not_after);
-            if !is_in_window && is_before_expiry {
-                certificate.renew_at = if chosen < now() { chosen.max(earliest) } else { chosen };
-            }
+            move_renewal_into_window(certificate, start, end);
             // Check again when the CA asks for it, but after no less than a minute and no more than a day.
             certificate.check_at = Some(now() + pause.clamp(Duration::from_secs(60), 24 * ACME_PAUSE));
         }

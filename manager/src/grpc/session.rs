@@ -131,6 +131,7 @@ impl Session {
                     let Some(kind) = frame.kind else {
                         return Err(Status::invalid_argument("unknown frame kind").into());
                     };
+                    // A heartbeat also shows how far the worker's clock is from this manager's.
                     if let WorkerKind::Heartbeat(beat) = &kind
                         && let Some(ahead_ms) = skew.observe(beat, wall_clock())
                     {
@@ -174,6 +175,7 @@ impl Session {
         Ok(register)
     }
 
+    /// Validates the worker's registration, and converts it to the input that opens the session.
     fn opened_input(&self, register: Register) -> Result<Input, Status> {
         let length = register.description.len();
         if length > DESCRIPTION_BYTES {
@@ -303,7 +305,8 @@ impl Session {
         })
     }
 
-    /// Passes a frame to the driver, with any departure that it announces, and answers a heartbeat.
+    /// Passes a frame to the driver, and answers a heartbeat. A heartbeat may also announce a departure: that the
+    /// worker is about to restart or shut down.
     async fn handle_frame(&self, kind: WorkerKind, heartbeat: Duration) -> Result<(), SessionEnd> {
         let announced = if let WorkerKind::Heartbeat(beat) = &kind {
             beat.departure()

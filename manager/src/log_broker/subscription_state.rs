@@ -85,6 +85,25 @@ impl LogSource {
         }
     }
 
+    /// Stops waiting for the node until its next retry. Returns a warning, unless the subscriber has had one.
+    fn mark_missing(&mut self, id: NodeId, node: Option<&KnownNode>, now: Instant) -> Option<SubscriptionAction> {
+        self.phase = Phase::Missing {
+            retry_at: now + LOG_NODE_RETRY,
+        };
+        self.is_caught_up = true;
+        if self.warned {
+            return None;
+        }
+        self.warned = true;
+        let reason = missing_reason(node).unwrap_or("it is not responding");
+        Some(SubscriptionAction::Warn {
+            node: id,
+            // A line must name a task. A node whose archive is only searched has none, so it gets a placeholder ID.
+            task: self.task.unwrap_or(TaskId::from_random(0)),
+            text: missing_text(id, node, reason),
+        })
+    }
+
     /// Returns where the node should continue: just before the time of each task's last line.
     fn resume(&self, started_at: Timestamp) -> LogResume {
         let after = self
@@ -258,6 +277,7 @@ impl SubscriptionState {
         self.target_removed |= self.target == LogTarget::Task(task);
     }
 
+    /// Records that the target has been removed.
     pub(super) fn target_removed(&mut self) {
         self.target_removed = true;
     }
@@ -346,30 +366,18 @@ impl SubscriptionState {
     pub(super) fn step(&mut self, now: Instant) -> Vec<SubscriptionAction> {
         let mut actions = Vec::new();
         for (node, source) in &mut self.sources {
-            let reason = missing_reason(self.nodes.get(node));
+            let known_node = self.nodes.get(node);
+            let can_publish = missing_reason(known_node).is_none();
             match source.phase {
-                Phase::Missing { retry_at } if self.follow && retry_at <= now && reason.is_none() => {
+                Phase::Missing { retry_at } if self.follow && retry_at <= now && can_publish => {
                     source.phase = Phase::Requested {
                         next: now,
                         until: now + LOG_NODE_TIMEOUT,
                     };
                 }
-                Phase::Requested { until, .. } if reason.is_some() || until <= now => {
-                    source.phase = Phase::Missing {
-                        retry_at: now + LOG_NODE_RETRY,
-                    };
-                    source.is_caught_up = true;
-                    if !source.warned {
-                        source.warned = true;
-                        let reason = reason.unwrap_or("it is not responding");
-                        let text = missing_text(*node, self.nodes.get(node), reason);
-                        actions.push(SubscriptionAction::Warn {
-                            node: *node,
-                            // A line must name a task. A node whose archive is only searched has none, so a placeholder
-                            // ID is used.
-                            task: source.task.unwrap_or(TaskId::from_random(0)),
-                            text,
-                        });
+                Phase::Requested { until, .. } if !can_publish || until <= now => {
+                    if let Some(warning) = source.mark_missing(*node, known_node, now) {
+                        actions.push(warning);
                     }
                 }
                 Phase::Requested { .. } | Phase::Publishing | Phase::Done | Phase::Missing { .. } => {}

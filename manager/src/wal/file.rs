@@ -385,16 +385,17 @@ impl Replay {
 
     /// Combines the entries with the snapshot, dropping them if they contradict it.
     fn into_contents(mut self, snapshot: Option<SnapshotRecord>, directory: &Path) -> Result<Restored, LogError> {
-        let covered = snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
+        let snapshot_index = snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
         let corrupt = |index| LogError::Corrupt {
             path: snapshot_path(directory, index),
             offset: 0,
         };
-        let next = covered.checked_add(1).ok_or_else(|| corrupt(covered))?;
-        let first = self.entries.first().map_or(next, |entry| entry.index);
-        if self.reset > covered || first > next {
-            // Entries, or a snapshot, are missing between the newest snapshot and the log.
-            return Err(corrupt(self.reset.max(first.saturating_sub(1))));
+        let after_snapshot = snapshot_index.checked_add(1).ok_or_else(|| corrupt(snapshot_index))?;
+        let first = self.entries.first().map_or(after_snapshot, |entry| entry.index);
+        // The log builds on the snapshot of its last reset, and on one that reaches up to its first entry.
+        let needed_snapshot = self.reset.max(first.saturating_sub(1));
+        if needed_snapshot > snapshot_index {
+            return Err(corrupt(needed_snapshot));
         }
         // Entries that overlap the snapshot are kept only if they include its last entry, with the same term.
         if let Some(snapshot) = &snapshot
