@@ -15,7 +15,7 @@ use crate::limits::{ACCESS_LOG_NODE_ENTRIES_MAX, ACCESS_LOG_SURPLUS_MAX};
 
 /// A selection that has been validated.
 pub(super) struct Selector<'a> {
-    /// A host or a service, or empty.
+    /// The name of a host or a service. If it is empty, every request matches.
     name: &'a str,
     selection: &'a AccessLogSelection,
     subnet: Option<Cidr>,
@@ -123,8 +123,8 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
     // entry that the log has lost.
     let mut visit = |entry, lost| {
         let entry = convert::access_log_entry(entry);
-        // The log is sorted by the end of each request, so only the end shows that all older entries are before
-        // `since`.
+        // `entry.time` is when the request began, but the log is sorted by when requests ended. The search can
+        // therefore stop only at a request that ended before `since`.
         let end_nanos = entry.time.unix_nanos() + i128::from(entry.microseconds) * 1000;
         if until.is_none_or(|until| entry.time <= until) {
             log.missed += lost;
@@ -136,7 +136,8 @@ pub(super) async fn search(proxy: &ProxyHandle, request: NodeLogRequest) -> Resu
                 surplus += 1;
             }
         }
-        surplus < ACCESS_LOG_SURPLUS_MAX && since.is_none_or(|since| end_nanos >= since.unix_nanos())
+        let older_entries_may_match = since.is_none_or(|since| end_nanos >= since.unix_nanos());
+        surplus < ACCESS_LOG_SURPLUS_MAX && older_entries_may_match
     };
     let walk = proxy
         .walk_log(request.after, &mut visit)

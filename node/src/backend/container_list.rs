@@ -1,7 +1,7 @@
 //! Lists and inspects this node's containers.
 //!
-//! Only a standalone container has a stored spec. A task's container has `Owner::Client`, because the agent is the
-//! engine's client that decides when it runs.
+//! Only a standalone container has a stored spec. The container of a swarm task has none, and is recognized by
+//! `Owner::Client`: the swarm agent, which is a client of the engine, decides when it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
@@ -28,7 +28,7 @@ impl Containers {
         Ok(summaries)
     }
 
-    pub(super) async fn container_details(&self, id: &str, size: bool) -> Result<ContainerInspect, ApiError> {
+    pub(super) async fn container_details(&self, id: &str, with_size: bool) -> Result<ContainerInspect, ApiError> {
         let engine = self.worker.containers();
         let view = match engine.inspect(id) {
             Ok(view) => view,
@@ -42,27 +42,27 @@ impl Containers {
         let links: Vec<_> = spec.iter().flat_map(bridge_links).filter_map(describe_link).collect();
         inspect.host_config.links = if links.is_empty() { None } else { Some(links) };
         self.add_host_paths(&mut inspect);
-        let task = view
-            .record
-            .config
-            .labels
-            .get("com.docker.swarm.task.id")
-            .and_then(|id| id.parse().ok());
-        // A task's container has no stored spec, so its mounts and its init setting come from the task's assignment.
-        if spec.is_none()
-            && let Some(task) = task
+        if spec.is_none() {
+            self.add_task_settings(&view, &mut inspect);
+        }
+        if with_size {
+            let (written, with_image) = self.container_sizes(&inspect.id, &inspect.image).await;
+            inspect.size_rw = Some(written);
+            inspect.size_root_fs = Some(with_image);
+        }
+        Ok(inspect)
+    }
+
+    /// Takes the mounts and the init setting of a task's container, which has no stored spec, from its assignment.
+    fn add_task_settings(&self, view: &ContainerView, inspect: &mut ContainerInspect) {
+        let task_label = view.record.config.labels.get("com.docker.swarm.task.id");
+        if let Some(task) = task_label.and_then(|id| id.parse().ok())
             && let Some(assigned) = self.worker.assignments().tasks.get(&task)
         {
             let container = &assigned.task.spec.container;
             inspect.host_config.mounts = container.mounts.iter().cloned().map(convert::api_mount).collect();
             inspect.host_config.init = container.init.or(inspect.host_config.init);
         }
-        if size {
-            let (written, with_image) = self.container_sizes(&inspect.id, &inspect.image).await;
-            inspect.size_rw = Some(written);
-            inspect.size_root_fs = Some(with_image);
-        }
-        Ok(inspect)
     }
 
     /// Finds the target of a link by the name that the link gives it: `/CONTAINER/ALIAS`.

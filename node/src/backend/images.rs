@@ -83,7 +83,7 @@ impl ImageBackend for Images {
             let shared_size = shared_sizes.get(&record.id).copied().map_or(-1, bytes);
             ImageSummary {
                 shared_size,
-                containers: bytes(container_count as u64),
+                containers: i64::try_from(container_count).unwrap_or(i64::MAX),
                 ..summary(record)
             }
         });
@@ -143,7 +143,8 @@ impl ImageBackend for Images {
             .inspect(name)
             .map_err(|error| image_error(&error))?;
         let mut steps = history(&image);
-        // Only a commit records a parent, and it adds one step to its parent's history.
+        // Only `docker commit` records a parent, and it adds exactly one step. So the steps, newest first, belong to
+        // the image, its parent, its grandparent and so on.
         let parent = |child: &ImageRecord| self.worker.images().inspect(child.parent.as_ref()?.as_str()).ok();
         for (step, image) in steps.iter_mut().zip(std::iter::successors(Some(image), parent)) {
             step.id = image.id.to_string();
@@ -179,6 +180,8 @@ impl ImageBackend for Images {
         Some(paths.into_iter().filter(|path| path != "/").collect())
     }
 
+    /// A stack's project files are distributed as an image. `digest` is that of their archive, and the image has its
+    /// own. Without an `archive`, this only reports whether the swarm has the image.
     async fn project_files(
         &self,
         stack: &str,
@@ -258,12 +261,8 @@ impl Images {
     /// Checks credentials against a registry. Clients give the registry as a host or a URL; empty means the default
     /// registry.
     pub(super) async fn log_in(&self, auth: AuthConfig) -> Result<(), ApiError> {
-        let host = auth
-            .server_address
-            .rsplit("://")
-            .next()
-            .and_then(|rest| rest.split('/').next())
-            .unwrap_or_default();
+        let without_scheme = auth.server_address.rsplit("://").next().unwrap_or_default();
+        let host = without_scheme.split('/').next().unwrap_or_default();
         // In an image reference, a host without a dot or a port would be parsed as part of the repository name.
         if !host.is_empty() && !host.contains(['.', ':']) && host != "localhost" {
             return Err(ApiError::invalid_parameter(format!(

@@ -91,15 +91,17 @@ async fn logs_of_removed(
     while let Some(record) = feed.records.try_next().await? {
         let is_of_task = record.details.contains_key(convert::TASK_NAME_LABEL);
         consumed.push(Ok(record));
-        if is_of_task && options.grep.is_some() {
+        if !is_of_task {
+            continue;
+        }
+        // The target existed. Start over with the pattern if there is one, and otherwise continue this read.
+        if options.grep.is_some() {
             return collect(options).await;
         }
-        if is_of_task {
-            return Ok(LogFeed {
-                tty: false,
-                records: stream::iter(consumed).chain(feed.records).boxed(),
-            });
-        }
+        return Ok(LogFeed {
+            tty: false,
+            records: stream::iter(consumed).chain(feed.records).boxed(),
+        });
     }
     Err(error)
 }
@@ -213,8 +215,9 @@ fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
         (None, _) => {
             // The line does not name its stack. The service that has the name now counts only if it is older than the
             // line.
-            let service = tables.service_named(task_name.split('.').next().unwrap_or_default());
-            service
+            let service_name = task_name.split('.').next().unwrap_or_default();
+            tables
+                .service_named(service_name)
                 .filter(|service| service.meta.created_at <= line.time)
                 .and_then(|service| service.spec.stack())
         }
@@ -222,6 +225,7 @@ fn may_read(tables: &Tables, rights: &Rights, line: &LogLine) -> bool {
     rights.has(Right::Logs, stack)
 }
 
+/// Fails unless the caller may read the logs of the stack that the service's labels name.
 fn require_logs(service: &str, labels: &Labels) -> Result<(), ApiError> {
     let caller = Caller::current();
     let stack = labels.get(STACK_LABEL).map(String::as_str);

@@ -36,7 +36,7 @@ impl NetworkBackend for Networks {
         // The default bridge gets its subnet only when it is created, so it is created if the list will show it. If
         // that fails, the networks are still listed.
         let is_listed_bridge =
-            |(name, driver)| name == "bridge" && matches_filters(&local_network(name, driver), &filters);
+            |(name, driver)| name == "bridge" && matches_filters(&predefined_summary(name, driver), &filters);
         if self.predefined().any(is_listed_bridge)
             && let Err(error) = self.worker.networks().ensure_bridge().await
         {
@@ -54,29 +54,7 @@ impl NetworkBackend for Networks {
             .values("dangling")
             .next()
             .map(|value| matches!(value, "true" | "1"));
-        match self.swarm.control() {
-            Ok(control) => {
-                let overlays = overlays(&control).await?;
-                let unused = match dangling {
-                    Some(_) => self.unused(&control, &overlays).await?,
-                    None => Vec::new(),
-                };
-                let wanted =
-                    |network: &Network| dangling.is_none_or(|dangling| unused.contains(&network.id) == dangling);
-                networks.extend(overlays.into_iter().filter(wanted).map(convert::network_resource));
-            }
-            // A worker knows a swarm network only because one of its tasks uses it, so none is dangling.
-            Err(_) if dangling == Some(true) => {}
-            Err(_) => {
-                let assignments = self.worker.assignments();
-                networks.extend(
-                    assignments
-                        .networks
-                        .iter()
-                        .map(|(id, network)| convert::assigned_network(*id, network)),
-                );
-            }
-        }
+        networks.extend(self.list_swarm_networks(dangling).await?);
         // This drops the predefined networks, which are never dangling.
         if dangling == Some(true) {
             networks.retain(|network| network.scope == "swarm");
@@ -235,6 +213,27 @@ impl NetworkBackend for Networks {
 }
 
 impl Networks {
+    /// Lists the swarm networks that this node knows. `dangling` selects only the unused or only the used ones.
+    async fn list_swarm_networks(&self, dangling: Option<bool>) -> Result<Vec<NetworkResource>, ApiError> {
+        let Ok(control) = self.swarm.control() else {
+            // A worker knows a swarm network only because one of its tasks uses it, so none is dangling.
+            if dangling == Some(true) {
+                return Ok(Vec::new());
+            }
+            let assignments = self.worker.assignments();
+            let assigned = assignments.networks.iter();
+            return Ok(assigned
+                .map(|(id, network)| convert::assigned_network(*id, network))
+                .collect());
+        };
+        let mut networks = overlays(&control).await?;
+        if let Some(wants_unused) = dangling {
+            let unused = self.unused(&control, &networks).await?;
+            networks.retain(|network| unused.contains(&network.id) == wants_unused);
+        }
+        Ok(networks.into_iter().map(convert::network_resource).collect())
+    }
+
     /// The name and driver of the predefined networks that this daemon has.
     fn predefined(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let has_bridge = self.worker.networks().settings().has_default_network;
@@ -245,7 +244,7 @@ impl Networks {
 
     /// Describes a predefined network. `with_containers` includes the attached containers.
     fn predefined_network(&self, name: &str, driver: &str, with_containers: bool) -> NetworkResource {
-        let mut resource = local_network(name, driver);
+        let mut resource = predefined_summary(name, driver);
         let networks = self.worker.networks();
         resource.ipam.driver = "default".to_owned();
         if name != "bridge" {
@@ -350,15 +349,19 @@ impl Networks {
             return Ok(());
         }
         let assignments = self.worker.assignments();
-        let mut tasks = assignments.tasks.values();
-        let Some(user) = tasks.find(|task| task.per_host.iter().any(|own| own.config.configuration == spec.name))
-        else {
-            return Ok(());
-        };
-        Err(ApiError::forbidden(format!(
-            "configuration network {:?} is in use by service {}: remove the service first",
-            spec.name, user.task.service_name
-        )))
+        for assigned in assignments.tasks.values() {
+            if assigned
+                .per_host
+                .iter()
+                .any(|network| network.config.configuration == spec.name)
+            {
+                return Err(ApiError::forbidden(format!(
+                    "configuration network {:?} is in use by service {}: remove the service first",
+                    spec.name, assigned.task.service_name
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn prune_local(&self, query: &PruneQuery) -> Result<Vec<String>, ApiError> {
@@ -483,7 +486,7 @@ impl Networks {
     }
 }
 
-/// Returns the swarm's networks without the predefined ones.
+/// Returns the swarm's user-defined networks, whatever their driver, and its ingress network.
 async fn overlays(control: &ControlClient) -> Result<Vec<Network>, ApiError> {
     let networks = control.networks().await?.into_values();
     Ok(networks
@@ -539,7 +542,7 @@ fn not_found(id: &str) -> ApiError {
 }
 
 /// Returns the basic description of a predefined network, whose ID is its name.
-fn local_network(name: &str, driver: &str) -> NetworkResource {
+fn predefined_summary(name: &str, driver: &str) -> NetworkResource {
     NetworkResource {
         name: name.to_owned(),
         id: name.to_owned(),
@@ -583,14 +586,14 @@ mod tests {
         let ingress = NetworkResource {
             name: "ingress".into(),
             ingress: true,
-            ..local_network("a1", "overlay")
+            ..predefined_summary("a1", "overlay")
         };
         let mut net = NetworkResource {
             scope: "swarm".into(),
-            ..local_network("net", "overlay")
+            ..predefined_summary("net", "overlay")
         };
         net.labels.insert("tier".into(), "front".into());
-        let all = [local_network("host", "host"), ingress, net];
+        let all = [predefined_summary("host", "host"), ingress, net];
         for (text, expected) in [
             (r#"{}"#, vec!["host", "ingress", "net"]),
             (r#"{"type":["custom"]}"#, vec!["net"]),

@@ -1,5 +1,7 @@
 //! A manager's access to other nodes: finds the node of a task's container, and connects to its peer service.
 //!
+//! [`AnyManager`] is the opposite direction: a worker's connection to a manager.
+//!
 //! The lookup uses this manager's copy of the store, so it works without a quorum.
 
 use std::sync::Arc;
@@ -73,6 +75,7 @@ impl RemoteBackend for Remote {
         }
         let stack = task.service_labels.get(STACK_LABEL).map(String::as_str);
         // A container's name is also its task's, so the result includes the task if the caller may read its spec.
+        // The right to read logs includes that.
         let sees_spec = Caller::current().rights.has(Right::Logs, stack);
         let is_named = matches!(wanted, Reference::Name(_));
         Ok(Some(RemoteContainer {

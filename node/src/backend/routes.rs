@@ -112,19 +112,15 @@ impl RouteBackend for Routes {
         let AccessLogRequest {
             filter,
             tail,
-            after,
+            after: cursors,
             mut selection,
         } = request;
         let tables = self.tables().await?;
-        // The filter goes into a URL without escaping, so it may have only the characters of hosts and service names.
-        let is_well_formed = filter
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte));
         // A client that follows the log sends cursors. Its filter need not name a route, so that it can keep following
         // while the route is removed and added again.
-        let is_following = !after.is_empty();
+        let is_following = !cursors.is_empty();
         let may_match = filter.is_empty() || is_following || names_a_route(&tables, &filter);
-        if !is_well_formed || !may_match {
+        if !is_url_safe(&filter) || !may_match {
             return Err(ApiError::not_found(format!(
                 "no route has the host or service {filter:?}: `shoal route ls` lists them"
             )));
@@ -136,7 +132,7 @@ impl RouteBackend for Routes {
         let selector = Selector::new(&filter, &selection)?;
         // The tail limits only the first response of each node. Later ones continue from that node's cursor.
         let tail_of = |node: NodeId| match tail {
-            Some(tail) if !after.contains_key(&node.to_string()) => tail.min(entries_per_node),
+            Some(tail) if !cursors.contains_key(&node.to_string()) => tail.min(entries_per_node),
             _ => entries_per_node,
         };
         let request_for = |node: NodeId| {
@@ -147,7 +143,7 @@ impl RouteBackend for Routes {
                 .is_some_and(|node| node.description.format_version >= FormatVersion::V16);
             NodeLogRequest {
                 filter: filter.clone(),
-                after: after.get(&node.to_string()).copied().unwrap_or_default(),
+                after: cursors.get(&node.to_string()).copied().unwrap_or_default(),
                 tail: if can_select { tail_of(node) } else { entries_per_node },
                 selection: selection.clone(),
             }
@@ -166,9 +162,7 @@ impl RouteBackend for Routes {
             if let Ok(mut log) = result {
                 log.entries
                     .retain(|entry| selector.matches(entry) && access_log::may_see(entry, &tables, &caller));
-                let excess = log.entries.len().saturating_sub(tail);
-                log.entries.drain(..excess);
-                log.missed += excess as u64;
+                keep_newest(&mut log, tail);
                 log.selected = true;
                 proxy.log = Some(log);
             }
@@ -191,6 +185,20 @@ impl Routes {
     async fn tables(&self) -> Result<Tables, ApiError> {
         self.nodes.swarm.control()?.tables().await
     }
+}
+
+/// Returns whether a filter has only the characters of hosts and service names. It goes into a URL without escaping.
+fn is_url_safe(filter: &str) -> bool {
+    filter
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte))
+}
+
+/// Keeps the last `count` entries, and counts the others as missed.
+fn keep_newest(log: &mut AccessLog, count: usize) {
+    let excess = log.entries.len().saturating_sub(count);
+    log.entries.drain(..excess);
+    log.missed += excess as u64;
 }
 
 /// Returns whether `name` is a host that a route serves, or a service that has a route.

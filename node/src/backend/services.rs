@@ -120,7 +120,7 @@ impl ServiceBackend for Services {
             .unwrap_or_default();
 
         convert::keep_bindings(&mut spec, &current.spec.endpoint);
-        // Convert a rollback's spec leniently, because an earlier release may have accepted values that this one
+        // Convert a rollback's spec leniently, because an older Shoal version may have accepted values that this one
         // rejects.
         let mut spec = if query.rollback {
             let (spec, _problems) = convert::service_spec_lenient(spec);
@@ -136,14 +136,7 @@ impl ServiceBackend for Services {
             .await?;
             spec
         };
-        spec.task.container.pull_credentials = match (&query.registry_auth, query.registry_auth_from) {
-            (Some(auth), _) => Some(credentials(auth)),
-            (None, RegistryAuthFrom::Spec) => kept_credentials(&current.spec, &spec),
-            (None, RegistryAuthFrom::PreviousSpec) => current
-                .previous_spec
-                .as_ref()
-                .and_then(|previous| kept_credentials(previous, &spec)),
-        };
+        spec.task.container.pull_credentials = updated_credentials(&current, &spec, &query);
         if may_deploy {
             self.pin_updated_image(&mut spec.task, &current.spec.task, &query).await;
         }
@@ -170,6 +163,7 @@ impl ServiceBackend for Services {
             &current.spec,
             resulting_spec,
         ));
+        // Add the changed fields to the request's audit entry.
         Caller::note(|entry| {
             entry.object.clone_from(&current.spec.name);
             entry.fields = convert::changed_service_fields(&current.spec, resulting_spec);
@@ -434,6 +428,21 @@ pub(super) fn credentials(auth: &AuthConfig) -> PullCredentials {
     let encoded = base64::engine::general_purpose::URL_SAFE.encode(json);
     PullCredentials {
         registry_auth: Sensitive(encoded),
+    }
+}
+
+/// Chooses the registry credentials for an update: the request's own, or else those of the spec that it points to.
+fn updated_credentials(
+    current: &model::Service,
+    spec: &model::ServiceSpec,
+    query: &ServiceUpdateQuery,
+) -> Option<PullCredentials> {
+    if let Some(auth) = &query.registry_auth {
+        return Some(credentials(auth));
+    }
+    match query.registry_auth_from {
+        RegistryAuthFrom::Spec => kept_credentials(&current.spec, spec),
+        RegistryAuthFrom::PreviousSpec => kept_credentials(current.previous_spec.as_deref()?, spec),
     }
 }
 

@@ -42,10 +42,11 @@ impl SwarmBackend for SwarmAdmin {
     async fn init_swarm(&self, mut request: InitRequest) -> Result<String, ApiError> {
         let is_recovery = request.force_new_cluster && self.swarm.view().membership != Membership::Inactive;
 
-        // Comparing `ForceRotate` with itself means that it requests no rotation here: the root certificate is new
-        // anyway, so the value is only stored.
+        // A changed `ForceRotate` counter requests a new root certificate. Here the request's value is only stored, so
+        // it counts as the current one.
         let ca_config = &request.spec.ca_config;
-        let requested_root = convert::rotation_target(ca_config, ca_config.force_rotate).map_err(bad_request)?;
+        let current_counter = ca_config.force_rotate;
+        let requested_root = convert::rotation_target(ca_config, current_counter).map_err(bad_request)?;
         if requested_root.is_some() {
             let text =
                 "a new swarm generates its own root certificate: replace it afterwards with 'docker swarm ca --rotate'";

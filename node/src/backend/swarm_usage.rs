@@ -236,23 +236,7 @@ impl SwarmUsageBackend for SwarmUsage {
         let control = self.nodes.swarm.control()?.with_all_rights();
         let node = control.node(node).await?.node;
         let hostname = &node.description.hostname;
-        let records = control.volume_records().await?;
-        if records.iter().any(|view| view.record.name == name && view.is_in_use) {
-            return Err(ApiError::conflict(format!(
-                "a service uses volume {name}: `shoal volume ls --swarm` shows which"
-            )));
-        }
-        // A standby copy on another node becomes a volume once the original is gone, so it must be retired first.
-        let tables = control.tables().await?;
-        let copies = tables.backup_records().filter_map(|record| record.standby.as_ref());
-        let has_standby_copy = copies
-            .flat_map(|standby| &standby.point.trees)
-            .any(|tree| tree.name() == name);
-        if has_standby_copy {
-            return Err(ApiError::conflict(format!(
-                "volume {name} still has a standby copy: try again later"
-            )));
-        }
+        check_volume_removable(&control, name).await?;
         if self.nodes.swarm.view().node == Some(node.id) {
             let volumes = Volumes {
                 swarm: self.nodes.swarm.clone(),
@@ -311,6 +295,28 @@ fn is_task_of(record: &ContainerRecord, services: &[String]) -> bool {
         services.is_empty() || services.iter().any(|service| id_and_name.contains(&service.as_str()));
     let is_task = record.owner == Owner::Client;
     is_task && is_of_wanted_service
+}
+
+/// Fails if a service uses a volume of this name, or if such a volume has a standby copy for failover.
+async fn check_volume_removable(control: &ControlClient, name: &str) -> Result<(), ApiError> {
+    let records = control.volume_records().await?;
+    if records.iter().any(|view| view.record.name == name && view.is_in_use) {
+        return Err(ApiError::conflict(format!(
+            "a service uses volume {name}: `shoal volume ls --swarm` shows which"
+        )));
+    }
+    // A standby copy on another node becomes a volume once the original is gone, so it must be retired first.
+    let tables = control.tables().await?;
+    let copies = tables.backup_records().filter_map(|record| record.standby.as_ref());
+    let has_standby_copy = copies
+        .flat_map(|standby| &standby.point.trees)
+        .any(|tree| tree.name() == name);
+    if has_standby_copy {
+        return Err(ApiError::conflict(format!(
+            "volume {name} still has a standby copy: try again later"
+        )));
+    }
+    Ok(())
 }
 
 /// Resolves names and IDs. Without any, it returns all nodes.

@@ -87,8 +87,9 @@ impl VolumeBackend for Volumes {
         let (plugin_volumes, mut warnings) = if wants_plugins {
             self.worker.volumes().list_in_plugins(&used).await
         } else {
-            Default::default()
+            (Vec::new(), Vec::new())
         };
+        // Cluster volumes belong to CSI plugins, and only a manager can list them.
         let cluster_volumes = match self.swarm.control() {
             Ok(control) if wants_plugins => control.volumes().await,
             _ => Ok(Vec::new()),
@@ -109,18 +110,8 @@ impl VolumeBackend for Volumes {
             .map(api_volume)
             .chain(plugin_volumes.into_iter().map(api_plugin_volume))
             .chain(cluster_volumes.into_iter().map(convert::cluster_volume));
-        let is_match = |volume: &Volume| {
-            filters.matches_name("name", &volume.name)
-                && filters.matches("driver", |driver| short_name(driver) == short_name(&volume.driver))
-                && filters.matches_labels("label", &volume.labels)
-                && filters.matches("dangling", |value| {
-                    let wants_dangling = matches!(value, "true" | "1");
-                    let is_dangling = !used.contains(&volume.name);
-                    is_dangling == wants_dangling
-                })
-        };
         Ok(VolumeListResponse {
-            volumes: all.filter(is_match).collect(),
+            volumes: all.filter(|volume| matches_filters(volume, &filters, &used)).collect(),
             warnings,
         })
     }
@@ -231,6 +222,18 @@ impl Volumes {
             None => Ok(()),
         }
     }
+}
+
+/// `used` has the names of the volumes that are not dangling.
+fn matches_filters(volume: &Volume, filters: &Filters, used: &BTreeSet<String>) -> bool {
+    filters.matches_name("name", &volume.name)
+        && filters.matches("driver", |driver| short_name(driver) == short_name(&volume.driver))
+        && filters.matches_labels("label", &volume.labels)
+        && filters.matches("dangling", |value| {
+            let wants_dangling = matches!(value, "true" | "1");
+            let is_dangling = !used.contains(&volume.name);
+            is_dangling == wants_dangling
+        })
 }
 
 fn api_volume(volume: volumes::Volume) -> Volume {
