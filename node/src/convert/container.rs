@@ -11,7 +11,8 @@ use shoal_worker::process_problems;
 use super::secret::{api_references, references};
 use super::validation::{ErrorCollector, ValidationError, duration, nanoseconds, non_empty};
 
-/// Converts a client's container spec, adding any problems to `errors`.
+/// Converts a client's container spec, adding any problems to `errors`. It continues after an invalid field,
+/// so that all problems are reported together.
 pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorCollector) -> ContainerSpec {
     let converted = ContainerSpec {
         image: spec.image,
@@ -58,13 +59,7 @@ pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorColle
                 hard: limit.hard,
             })
             .collect(),
-        oom_score_adj: errors.take(i32::try_from(spec.oom_score_adj).map_err(|_| {
-            ValidationError::new(
-                "TaskTemplate.ContainerSpec.OomScoreAdj",
-                spec.oom_score_adj,
-                "expected a value from -1000 to 1000",
-            )
-        })),
+        oom_score_adj: errors.take(oom_score_adj(spec.oom_score_adj)),
         pull_credentials: None,
         secrets_and_configs: errors.take(references(spec.secrets, spec.configs)),
     };
@@ -72,6 +67,11 @@ pub(super) fn container_spec(spec: types::ContainerSpec, errors: &mut ErrorColle
         errors.add(problem);
     }
     converted
+}
+
+fn oom_score_adj(score: i64) -> Result<i32, ValidationError> {
+    const FIELD: &str = "TaskTemplate.ContainerSpec.OomScoreAdj";
+    i32::try_from(score).map_err(|_| ValidationError::new(FIELD, score, "expected a value from -1000 to 1000"))
 }
 
 fn privileges(privileges: Option<types::Privileges>) -> Result<Privileges, ValidationError> {

@@ -278,7 +278,14 @@ pub fn normalize_networking(request: &mut ContainerCreateRequest) -> Result<(), 
     if takes_mode_from_endpoints && let Some(first_network) = endpoints.keys().find(|name| has_interfaces(name)) {
         mode.clone_from(first_network);
     }
-    // The container-wide MAC address belongs to the endpoint of the network that the mode names.
+    copy_mac_to_endpoint(request)?;
+    check_mode_has_interface(request)
+}
+
+/// Gives the container-wide MAC address to the endpoint of the network that the network mode names.
+fn copy_mac_to_endpoint(request: &mut ContainerCreateRequest) -> Result<(), ValidationError> {
+    let mode = &request.host_config.network_mode;
+    let endpoints = &mut request.networking_config.endpoints_config;
     if let Some(mac) = non_empty(request.config.mac_address.clone()) {
         if !has_interfaces(mode) {
             return Err(ValidationError::text(
@@ -295,6 +302,13 @@ pub fn normalize_networking(request: &mut ContainerCreateRequest) -> Result<(), 
         }
         endpoint.mac_address = mac;
     }
+    Ok(())
+}
+
+/// Refuses interface settings for a network mode such as `host`, in which the container has no interface of its own.
+fn check_mode_has_interface(request: &ContainerCreateRequest) -> Result<(), ValidationError> {
+    let mode = &request.host_config.network_mode;
+    let endpoints = &request.networking_config.endpoints_config;
     if !has_interfaces(mode) && endpoints.get(mode.as_str()).is_some_and(configures_interface) {
         let remedy = "this network mode has no interface to configure; leave out its aliases, addresses and options";
         return Err(ValidationError::new(

@@ -22,17 +22,7 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
         }
     }
     for (target, options) in &host.tmpfs {
-        check_target(target).map_err(ValidationError::text)?;
-        // The last of `ro` and `rw` wins.
-        let read_only = options.split(',').rfind(|option| matches!(*option, "ro" | "rw")) == Some("ro");
-        // The target stays as written, because it is also the key of the options in the spec.
-        let kind = MountKind::Tmpfs {
-            options: tmpfs_options(options)?,
-        };
-        all.push(Mount {
-            read_only,
-            ..Mount::new(kind, target)
-        });
+        all.push(tmpfs_mount(target, options)?);
     }
     // Each path of `Config.Volumes` gets an anonymous volume, unless another mount has that target. The mounts of
     // images are only in `host.mounts`.
@@ -49,6 +39,20 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
         }
     }
     Ok(all)
+}
+
+/// Converts an entry of `Tmpfs`. The target stays as written, because it is also the key of the options in the spec.
+fn tmpfs_mount(target: &str, options: &str) -> Result<Mount, ValidationError> {
+    check_target(target).map_err(ValidationError::text)?;
+    // The last of `ro` and `rw` wins.
+    let read_only = options.split(',').rfind(|option| matches!(*option, "ro" | "rw")) == Some("ro");
+    let kind = MountKind::Tmpfs {
+        options: tmpfs_options(options)?,
+    };
+    Ok(Mount {
+        read_only,
+        ..Mount::new(kind, target)
+    })
 }
 
 /// Returns the targets of the bind mounts that ask for `rprivate` explicitly. That is also the default propagation, so

@@ -188,6 +188,8 @@ pub(super) fn show_resources(host: &mut HostConfig, resources: &Resources) {
     host.memory_swappiness = resources
         .memory_swappiness
         .filter(|swappiness| *swappiness != SWAPPINESS_UNSET);
+    // A limit that was never set is stored as 0 and shown as null. One that an update has removed is stored as
+    // `UNLIMITED` and shown as 0.
     host.pids_limit = (limits.pids != 0).then_some(limits.pids.max(0));
 }
 
@@ -276,7 +278,7 @@ fn replace_if_set<T: Clone + Default + PartialEq>(current: &mut T, new: &T) {
 /// Returns Docker's message if the update conflicts with a setting that the container already has.
 fn conflict(current: &HostConfig, update: &HostConfig, auto_remove: bool) -> Option<&'static str> {
     // `MemorySwap` includes the memory limit, so the memory limit may not exceed it. A negative one is unlimited.
-    let outgrows_swap_limit = (0..update.memory).contains(&current.memory_swap);
+    let outgrows_swap_limit = current.memory_swap >= 0 && update.memory > current.memory_swap;
     let message = if update.nano_cpus > 0 && current.cpu_period > 0 {
         "Conflicting options: Nano CPUs cannot be updated as CPU Period has already been set"
     } else if update.nano_cpus > 0 && current.cpu_quota > 0 {

@@ -63,7 +63,7 @@ fn change_event(change: &Change, now: Timestamp) -> Option<EventMessage> {
             Some(event(object.kind.as_str(), difference, now))
         }
         Change::Volume(difference) => Some(event("volume", difference, now)),
-        Change::BackupRecord(difference) => backups_ended_event(difference, now).or_else(|| backup_event(difference)),
+        Change::BackupRecord(difference) => unprotected_event(difference, now).or_else(|| backup_event(difference)),
         Change::VolumeRecord(difference) => left_behind_event(difference, now),
         Change::StackRevision(_)
         | Change::RevisionEntry(_)
@@ -87,12 +87,9 @@ fn change_event(change: &Change, now: Timestamp) -> Option<EventMessage> {
 #[must_use]
 pub fn manager_event(node: &Node, statuses: [&MemberStatus; 2], now: Timestamp) -> EventMessage {
     let mut attributes = Attributes::of(node);
-    attributes.change("leader", statuses.map(|status| Some(status.is_leader)), lowercase_name);
-    attributes.change(
-        "reachability",
-        statuses.map(|status| Some(status.reachability)),
-        lowercase_name,
-    );
+    let [before, after] = statuses;
+    attributes.change_variant("leader", before.is_leader, after.is_leader);
+    attributes.change_variant("reachability", before.reachability, after.reachability);
     message("node", "update", attributes.into_actor(node.id.to_string()), now)
 }
 
@@ -136,7 +133,12 @@ impl Attributes {
         self.0.insert(key.to_owned(), value.to_string());
     }
 
-    /// Sets `KEY.old` and `KEY.new` if the value changed.
+    /// Like [`Self::change`], for an enum or a boolean that always has a value.
+    fn change_variant<T: PartialEq + Debug>(&mut self, key: &str, old: T, new: T) {
+        self.change(key, [Some(old), Some(new)], lowercase_name);
+    }
+
+    /// Sets `KEY.old` and `KEY.new` if the value changed. A side that is `None` is left out.
     fn change<T: PartialEq>(&mut self, key: &str, [old, new]: [Option<T>; 2], format_value: impl Fn(T) -> String) {
         if old == new {
             return;
@@ -183,7 +185,7 @@ fn message(kind: &str, action: &str, actor: EventActor, time: Timestamp) -> Even
 
 /// Returns an `unprotected` event if a slot's data is no longer backed up, or no longer has any copy. This needs an
 /// event because an automatic rollback can cause it, and then there is no client to receive a warning.
-fn backups_ended_event(difference: &Difference<BackupRecord>, now: Timestamp) -> Option<EventMessage> {
+fn unprotected_event(difference: &Difference<BackupRecord>, now: Timestamp) -> Option<EventMessage> {
     let before = difference.before.as_ref()?;
     let text = match &difference.after {
         None => "it no longer has backups or a standby copy",
@@ -276,17 +278,9 @@ impl EventObject for Node {
     }
 
     fn add_changes(attributes: &mut Attributes, before: &Self, after: &Self) {
-        attributes.change(
-            "availability",
-            [before.spec.availability, after.spec.availability].map(Some),
-            lowercase_name,
-        );
-        attributes.change("role", [before.role, after.role].map(Some), lowercase_name);
-        attributes.change(
-            "state",
-            [before.status.state, after.status.state].map(Some),
-            lowercase_name,
-        );
+        attributes.change_variant("availability", before.spec.availability, after.spec.availability);
+        attributes.change_variant("role", before.role, after.role);
+        attributes.change_variant("state", before.status.state, after.status.state);
     }
 }
 
@@ -400,16 +394,8 @@ impl EventObject for Task {
     }
 
     fn add_changes(attributes: &mut Attributes, before: &Self, after: &Self) {
-        attributes.change(
-            "state",
-            [before.status.state, after.status.state].map(Some),
-            lowercase_name,
-        );
-        attributes.change(
-            "desiredstate",
-            [before.desired, after.desired].map(Some),
-            lowercase_name,
-        );
+        attributes.change_variant("state", before.status.state, after.status.state);
+        attributes.change_variant("desiredstate", before.desired, after.desired);
         if !after.status.error.is_empty() {
             attributes.set("error", &after.status.error);
         }

@@ -160,8 +160,10 @@ fn with_legacy_fields(mut event: EventMessage) -> EventMessage {
 /// Returns whether an event passes all filters. Task events are a Shoal extension, so they are sent only if a `type`
 /// filter asks for them.
 fn matches(filters: &Filters, event: &EventMessage) -> bool {
+    if event.kind == "task" && !filters.contains("type") {
+        return false;
+    }
     filters.matches_exact("type", &event.kind)
-        && (event.kind != "task" || filters.contains("type"))
         && filters.matches_exact("scope", &event.scope)
         && filters.matches("event", |pattern| matches_action(pattern, &event.action))
         && filters.matches_labels("label", &event.actor.attributes)

@@ -48,7 +48,7 @@ pub(super) async fn run(endpoint: &'static Endpoint, app: App, path: RawPathPara
     response
 }
 
-/// Returns the first parameter of the path.
+/// Returns the name or ID of the request's object, which is the first parameter of the path. Empty if there is none.
 fn object_of(path: &RawPathParams) -> &str {
     path.iter().next().map_or("", |(_, value)| value)
 }
@@ -85,11 +85,14 @@ async fn serve(
     }
     // A GET endpoint also answers HEAD, but only on this node.
     let may_relay = app.origin == Origin::Client && *request.method() == endpoint.method;
-    let located = locate(endpoint, app, caller, object, may_relay).await;
+    let destination = match locate(endpoint, app, caller, object, may_relay).await {
+        Ok(destination) => destination,
+        Err(error) => return Err(reject(app, request, error)),
+    };
     // A user's upload gets an extra audit entry at its start, because it takes effect while it lasts, and may never
     // end.
     let is_upload_of_user = endpoint.mode == Mode::Streamed && app.origin == Origin::Client && !caller.is_admin();
-    if located.is_ok() && is_upload_of_user {
+    if is_upload_of_user {
         let entry = audit::entry(
             endpoint,
             object,
@@ -99,10 +102,7 @@ async fn serve(
         );
         app.backend.audit.record(caller, entry);
     }
-    let Destination { caller, relay } = match located {
-        Ok(destination) => destination,
-        Err(error) => return Err(reject(app, request, error)),
-    };
+    let Destination { caller, relay } = destination;
     if let Some(relay) = relay {
         return caller.scope(Box::pin(relay.run(app, request))).await;
     }
@@ -111,9 +111,9 @@ async fn serve(
     caller.scope((endpoint.handler)(app, &call)).await
 }
 
-/// Checks that the endpoint is open to this kind of connection, and that the caller has its right.
-fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<(), ApiError> {
-    let is_served = match app.origin {
+/// Returns whether the endpoint is served on this kind of connection. Other nodes get only what they need to relay.
+fn is_open_to(endpoint: &Endpoint, origin: Origin) -> bool {
+    match origin {
         Origin::Client => true,
         Origin::Manager => {
             matches!(
@@ -122,8 +122,12 @@ fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str)
             )
         }
         Origin::Worker => matches!(endpoint.target, Target::Stacks | Target::Events),
-    };
-    if !is_served {
+    }
+}
+
+/// Checks that the endpoint is open to this kind of connection, and that the caller has its right.
+fn check_endpoint(endpoint: &Endpoint, app: &App, caller: &Caller, object: &str) -> Result<(), ApiError> {
+    if !is_open_to(endpoint, app.origin) {
         return Err(ApiError::forbidden(format!(
             "{} is not available to other nodes",
             endpoint.action()

@@ -257,42 +257,37 @@ impl fmt::Display for ListenAddress {
     }
 }
 
+/// Returns a function for `map_err` that adds the failed step and the socket's path to an I/O error.
+fn failed(step: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ListenError {
+    move |source| ListenError::Io {
+        step,
+        address: path.display().to_string(),
+        source,
+    }
+}
+
 async fn bind_unix(path: &Path) -> Result<UnixListener, ListenError> {
-    let failed = |step| {
-        move |source| ListenError::Io {
-            step,
-            address: path.display().to_string(),
-            source,
-        }
-    };
     remove_stale(path).await?;
     if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).map_err(failed("create the directory for"))?;
+        std::fs::create_dir_all(directory).map_err(failed("create the directory for", path))?;
     }
-    UnixListener::bind(path).map_err(failed("bind"))
+    UnixListener::bind(path).map_err(failed("bind", path))
 }
 
 /// Removes the socket file if no process is listening on it.
 async fn remove_stale(path: &Path) -> Result<(), ListenError> {
-    let failed = |step| {
-        move |source| ListenError::Io {
-            step,
-            address: path.display().to_string(),
-            source,
-        }
-    };
     match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(failed("stat")(error)),
+        Err(error) => return Err(failed("stat", path)(error)),
         Ok(found) if !found.file_type().is_socket() => return Err(ListenError::NotASocket(path.into())),
         Ok(_) => {}
     }
     match UnixStream::connect(path).await {
         Ok(_) => Err(ListenError::InUse(path.into())),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            std::fs::remove_file(path).map_err(failed("remove the stale socket"))
+            std::fs::remove_file(path).map_err(failed("remove the stale socket", path))
         }
-        Err(error) => Err(failed("check for a daemon listening on")(error)),
+        Err(error) => Err(failed("check for a daemon listening on", path)(error)),
     }
 }
 

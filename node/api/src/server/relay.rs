@@ -155,6 +155,7 @@ impl Relay {
             &mut headers,
             &["content-type", PathStat::HEADER, ErrorCode::HEADER, crate::GREP_HEADER],
         );
+        // Framed output is Docker's multiplexed stream, in which a header marks each chunk as stdout or stderr.
         let is_framed = response.headers().contains_key(FRAMED_HEADER);
         let respond = |body: Body| {
             let mut response = Response::new(body);
@@ -265,8 +266,11 @@ impl Relay {
     /// Returns a session that passes bytes on unchanged: the other node adds the frames and looks for the detach keys.
     fn session(self, stdin: Option<ByteWriter>, output: ByteReader, is_framed: bool) -> Session {
         let chunks = self.output(output, is_framed);
-        let chunks =
-            chunks.map(move |chunk| io::Result::Ok(chunk.unwrap_or_else(|error| self.report_loss(&error, is_framed))));
+        // A lost connection becomes a last message in the output, so reading it never fails.
+        let chunks = chunks.map(move |chunk| {
+            let bytes = chunk.unwrap_or_else(|error| self.report_loss(&error, is_framed));
+            io::Result::Ok(bytes)
+        });
         let stdout: ByteReader = Box::pin(StreamReader::new(chunks));
         let output = ExecOutput::Pipes {
             stdout: Some(stdout),
