@@ -4,10 +4,12 @@
 //! build of the object keeps the existing flows and replaces the old programs on each interface. `mesh_maps` defines
 //! the map contents, `pins` handles pinning, and `actor` chooses the interfaces.
 //!
-//! The programs have their C names: `arrive` handles clients' packets on external interfaces, `leave` handles
-//! containers' packets on bridges, and `relay` handles frames on the ports of overlay bridges. The maps are pinned
-//! under their C names too: `judgements` holds the deny rules, `faces` the bridges, and `steps` the tail calls. A
-//! *slot* holds one backend of a port, and a *station* is a MAC address on a bridge.
+//! Programs and maps are pinned under their C names. The programs are:
+//! - `arrive`, for clients' packets on external interfaces.
+//! - `leave`, for containers' packets on bridges.
+//! - `relay`, for frames on the ports of overlay bridges.
+//!
+//! A *slot* holds one backend of a port, and a *station* is a MAC address on a bridge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -71,23 +73,28 @@ pub(crate) enum AttachPoint {
 /// The object built by `program/build.sh`.
 pub(super) static OBJECT: &[u8] = aya::include_bytes_aligned!("program/mesh.bpf.o");
 
+const DENY_RULE_MAP: &str = "judgements";
+const BRIDGE_MAP: &str = "faces";
+const TAIL_CALL_MAP: &str = "steps";
+
 const MAPS: Maps = Maps {
     names: &[
         "published",
-        "judgements",
+        DENY_RULE_MAP,
         "slots",
-        "faces",
+        BRIDGE_MAP,
         "ports",
         "stations",
         "tunnels",
         "hosts",
-        "steps",
+        TAIL_CALL_MAP,
         "flows",
         "closing",
         "rests",
         "pieces",
         "traffic",
     ],
+    // The maps that survive an upgrade, each with its key size and value size in bytes.
     persistent: &[
         ("flows", size_of::<Tuple>(), size_of::<Flow>()),
         ("closing", size_of::<Tuple>(), size_of::<Flow>()),
@@ -96,6 +103,8 @@ const MAPS: Maps = Maps {
         ("traffic", size_of::<layout::Port>(), size_of::<layout::Traffic>()),
     ],
 };
+/// The flag for a map update that creates or replaces the entry.
+const BPF_ANY: u64 = 0;
 const ARRIVE: &str = "arrive";
 const LEAVE: &str = "leave";
 const RELAY: &str = "relay";
@@ -113,8 +122,8 @@ impl MeshPrograms {
         Ok(Self {
             published: pins.map("published")?,
             slots: pins.map("slots")?,
-            deny_rules: pins.map("judgements")?,
-            bridges: pins.map("faces")?,
+            deny_rules: pins.map(DENY_RULE_MAP)?,
+            bridges: pins.map(BRIDGE_MAP)?,
             ports: pins.map("ports")?,
             stations: pins.map("stations")?,
             tunnels: pins.map("tunnels")?,
@@ -148,10 +157,10 @@ impl MeshPrograms {
                         key: *key,
                         task: (*task).into(),
                     };
-                    self.slots.insert(key, slot, 0)
+                    self.slots.insert(key, slot, BPF_ANY)
                 }
                 SetChange::SlotRemoved(key) => ignore_missing(self.slots.remove(key)),
-                SetChange::Set { key, entry } => self.published.insert(key.key(), entry.value(*key), 0),
+                SetChange::Set { key, entry } => self.published.insert(key.key(), entry.value(*key), BPF_ANY),
                 SetChange::Removed { key } => ignore_missing(self.published.remove(&key.key())),
             };
             done.map_err(|source| EbpfError::Map {
@@ -255,10 +264,10 @@ impl MeshPrograms {
     pub(crate) fn add_port(&mut self, port: ContainerPort) -> Result<(), EbpfError> {
         let failed = || map_error("add a bridge port");
         self.stations
-            .insert(station_key(port.station), port.station_value(), 0)
+            .insert(station_key(port.station), port.station_value(), BPF_ANY)
             .map_err(failed())?;
         let value = port_value((port.bridge(), PortKind::Container));
-        self.ports.insert(port.link, value, 0).map_err(failed())
+        self.ports.insert(port.link, value, BPF_ANY).map_err(failed())
     }
 
     /// Removes one container from the fast path.
@@ -283,7 +292,7 @@ impl MeshPrograms {
                 continue;
             }
             self.hosts
-                .insert(station_key(*station), host.octets(), 0)
+                .insert(station_key(*station), host.octets(), BPF_ANY)
                 .map_err(update_failed())?;
         }
         for station in applied.keys().filter(|station| !desired.contains_key(station)) {
@@ -394,12 +403,12 @@ impl MeshFlows {
         // Look up the opposite direction only for the flows that are idle themselves.
         for flow in all.into_iter().filter(|flow| flow.is_idle(None, now, opening_timeout)) {
             let reversed = flow.reverse_tuple();
-            let reply = self
+            let reverse_flow = self
                 .flows
                 .get(&reversed, 0)
                 .ok()
                 .map(|value| MeshFlow { tuple: reversed, value });
-            if flow.is_idle(reply.as_ref(), now, opening_timeout) {
+            if flow.is_idle(reverse_flow.as_ref(), now, opening_timeout) {
                 self.remove(&flow.tuple)?;
                 self.remove(&reversed)?;
                 count += 1;
@@ -419,7 +428,7 @@ fn replace<K: aya::Pod + Ord, V: aya::Pod>(
     desired: &BTreeMap<K, V>,
 ) -> Result<(), MapError> {
     for (key, value) in desired {
-        map.insert(key, value, 0)?;
+        map.insert(key, value, BPF_ANY)?;
     }
     let known: Vec<K> = map.keys().collect::<Result<_, _>>()?;
     for key in known.iter().filter(|key| !desired.contains_key(*key)) {
@@ -444,7 +453,7 @@ fn load_and_pin(mut object: Ebpf, directory: &Path) -> Result<(), EbpfError> {
         pin_classifier(&mut object, name, directory)?;
     }
     let steps = object
-        .take_map("steps")
+        .take_map(TAIL_CALL_MAP)
         .ok_or(EbpfError::Missing("the eBPF object is missing a map"))?;
     let mut steps = ProgramArray::try_from(steps).map_err(map_error("open map steps"))?;
     for (index, name) in (0..).zip(TAIL_CALLS) {

@@ -1,8 +1,11 @@
 //! Describes the desired contents of the eBPF maps for published ports, and converts them to the `layout` types. Also
 //! interprets the entries that the programs write to the flow table.
 //!
-//! `backends` decides the order in which backend sets are updated. A field named `link` is an interface index, and one
-//! named `network` is the interface index of an overlay network's bridge.
+//! `backends` decides the order in which backend sets are updated. The `layout` types mirror the C structs and keep
+//! their field names. There, `network` is the interface index of an overlay network's bridge.
+//!
+//! A *published port* ([`MeshPort`], [`PortEntry`]) is a TCP or UDP port. A *bridge port* ([`ContainerPort`],
+//! [`PortKind`]) is an interface that is attached to a bridge.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +21,12 @@ use crate::MacAddress;
 use crate::error::protocol_name;
 use crate::firewall::{FamilyPort, IpFamily};
 use crate::limits::{FLOW_IDLE_CLOSING, FLOW_IDLE_TCP, FLOW_IDLE_UDP};
+
+/// The kernel's index of a network interface.
+type InterfaceIndex = u32;
+
+/// The interface index of a bridge port, possibly with the flag [`TRACKS_RETURN_PATH`]. Zero means the bridge itself.
+type StationValue = u32;
 
 /// The map key of a published port for one IP family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +44,7 @@ pub(crate) struct PortEntry {
     /// The port that the tasks listen on.
     pub(crate) target: u16,
     /// The interface index of the bridge that reaches the tasks.
-    pub(crate) link: u32,
+    pub(crate) link: InterfaceIndex,
 }
 
 /// Maps each port to its entry and its backends. A port without backends is left to nftables.
@@ -61,7 +70,7 @@ const VIA_OTHER_HOST: u8 = 1;
 /// A value of [`Flow::relayed`]: the client connected to this host, but the task may see the same client address and
 /// port through another host. The connection has an extra entry that tells the two apart.
 const DISAMBIGUATED: u8 = 2;
-/// The value of [`Tuple::asked`] in that extra entry.
+/// [`Tuple::asked`] identifies the *entry host*, to which the client connected. This is its value in that extra entry.
 const THIS_HOST: [u8; 2] = [0xff; 2];
 
 impl MeshPort {
@@ -118,7 +127,7 @@ impl SetEntry<PortEntry> {
     pub(super) fn value(self, port: MeshPort) -> layout::Published {
         let PortEntry { target, link } = self.info;
         // Ports that share their backends start at different ones, because each port of a range may get only one flow.
-        let turn = port.port.into();
+        let round_robin_start = port.port.into();
         let layout::Front { port, address } = port.key();
         layout::Published {
             set: self.number(),
@@ -126,7 +135,7 @@ impl SetEntry<PortEntry> {
             target: target.into(),
             unused: 0,
             link,
-            turn,
+            turn: round_robin_start,
             address,
         }
     }
@@ -194,12 +203,12 @@ impl BridgeInfo {
 /// by index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct FastPath {
-    /// Maps each port to its bridge and its kind.
-    pub(crate) ports: BTreeMap<u32, (u32, PortKind)>,
-    /// Maps a bridge and a MAC address to a port. Zero means the bridge itself.
-    pub(crate) stations: BTreeMap<Station, u32>,
+    /// Maps each bridge port to its bridge and its kind.
+    pub(crate) ports: BTreeMap<InterfaceIndex, (InterfaceIndex, PortKind)>,
+    /// Maps a bridge and a MAC address to the bridge port that leads there.
+    pub(crate) stations: BTreeMap<Station, StationValue>,
     /// Maps each bridge to its VXLAN tunnel.
-    pub(crate) tunnels: BTreeMap<u32, Tunnel>,
+    pub(crate) tunnels: BTreeMap<InterfaceIndex, Tunnel>,
 }
 
 impl FastPath {
@@ -223,18 +232,18 @@ impl FastPath {
 pub(crate) struct ContainerPort {
     pub(crate) station: Station,
     /// The index of the host's end of the veth pair.
-    pub(crate) link: u32,
+    pub(crate) link: InterfaceIndex,
     pub(crate) tracks_return_path: bool,
 }
 
 impl ContainerPort {
     /// Returns the index of the port's bridge.
-    pub(crate) fn bridge(self) -> u32 {
+    pub(crate) fn bridge(self) -> InterfaceIndex {
         let (bridge, _) = self.station;
         bridge
     }
 
-    pub(super) fn station_value(self) -> u32 {
+    pub(super) fn station_value(self) -> StationValue {
         if self.tracks_return_path {
             self.link | TRACKS_RETURN_PATH
         } else {
@@ -255,21 +264,12 @@ pub(crate) enum PortKind {
 
 impl PortKind {
     /// Returns the value defined in `program/mesh_maps.h`.
-    fn number(self) -> u16 {
+    fn encoded(self) -> u16 {
         match self {
             Self::Container => 0,
             Self::Tunnel => 1,
             Self::MeshTunnel(DirectClients::Ebpf) => 2,
             Self::MeshTunnel(DirectClients::Nftables) => 3,
-        }
-    }
-
-    /// Returns [`Self::number`] for the ingress network's tunnel, and zero for any other kind.
-    fn ingress_number(self) -> u16 {
-        if matches!(self, Self::MeshTunnel(_)) {
-            self.number()
-        } else {
-            0
         }
     }
 }
@@ -291,7 +291,7 @@ const TRACKS_RETURN_PATH: u32 = 1 << 31;
 pub(crate) const IS_HOST: u32 = 1 << 31;
 
 /// An Ethernet station on an overlay network: its bridge's interface index and its MAC address.
-pub(crate) type Station = (u32, MacAddress);
+pub(crate) type Station = (InterfaceIndex, MacAddress);
 
 /// Maps each remote station to its host's underlay address.
 pub(crate) type Hosts = BTreeMap<Station, Ipv4Addr>;
@@ -299,7 +299,7 @@ pub(crate) type Hosts = BTreeMap<Station, Ipv4Addr>;
 /// The tunnel of an overlay network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tunnel {
-    pub(crate) link: u32,
+    pub(crate) link: InterfaceIndex,
     pub(crate) vni: u32,
     /// This host's underlay address, or `None` if only the VXLAN interface can encapsulate frames.
     pub(crate) host: Option<Ipv4Addr>,
@@ -309,10 +309,10 @@ pub(crate) struct Tunnel {
     pub(crate) kind: PortKind,
 }
 
-/// Maps an interface and a port to an ordered list of source subnets, each with whether it is denied.
-pub(crate) type DenyRules = BTreeMap<(u32, MeshPort), Vec<(Cidr, bool)>>;
+/// Maps an interface and a published port to an ordered list of source subnets, each with whether it is denied.
+pub(crate) type DenyRules = BTreeMap<(InterfaceIndex, MeshPort), Vec<(Cidr, bool)>>;
 
-pub(super) fn deny_rules_key((link, port): (u32, MeshPort)) -> layout::VerdictsKey {
+pub(super) fn deny_rules_key((link, port): (InterfaceIndex, MeshPort)) -> layout::VerdictsKey {
     layout::VerdictsKey {
         link,
         port: port.key().port,
@@ -361,10 +361,10 @@ fn ipv6_prefix_and_mask(subnet: Option<Cidr>) -> [[u8; 8]; 2] {
     [prefix.to_be_bytes(), mask.to_be_bytes()]
 }
 
-pub(super) fn port_value((network, kind): (u32, PortKind)) -> layout::BridgePort {
+pub(super) fn port_value((network, kind): (InterfaceIndex, PortKind)) -> layout::BridgePort {
     layout::BridgePort {
         network,
-        kind: kind.number().into(),
+        kind: kind.encoded().into(),
     }
 }
 
@@ -378,25 +378,31 @@ pub(super) fn station_key((network, mac): Station) -> layout::Station {
 
 impl Tunnel {
     /// Returns the tunnel's two map entries: one keyed by bridge and one by VNI.
-    pub(super) fn entries(&self, network: u32) -> [(layout::TunnelKey, layout::Tunnel); 2] {
+    pub(super) fn entries(&self, bridge: InterfaceIndex) -> [(layout::TunnelKey, layout::Tunnel); 2] {
         // The VNI as it appears on the wire (RFC 7348, section 5).
-        let number = (self.vni << 8).to_be_bytes();
-        let host = self.host.unwrap_or(Ipv4Addr::UNSPECIFIED).octets();
-        let port = self.port.into();
-        let relays = self.kind.ingress_number();
-        let value = layout::Tunnel {
-            network,
-            link: self.link,
-            number,
-            host,
-            port,
-            relays,
+        let wire_vni = (self.vni << 8).to_be_bytes();
+        // Only the ingress network's tunnel relays client packets from other hosts.
+        let relay_kind = match self.kind {
+            PortKind::MeshTunnel(_) => self.kind.encoded(),
+            PortKind::Container | PortKind::Tunnel => 0,
         };
+        let value = layout::Tunnel {
+            network: bridge,
+            link: self.link,
+            number: wire_vni,
+            host: self.host.unwrap_or(Ipv4Addr::UNSPECIFIED).octets(),
+            port: self.port.into(),
+            relays: relay_kind,
+        };
+        // The unused field of a key is zero.
         let by_bridge = layout::TunnelKey {
-            network,
+            network: bridge,
             number: [0; 4],
         };
-        let by_vni = layout::TunnelKey { network: 0, number };
+        let by_vni = layout::TunnelKey {
+            network: 0,
+            number: wire_vni,
+        };
         [(by_bridge, value), (by_vni, value)]
     }
 }
@@ -413,55 +419,49 @@ impl MeshFlow {
             protocol,
             ..
         } = self.tuple;
-        let Flow {
-            address, port, relayed, ..
-        } = self.value;
-        let back = u8::from(!self.is_reply());
-        let reverse = Tuple {
+        let reverse_is_reply = !self.is_reply();
+        let mut reverse = Tuple {
             from: to,
             to: from,
             from_port: to_port,
             to_port: from_port,
             protocol,
-            back,
+            back: u8::from(reverse_is_reply),
             asked: [0; 2],
         };
-        match (relayed, self.is_reply()) {
+        if self.value.relayed == VIA_OTHER_HOST {
             // The other host did the DNAT, so only the client's port is translated here.
-            (VIA_OTHER_HOST, true) => {
-                // Here the address is the MAC of the node that forwarded the connection, or zero. `asked` identifies
-                // that node by the last two bytes of its MAC.
-                let asked = match address.0 {
-                    [0, ..] => THIS_HOST,
-                    [_, _, _, _, high, low, ..] => [high, low],
-                };
-                Tuple {
-                    from_port: port,
-                    asked,
-                    ..reverse
-                }
+            let client_port = self.value.port;
+            if self.is_reply() {
+                reverse.from_port = client_port;
+                reverse.asked = self.entry_host_id();
+            } else {
+                reverse.to_port = client_port;
             }
-            (VIA_OTHER_HOST, false) => Tuple {
-                to_port: port,
-                ..reverse
-            },
-            (DISAMBIGUATED, false) => Tuple {
-                from: address,
-                from_port: port,
-                asked: THIS_HOST,
-                ..reverse
-            },
-            // Plain DNAT. A reply's entry has the host's address and port, and a request's entry has the task's.
-            (_, true) => Tuple {
-                to: address,
-                to_port: port,
-                ..reverse
-            },
-            (_, false) => Tuple {
-                from: address,
-                from_port: port,
-                ..reverse
-            },
+        } else if self.is_reply() {
+            // The request went to the host's address and published port, which this entry stores.
+            reverse.to = self.value.address;
+            reverse.to_port = self.value.port;
+        } else {
+            // The reply comes from the task's address and port, which this entry stores.
+            reverse.from = self.value.address;
+            reverse.from_port = self.value.port;
+            if self.value.relayed == DISAMBIGUATED {
+                reverse.asked = THIS_HOST;
+            }
+        }
+        reverse
+    }
+
+    /// Identifies the host that the client connected to, by the last two bytes of its MAC address.
+    ///
+    /// Only for a reply's entry with [`VIA_OTHER_HOST`]. Its address field holds that MAC address instead of an IP
+    /// address, or zero for this host.
+    fn entry_host_id(&self) -> [u8; 2] {
+        let padded_mac = self.value.address.0;
+        match padded_mac {
+            [0, ..] => THIS_HOST,
+            [_, _, _, _, high, low, ..] => [high, low],
         }
     }
 
@@ -479,8 +479,8 @@ impl MeshFlow {
     }
 
     /// Returns whether the flow and its opposite direction, if known, have exceeded their idle timeout. `now` is the
-    /// monotonic clock, and `opening` is the timeout for a client's second packet.
-    pub(super) fn is_idle(&self, reverse: Option<&Self>, now: Duration, opening: Duration) -> bool {
+    /// monotonic clock, and `handshake_timeout` is the timeout for a client's second packet.
+    pub(super) fn is_idle(&self, reverse: Option<&Self>, now: Duration, handshake_timeout: Duration) -> bool {
         let mut state = self.value.state;
         let mut used = self.value.used;
         if let Some(reverse) = reverse {
@@ -490,7 +490,7 @@ impl MeshFlow {
         let limit = match self.tuple.protocol {
             TCP if state & FINISHED != 0 => FLOW_IDLE_CLOSING,
             TCP if state & OPENED != 0 => FLOW_IDLE_TCP,
-            TCP => opening,
+            TCP => handshake_timeout,
             _ => FLOW_IDLE_UDP,
         };
         now.saturating_sub(Duration::from_nanos(used)) > limit

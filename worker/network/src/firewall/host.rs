@@ -3,16 +3,6 @@
 //! [`HostRules`] is the desired state. [`HostRules::rebuild`] recreates the table in one transaction, and
 //! [`HostRules::difference`] updates it incrementally. Published ports without a backend are rejected explicitly, so
 //! that a drop rule in the host firewall cannot make a client wait.
-//!
-//! The base chains are:
-//! - `arriving` and `opening`: DNAT published ports, for other hosts' packets and for this host's own.
-//! - `leaving`: source NAT.
-//! - `guard` and `entering`: keep traffic out of the container subnets, before and after DNAT.
-//! - `refusing`: rejects ports without a backend.
-//! - `refusing-some`: mirrors the host firewall's deny rules.
-//! - `tunnel`: confines encrypted networks to the WireGuard device.
-//! - `overlay-in` and `overlay-out`: handle VXLAN packets before conntrack.
-//! - `homing`: marks replies to ::1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -32,6 +22,9 @@ use crate::plan::TunnelDevice;
 
 /// Address and port of a task.
 pub(crate) type Target = (IpAddr, u16);
+
+/// Where an individual container's port is published: the host address (`None` means all addresses) and the port.
+type HostPortKey = (Option<IpAddr>, FamilyPort);
 
 /// A subnet of containers and the bridge it is on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,8 +47,8 @@ pub(crate) struct HostRules {
     pub(crate) isolated: BTreeSet<String>,
     /// The connections that legacy links allow on those bridges.
     pub(crate) exceptions: Vec<LinkException>,
-    /// The ports of individual containers, by host address (`None` means all addresses).
-    pub(crate) host_ports: BTreeMap<(Option<IpAddr>, FamilyPort), Target>,
+    /// The ports of individual containers.
+    pub(crate) host_ports: BTreeMap<HostPortKey, Target>,
     /// The ports of services. No port is in two groups.
     pub(crate) services: BTreeMap<FamilyPort, PortGroup>,
     /// Restricts encrypted networks' packets to the tunnel device, and the tunnel device to those packets.
@@ -81,7 +74,23 @@ pub(crate) const HOST_PORTS: [&str; 2] = ["host_ports", "host_ports6"];
 pub(crate) const HOST_ADDRESS_PORTS: [&str; 2] = ["host_address_ports", "host_address_ports6"];
 /// The names of the IPv4 and IPv6 chains that look a packet up in the port maps.
 const PUBLISHED: [&str; 2] = ["published", "published6"];
-/// The chain for mirrored deny rules. It runs after conntrack and before DNAT.
+/// The chain that DNATs incoming packets to published ports.
+const DNAT_PREROUTING: &str = "arriving";
+/// The chain that DNATs this host's own packets to published ports.
+const DNAT_OUTPUT: &str = "opening";
+/// The chain for source NAT.
+const SNAT_POSTROUTING: &str = "leaving";
+/// The chain that filters traffic to and from the container subnets before DNAT.
+const FILTER_PREROUTING: &str = "guard";
+/// The chain that keeps traffic out of the container subnets after DNAT.
+const FILTER_FORWARD: &str = "entering";
+/// The chain that rejects connections to ports without a backend.
+const REJECT_INPUT: &str = "refusing";
+/// The chain that confines encrypted networks to the WireGuard device.
+const TUNNEL_FILTER: &str = "tunnel";
+/// The chain that marks replies to ::1.
+const LOOPBACK_REPLIES: &str = "homing";
+/// The chain that mirrors the host firewall's deny rules. It runs after conntrack and before DNAT.
 const DENY_CHAIN: &str = "refusing-some";
 /// The chains for VXLAN packets. They run before conntrack.
 const OVERLAY_IN: &str = "overlay-in";
@@ -118,39 +127,43 @@ impl HostRules {
         }
     }
 
-    /// Returns three transactions that turn this table into `newer`; some may be empty. The first creates chains and
-    /// rules, the second points the maps at them, and the third deletes unused chains. See
-    /// [`vip_changes`](super::vip_changes) for why they are separate.
+    /// Returns three transactions that turn this table into `newer`; some may be empty.
+    ///
+    /// 1. `prepare` creates chains and rules.
+    /// 2. `switch` points the maps at them.
+    /// 3. `clean_up` deletes unused chains.
+    ///
+    /// See [`vip_changes`](super::vip_changes) for why they are separate.
     pub(crate) fn difference(&self, newer: &HostRules, table: &str) -> [Transaction; 3] {
-        let [mut changes, elements, removed] = self.port_changes(newer);
+        let [mut prepare, switch, clean_up] = self.port_changes(newer);
         let has_same_isolation = self.isolated == newer.isolated && self.exceptions == newer.exceptions;
         if self.ranges != newer.ranges || self.locals != newer.locals || !has_same_isolation {
-            for name in ["guard", "entering", "leaving", ANTI_SPOOF_CHAIN] {
-                changes.push(Change::ChainEmptied { name: name.to_owned() });
+            for name in [FILTER_PREROUTING, FILTER_FORWARD, SNAT_POSTROUTING, ANTI_SPOOF_CHAIN] {
+                prepare.push(Change::ChainEmptied { name: name.to_owned() });
             }
-            changes.extend(newer.range_rules());
-            changes.extend(local_rules(&newer.locals));
+            prepare.extend(newer.range_rules());
+            prepare.extend(local_rules(&newer.locals));
         }
         if self.tunnel != newer.tunnel {
-            changes.push(Change::ChainEmptied {
-                name: "tunnel".to_owned(),
+            prepare.push(Change::ChainEmptied {
+                name: TUNNEL_FILTER.to_owned(),
             });
-            changes.extend(newer.tunnel_rules());
+            prepare.extend(newer.tunnel_rules());
         }
         if self.overlay_port != newer.overlay_port || self.tunnel != newer.tunnel {
-            changes.extend(OVERLAY_CHAINS.map(|name| Change::ChainEmptied { name: name.to_owned() }));
-            changes.extend(newer.overlay_rules());
+            prepare.extend(OVERLAY_CHAINS.map(|name| Change::ChainEmptied { name: name.to_owned() }));
+            prepare.extend(newer.overlay_rules());
             if let Some(leak_rule) = newer.leak_rule() {
-                changes.push(leak_rule);
+                prepare.push(leak_rule);
             }
         }
         if self.verdicts != newer.verdicts {
-            changes.push(Change::ChainEmptied {
+            prepare.push(Change::ChainEmptied {
                 name: DENY_CHAIN.to_owned(),
             });
-            changes.extend(newer.verdict_rules());
+            prepare.extend(newer.verdict_rules());
         }
-        [changes, elements, removed].map(|changes| Transaction {
+        [prepare, switch, clean_up].map(|changes| Transaction {
             family: Family::Inet,
             table: table.to_owned(),
             changes,
@@ -189,9 +202,10 @@ impl HostRules {
                 added.extend(group.ports.keys().copied());
             }
         }
-        for (key, target) in &self.host_ports {
-            let (_, (_, (protocol, port))) = *key;
-            if protocol == PortProtocol::Udp && older.host_ports.get(key) != Some(target) {
+        for (binding, target) in &self.host_ports {
+            let (_address, family_port) = *binding;
+            let (_family, (protocol, port)) = family_port;
+            if protocol == PortProtocol::Udp && older.host_ports.get(binding) != Some(target) {
                 added.insert(port);
             }
         }
@@ -225,29 +239,22 @@ impl HostRules {
         chains
     }
 
-    /// Returns three groups of changes: create the new chains, update the elements that refer to chains, and delete the
-    /// unused chains.
+    /// Returns the changes to published ports, in the three phases of [`Self::difference`].
     fn port_changes(&self, newer: &HostRules) -> [Vec<Change>; 3] {
         let mut batch = ElementBatch::default();
-        for ((address, key), target) in &self.host_ports {
-            if newer.host_ports.get(&(*address, *key)) != Some(target) {
-                batch.removed(
-                    host_port_set(*address, *key),
-                    host_port_element(*address, *key, *target),
-                );
+        for (binding, target) in &self.host_ports {
+            if newer.host_ports.get(binding) != Some(target) {
+                batch.removed(host_port_set(*binding), host_port_element(*binding, *target));
             }
         }
-        for ((address, key), target) in &newer.host_ports {
-            if self.host_ports.get(&(*address, *key)) != Some(target) {
-                batch.added(
-                    host_port_set(*address, *key),
-                    host_port_element(*address, *key, *target),
-                );
+        for (binding, target) in &newer.host_ports {
+            if self.host_ports.get(binding) != Some(target) {
+                batch.added(host_port_set(*binding), host_port_element(*binding, *target));
             }
         }
-        let [prepared, mut switched, removed] = group_changes(&self.services, &newer.services, &mut batch);
-        switched.extend(batch.changes());
-        [prepared, switched, removed]
+        let [prepare, mut switch, clean_up] = group_changes(&self.services, &newer.services, &mut batch);
+        switch.extend(batch.changes());
+        [prepare, switch, clean_up]
     }
 
     /// Returns the rules that accept encrypted networks' packets only from the tunnel, and nothing else from it.
@@ -263,9 +270,9 @@ impl HostRules {
         let from_tunnel = Match::InLink(guard.device.clone());
         let from_elsewhere = Match::InLinkNot(guard.device.clone());
         vec![
-            rule("tunnel", encrypted(from_elsewhere), Action::Drop),
-            rule("tunnel", encrypted(from_tunnel.clone()), Action::Accept),
-            rule("tunnel", vec![from_tunnel], Action::Drop),
+            rule(TUNNEL_FILTER, encrypted(from_elsewhere), Action::Drop),
+            rule(TUNNEL_FILTER, encrypted(from_tunnel.clone()), Action::Accept),
+            rule(TUNNEL_FILTER, vec![from_tunnel], Action::Drop),
         ]
     }
 
@@ -314,12 +321,15 @@ impl HostRules {
     fn verdict_rules(&self) -> Vec<Change> {
         let mut changes = Vec::new();
         let mut ports = self.verdicts.iter().peekable();
-        while let Some((&(family, (protocol, first)), verdicts)) = ports.next() {
+        while let Some((family_port, verdicts)) = ports.next() {
+            let (family, (protocol, first)) = *family_port;
             // Extend the range for as long as the next port has the same verdicts.
             let mut last = first;
-            while let Some(next) = last.checked_add(1)
-                && ports.peek() == Some(&(&(family, (protocol, next)), verdicts))
-            {
+            while let Some(next) = last.checked_add(1) {
+                let adjacent_port: FamilyPort = (family, (protocol, next));
+                if ports.peek() != Some(&(&adjacent_port, verdicts)) {
+                    break;
+                }
                 ports.next();
                 last = next;
             }
@@ -345,24 +355,24 @@ impl HostRules {
                 Match::Ipv4,
                 Match::DestinationIn(LOOPBACK),
             ];
-            changes.push(rule("guard", matches, Action::Drop));
+            changes.push(rule(FILTER_PREROUTING, matches, Action::Drop));
         }
         // Published ports are the only way in, even for a sender that has a route to the container subnets.
-        for known in [Match::Reply, Match::Translated, Match::MarkedAs(EBPF_DNAT_MARK)] {
-            changes.push(rule("entering", vec![known], Action::Accept));
+        for allowed in [Match::Reply, Match::Translated, Match::MarkedAs(EBPF_DNAT_MARK)] {
+            changes.push(rule(FILTER_FORWARD, vec![allowed], Action::Accept));
         }
         for link in self.ranges.iter().map(|range| &range.link).collect::<BTreeSet<_>>() {
             changes.push(rule(
-                "entering",
+                FILTER_FORWARD,
                 vec![Match::OutLink(link.clone()), Match::InLinkNot(link.clone())],
                 Action::Drop,
             ));
         }
         let linked = self.exceptions.iter().flat_map(LinkException::packets);
-        changes.extend(linked.map(|matches| rule("entering", matches, Action::Accept)));
+        changes.extend(linked.map(|matches| rule(FILTER_FORWARD, matches, Action::Accept)));
         for link in &self.isolated {
             let matches = vec![Match::InLink(link.clone()), Match::OutLink(link.clone())];
-            changes.push(rule("entering", matches, Action::Drop));
+            changes.push(rule(FILTER_FORWARD, matches, Action::Drop));
         }
         changes.extend(self.masquerade_rules());
         changes
@@ -371,12 +381,16 @@ impl HostRules {
     /// Returns the rules that masquerade egress traffic, and those clients of published ports whose replies would not
     /// pass through this host's NAT otherwise.
     fn masquerade_rules(&self) -> Vec<Change> {
-        let mut changes = vec![rule("leaving", vec![Match::OutLink("lo".to_owned())], Action::Accept)];
+        let mut changes = vec![rule(
+            SNAT_POSTROUTING,
+            vec![Match::OutLink("lo".to_owned())],
+            Action::Accept,
+        )];
         for range in &self.ranges {
             let outside = Match::OutLinkNot(range.link.clone());
             let family = IpFamily::of(range.subnet.address);
             changes.push(rule(
-                "leaving",
+                SNAT_POSTROUTING,
                 vec![family.packet_match(), Match::SourceIn(range.subnet), outside],
                 Action::Masquerade,
             ));
@@ -386,15 +400,20 @@ impl HostRules {
                     family.packet_match(),
                     Match::Translated,
                 ];
-                changes.push(rule("leaving", matches, Action::Masquerade));
+                changes.push(rule(SNAT_POSTROUTING, matches, Action::Masquerade));
                 continue;
             }
             // A reply to a container on the same bridge, or to a loopback address, would bypass this host's NAT.
             let loopback = if family == IpFamily::V4 { LOOPBACK } else { LOOPBACK6 };
             for source in [range.subnet, loopback] {
-                let back = Match::OutLink(range.link.clone());
-                let matches = vec![back, family.packet_match(), Match::SourceIn(source), Match::Translated];
-                changes.push(rule("leaving", matches, Action::Masquerade));
+                let to_bridge = Match::OutLink(range.link.clone());
+                let matches = vec![
+                    to_bridge,
+                    family.packet_match(),
+                    Match::SourceIn(source),
+                    Match::Translated,
+                ];
+                changes.push(rule(SNAT_POSTROUTING, matches, Action::Masquerade));
             }
         }
         changes
@@ -423,13 +442,13 @@ fn verdict_rule(verdict: &PortVerdict, family: IpFamily, protocol: PortProtocol,
 /// Returns the chains, sets and rules that always exist.
 fn skeleton() -> Vec<Change> {
     let mut changes = vec![
-        nat_chain("arriving", Hook::Prerouting, -100),
-        nat_chain("opening", Hook::Output, -100),
-        nat_chain("leaving", Hook::Postrouting, 100),
-        filter_chain("guard", Hook::Prerouting, -300),
-        filter_chain("entering", Hook::Forward, -10),
-        filter_chain("tunnel", Hook::Prerouting, -300),
-        filter_chain("refusing", Hook::Input, -10),
+        nat_chain(DNAT_PREROUTING, Hook::Prerouting, -100),
+        nat_chain(DNAT_OUTPUT, Hook::Output, -100),
+        nat_chain(SNAT_POSTROUTING, Hook::Postrouting, 100),
+        filter_chain(FILTER_PREROUTING, Hook::Prerouting, -300),
+        filter_chain(FILTER_FORWARD, Hook::Forward, -10),
+        filter_chain(TUNNEL_FILTER, Hook::Prerouting, -300),
+        filter_chain(REJECT_INPUT, Hook::Input, -10),
         filter_chain(DENY_CHAIN, Hook::Prerouting, -110),
         filter_chain(OVERLAY_IN, Hook::Prerouting, -300),
         filter_chain(OVERLAY_OUT, Hook::Output, -300),
@@ -440,14 +459,14 @@ fn skeleton() -> Vec<Change> {
         // Never DNAT incoming packets for loopback addresses, even if other software lets them in. They are for local
         // clients only.
         rule(
-            "arriving",
+            DNAT_PREROUTING,
             vec![Match::Ipv4, Match::DestinationIn(LOOPBACK)],
             Action::Accept,
         ),
         // If replies are translated back to ::1 before they leave a bridge, mark them for forwarding to loopback.
-        filter_chain("homing", Hook::Prerouting, -50),
+        filter_chain(LOOPBACK_REPLIES, Hook::Prerouting, -50),
         rule(
-            "homing",
+            LOOPBACK_REPLIES,
             vec![Match::Ipv6, Match::DestinationIn(LOOPBACK6), Match::Reply],
             Action::Mark(LOOPBACK_REPLY_MARK),
         ),
@@ -464,7 +483,6 @@ fn family_skeleton(family: IpFamily) -> [Change; 13] {
     let address_ports = for_family(family, HOST_ADDRESS_PORTS);
     let published = for_family(family, PUBLISHED);
     let to_this_host = || vec![family.packet_match(), Match::DestinationLocal];
-    let is_refused = |first: &[Match]| [first, &[family.packet_match(), Match::PortIn(refused)]].concat();
     [
         Change::Set {
             name: services,
@@ -498,14 +516,23 @@ fn family_skeleton(family: IpFamily) -> [Change; 13] {
         ),
         rule(published, Vec::new(), Action::TranslateTo(family, ports)),
         rule(published, Vec::new(), Action::GotoChainOf(services)),
-        rule("arriving", to_this_host(), Action::Jump(published.to_owned())),
-        rule("opening", to_this_host(), Action::Jump(published.to_owned())),
+        rule(DNAT_PREROUTING, to_this_host(), Action::Jump(published.to_owned())),
+        rule(DNAT_OUTPUT, to_this_host(), Action::Jump(published.to_owned())),
         rule(
-            "refusing",
-            is_refused(&[Match::New, Match::Transport(PortProtocol::Tcp)]),
+            REJECT_INPUT,
+            vec![
+                Match::New,
+                Match::Transport(PortProtocol::Tcp),
+                family.packet_match(),
+                Match::PortIn(refused),
+            ],
             Action::Reset,
         ),
-        rule("refusing", is_refused(&[Match::New]), Action::Unreachable),
+        rule(
+            REJECT_INPUT,
+            vec![Match::New, family.packet_match(), Match::PortIn(refused)],
+            Action::Unreachable,
+        ),
     ]
 }
 
@@ -539,22 +566,20 @@ fn rule(chain: impl Into<String>, matches: Vec<Match>, action: Action) -> Change
     })
 }
 
-fn port_key((_, (protocol, port)): FamilyPort) -> Key {
-    Key::Port(protocol, port)
-}
-
-fn host_port_set(address: Option<IpAddr>, (family, _): FamilyPort) -> &'static str {
+/// Returns the name of the map that holds a binding.
+fn host_port_set((address, family_port): HostPortKey) -> &'static str {
+    let (family, _) = family_port;
     match address {
         Some(_) => for_family(family, HOST_ADDRESS_PORTS),
         None => for_family(family, HOST_PORTS),
     }
 }
 
-fn host_port_element(address: Option<IpAddr>, family_port: FamilyPort, target: Target) -> Element {
+fn host_port_element((address, family_port): HostPortKey, target: Target) -> Element {
     let (_, (protocol, port)) = family_port;
     let key = match address {
         Some(address) => Key::AddressPort(address, protocol, port),
-        None => port_key(family_port),
+        None => Key::Port(protocol, port),
     };
     let (target_address, target_port) = target;
     Element::new(key).with(ElementValue::Target(target_address, target_port))

@@ -150,24 +150,24 @@ fn chain_decisions(table: &FoundTable, port_key: FamilyPort) -> Vec<Vec<Decision
     by_chain
 }
 
-/// Walks a chain and appends its decisions to `found`. Returns true if every packet to the port has been decided.
-/// `so_far` has the conditions of the jumps that led to the chain. `depth` is how many more chains may be nested.
+/// Walks a chain and appends to `decisions`. Returns true if every packet to the port has been decided.
+/// `inherited` has the conditions of the jumps that led to the chain. `depth_left` limits further jumps.
 fn walk_chain(
     table: &FoundTable,
     chain: &str,
-    so_far: &Conditions,
+    inherited: &Conditions,
     port_key: FamilyPort,
-    depth: usize,
-    found: &mut Vec<Decision>,
+    depth_left: usize,
+    decisions: &mut Vec<Decision>,
 ) -> bool {
-    let Some(depth) = depth.checked_sub(1) else {
+    let Some(depth_left) = depth_left.checked_sub(1) else {
         return false;
     };
     let Some(rules) = table.chains.get(chain) else {
         return false;
     };
     for rule in rules {
-        let Some(conditions) = so_far.and(&rule.conditions, port_key) else {
+        let Some(conditions) = inherited.and(&rule.conditions, port_key) else {
             continue;
         };
         let has_port = conditions.ports.is_some();
@@ -177,9 +177,10 @@ fn walk_chain(
             FoundVerdict::None => {}
             // Rules that cannot be mirrored, or that name no port, decide nothing.
             FoundVerdict::Accept | FoundVerdict::Deny if conditions.unsupported || !has_port => {}
+            // It is unknown which interfaces the rule accepts, so assume none.
             FoundVerdict::Accept if conditions.interface_set => {}
             FoundVerdict::Accept | FoundVerdict::Deny => {
-                found.push(Decision {
+                decisions.push(Decision {
                     path: conditions.path.clone(),
                     denied: rule.verdict == FoundVerdict::Deny,
                 });
@@ -187,14 +188,14 @@ fn walk_chain(
                     return true;
                 }
             }
-            FoundVerdict::Jump(other) => {
-                let decided = walk_chain(table, other, &conditions, port_key, depth, found);
+            FoundVerdict::Jump(target) => {
+                let decided = walk_chain(table, target, &conditions, port_key, depth_left, decisions);
                 if decided && unconditional {
                     return true;
                 }
             }
-            FoundVerdict::Goto(other) => {
-                let decided = walk_chain(table, other, &conditions, port_key, depth, found);
+            FoundVerdict::Goto(target) => {
+                let decided = walk_chain(table, target, &conditions, port_key, depth_left, decisions);
                 if unconditional {
                     return decided;
                 }
@@ -324,7 +325,7 @@ fn narrower(one: Cidr, other: Cidr) -> Option<Cidr> {
 /// Converts the first-match lists into a longest-prefix-match list for one class of packets. A subnet is denied if the
 /// first matching decision in any list denies it.
 fn by_longest_prefix(lists: &[Vec<Decision>], arrival: Arrival<'_>, family: IpFamily) -> Vec<PortVerdict> {
-    let everyone = match family {
+    let any_source = match family {
         IpFamily::V4 => Cidr {
             address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             prefix: 0,
@@ -347,14 +348,14 @@ fn by_longest_prefix(lists: &[Vec<Decision>], arrival: Arrival<'_>, family: IpFa
     for decision in matching.iter().flatten() {
         match &decision.path.sources {
             Some(sources) => subnets.extend_from_slice(sources),
-            None => subnets.push(everyone),
+            None => subnets.push(any_source),
         }
         subnets.extend_from_slice(&decision.path.not_sources);
     }
     // A specific interface or destination needs its own catch-all entry, so that it does not fall through to the
     // general verdicts.
     if arrival.link.is_some() || arrival.destination.is_some() {
-        subnets.push(everyone);
+        subnets.push(any_source);
     }
     sort_by_prefix_length(&mut subnets);
     let mut verdicts = Vec::new();

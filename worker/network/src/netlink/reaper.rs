@@ -47,6 +47,7 @@ type SharedWork = Arc<Mutex<PendingWork>>;
 /// The work for the next sweep.
 #[derive(Debug, Default)]
 struct PendingWork {
+    /// Removed addresses, whose connections must be flushed.
     addresses: BTreeSet<IpAddr>,
     /// Virtual IPs that just gained their first backends.
     newly_backed: BTreeSet<IpAddr>,
@@ -198,7 +199,7 @@ impl ReaperThread {
         if !pending.addresses.is_empty() {
             self.flush_connections(&pending);
         }
-        // Only eBPF fixes the backend when a socket connects, so without its map no socket is left waiting.
+        // Only eBPF chooses the backend when a socket connects, so without its map no socket is left waiting.
         if !pending.newly_backed.is_empty() && lock(&self.maps).vips.is_some() {
             reconnect_all_waiting(&pending);
         }
@@ -284,21 +285,21 @@ impl ReaperThread {
                 self.expire_idle_flows();
                 expired_flows_at = Instant::now();
             }
-            let done = match wakeup {
-                Ok(done) => done,
+            let waiter = match wakeup {
+                Ok(waiter) => waiter,
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
             // Skip the pause if a caller is waiting.
-            if done.is_some() || Instant::now() >= next_sweep_at {
+            if waiter.is_some() || Instant::now() >= next_sweep_at {
                 self.sweep(&mut next_sweep_at);
             }
             if let Err(error) = self.routes.delete_retired() {
                 tracing::warn!(%error, "failed to delete retired interfaces; will retry with the next batch");
             }
-            if let Some(done) = done {
+            if let Some(waiter) = waiter {
                 // The caller may no longer be waiting.
-                let _gone = done.send(());
+                let _gone = waiter.send(());
             }
         }
     }

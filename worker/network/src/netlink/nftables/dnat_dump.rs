@@ -93,20 +93,20 @@ pub(crate) fn published(
     sets: (&str, &str),
     target_ports: &str,
 ) -> io::Result<BTreeMap<PortKey, Vec<Target>>> {
-    let mut ports = BTreeMap::new();
+    let mut target_port_of = BTreeMap::new();
     for (key, data) in elements(channel, table, target_ports)? {
         if let Some(published) = port_of(&key)
             && let Some(DataAttribute::Value(bytes)) = &data
             && let Some(target) = bytes.first_chunk()
         {
-            ports.insert(published, u16::from_be_bytes(*target));
+            target_port_of.insert(published, u16::from_be_bytes(*target));
         }
     }
     let mut targets = BTreeMap::new();
     for (published, backends) in read_backends(channel, table, sets)? {
         if backends.is_empty() {
             targets.insert(published, Vec::new());
-        } else if let Some(&port) = ports.get(&published) {
+        } else if let Some(&port) = target_port_of.get(&published) {
             targets.insert(published, backends.into_iter().map(|address| (address, port)).collect());
         }
     }
@@ -119,15 +119,19 @@ pub(crate) fn host_ports(
     table: &str,
     map: &str,
 ) -> io::Result<Vec<(Option<IpAddr>, PortKey, Target)>> {
-    let read = |(key, data): (DataAttribute, Option<DataAttribute>)| {
-        let DataAttribute::Value(bytes) = &key else { return None };
-        // The last eight bytes are the protocol and the port. Any bytes before them are the address.
-        let (address, _) = bytes.split_last_chunk::<8>()?;
-        let port = port_of(&key)?;
-        let target = data.as_ref().and_then(target_of)?;
-        Some((address_in(address), port, target))
-    };
-    Ok(elements(channel, table, map)?.into_iter().filter_map(read).collect())
+    let entries = elements(channel, table, map)?.into_iter();
+    Ok(entries
+        .filter_map(|(key, data)| parse_host_port(&key, data.as_ref()))
+        .collect())
+}
+
+fn parse_host_port(key: &DataAttribute, data: Option<&DataAttribute>) -> Option<(Option<IpAddr>, PortKey, Target)> {
+    let DataAttribute::Value(bytes) = key else { return None };
+    // The last eight bytes are the protocol and the port. Any bytes before them are the address.
+    let (address, _) = bytes.split_last_chunk::<8>()?;
+    let port = port_of(key)?;
+    let target = data.and_then(target_of)?;
+    Some((address_in(address), port, target))
 }
 
 /// Returns the counter of each port in a set, or nothing if the set does not exist.
@@ -172,19 +176,22 @@ fn read_backends(
             backends.insert(port, Vec::new());
         }
     }
-    let mut maps: HashMap<&String, Vec<IpAddr>> = HashMap::new();
+    let mut cached_maps: HashMap<&String, Vec<IpAddr>> = HashMap::new();
     for (key, data) in elements(channel, table, forwarded)? {
-        let referenced = data.as_ref().and_then(chain_of).and_then(|chain| references.get(chain));
-        let (Some(key), Some(referenced)) = (port_of(&key), referenced) else {
+        let Some(port) = port_of(&key) else { continue };
+        let Some(chain) = data.as_ref().and_then(chain_of) else {
+            continue;
+        };
+        let Some(referenced) = references.get(chain) else {
             continue;
         };
         // The port's chain refers either to the map of backends, or to another chain that refers to that map.
         let map = references.get(referenced).unwrap_or(referenced);
-        let addresses = match maps.entry(map) {
+        let addresses = match cached_maps.entry(map) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unread) => unread.insert(sorted_addresses(channel, table, map)?),
         };
-        backends.insert(key, addresses.clone());
+        backends.insert(port, addresses.clone());
     }
     Ok(backends)
 }
@@ -215,15 +222,17 @@ fn references_of_chains(channel: &mut Channel, table: &str) -> io::Result<HashMa
 /// Returns the name of the rule's chain, and that of the first map or chain that the rule refers to.
 fn reference_of_rule(rule: &RuleMessage) -> Option<(String, String)> {
     let mut chain = None;
-    let mut map = None;
+    let mut referenced = None;
     for attribute in &rule.attributes {
         match attribute {
             RuleAttribute::Chain(name) => chain = Some(name.clone()),
-            RuleAttribute::Expressions(expressions) => map = expressions.iter().find_map(reference_of_expression),
+            RuleAttribute::Expressions(expressions) => {
+                referenced = expressions.iter().find_map(reference_of_expression)
+            }
             _ => {}
         }
     }
-    Some((chain?, map?))
+    Some((chain?, referenced?))
 }
 
 fn reference_of_expression(expression: &ListAttribute<ExpressionAttribute>) -> Option<String> {
@@ -314,8 +323,8 @@ fn address_of(data: &DataAttribute) -> Option<IpAddr> {
 }
 
 pub(super) fn address_in(bytes: &[u8]) -> Option<IpAddr> {
-    let short = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    short.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+    let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// Parses the protocol and port at the end of a key. Each is padded to four bytes.

@@ -26,13 +26,16 @@ use super::query::{FoundChain, request_message};
 use super::xtables::{Matched, STATE_NEW, TCP_SYN, parse_match};
 use crate::firewall::{Conditions, FoundRule, FoundTable, FoundVerdict, IpFamily};
 
+/// A table's family, as an `NFPROTO_*` number, and its name.
+type TableId<'a> = (u8, &'a str);
+
 /// Reads the rules of every non-Shoal table that has an input chain. `chains` must list all chains on the host.
 pub(crate) fn input_rules(channel: &mut Channel, chains: &[FoundChain]) -> io::Result<Vec<FoundTable>> {
-    let mut bases: Vec<&FoundChain> = chains.iter().filter(|chain| chain.input && chain.uses > 0).collect();
-    bases.retain(|chain| !chain.table.starts_with("shoal-"));
-    bases.sort_by_key(|chain| chain.priority);
+    let mut base_chains: Vec<&FoundChain> = chains.iter().filter(|chain| chain.input && chain.uses > 0).collect();
+    base_chains.retain(|chain| !chain.table.starts_with("shoal-"));
+    base_chains.sort_by_key(|chain| chain.priority);
     let mut tables: BTreeMap<(u8, &str), FoundTable> = BTreeMap::new();
-    for base in bases {
+    for base in base_chains {
         tables
             .entry((base.family, &base.table))
             .or_default()
@@ -47,11 +50,10 @@ pub(crate) fn input_rules(channel: &mut Channel, chains: &[FoundChain]) -> io::R
     Ok(tables.into_values().collect())
 }
 
-/// Reads the rules of a table, or of one of its chains. `table` is its family's number and its name. Returns each rule
-/// with its chain's name.
+/// Reads the rules of a table, or of one of its chains. Returns each rule with its chain's name.
 pub(super) fn rules_of(
     channel: &mut Channel,
-    table: (u8, &str),
+    table: TableId<'_>,
     chain: Option<&str>,
 ) -> io::Result<Vec<(String, FoundRule)>> {
     let (family, table_name) = table;
@@ -70,7 +72,7 @@ pub(super) fn rules_of(
 
 fn read_rule(
     channel: &mut Channel,
-    table: (u8, &str),
+    table: TableId<'_>,
     message: &NetfilterMessage,
 ) -> io::Result<Option<(String, FoundRule)>> {
     let NetfilterMessageInner::NfTables(NfTablesMessage::NewRule(message)) = &message.inner else {
@@ -118,8 +120,10 @@ enum Loaded {
     #[default]
     Other,
     Protocol,
+    /// The destination port.
     Port,
     Family,
+    /// The name of the input interface.
     Link,
     /// A prefix of the source address, in bits.
     Source(u8),
@@ -153,7 +157,8 @@ impl RuleParser {
         }
     }
 
-    fn read(&mut self, channel: &mut Channel, table: (u8, &str), name: &str, data: &Expressions) -> io::Result<()> {
+    /// Applies the next expression to the rule. `channel` and `table` are needed to fetch the sets that it refers to.
+    fn read(&mut self, channel: &mut Channel, table: TableId<'_>, name: &str, data: &Expressions) -> io::Result<()> {
         match data {
             Expressions::Meta(meta) => self.loaded = loaded_meta(meta),
             Expressions::Payload(payload) => self.loaded = loaded_payload(payload, self.rule.conditions.family),
@@ -185,14 +190,17 @@ impl RuleParser {
         };
         let must_be_equal = *operator == Operator::Equal;
         match (self.loaded, operator) {
-            (Loaded::Protocol, Operator::Equal) => {
-                set_protocol(&mut conditions.protocols, bytes.first().copied().and_then(transport))
-            }
-            (Loaded::Port, Operator::Equal) => set_ports(conditions, port_in(bytes).map(|port| port..=port)),
+            (Loaded::Protocol, Operator::Equal) => set_protocol(
+                &mut conditions.protocols,
+                bytes.first().copied().and_then(protocol_from_number),
+            ),
+            (Loaded::Port, Operator::Equal) => restrict_ports(conditions, parse_port(bytes).map(|port| port..=port)),
             (Loaded::Port, Operator::GreatherThanEqual) => {
-                set_ports(conditions, port_in(bytes).map(|port| port..=u16::MAX))
+                restrict_ports(conditions, parse_port(bytes).map(|port| port..=u16::MAX))
             }
-            (Loaded::Port, Operator::LessThanEqual) => set_ports(conditions, port_in(bytes).map(|port| 0..=port)),
+            (Loaded::Port, Operator::LessThanEqual) => {
+                restrict_ports(conditions, parse_port(bytes).map(|port| 0..=port))
+            }
             (Loaded::Family, Operator::Equal) => match bytes.first().copied().and_then(family_from_nfproto) {
                 Some(family) => {
                     conditions.never |= conditions.family.is_some_and(|known_family| known_family != family);
@@ -233,7 +241,7 @@ impl RuleParser {
     }
 
     /// Turns a lookup of the loaded value in a set into a condition of the rule.
-    fn look_up(&mut self, channel: &mut Channel, table: (u8, &str), lookup: &[Lookup]) -> io::Result<()> {
+    fn look_up(&mut self, channel: &mut Channel, table: TableId<'_>, lookup: &[Lookup]) -> io::Result<()> {
         let mut set = None;
         let mut is_map = false;
         let mut flags = 0;
@@ -252,13 +260,13 @@ impl RuleParser {
         match (self.loaded, set) {
             (Loaded::Port, Some(set)) if is_membership_test => {
                 let ranges = ranges(&keys_of_set(channel, table, set)?);
-                set_ports(conditions, ranges);
+                restrict_ports(conditions, ranges);
             }
             (Loaded::Protocol, Some(set)) if is_membership_test => {
                 let keys = keys_of_set(channel, table, set)?;
                 let found = keys
                     .iter()
-                    .filter_map(|(key, _)| key.first().copied().and_then(transport));
+                    .filter_map(|(key, _)| key.first().copied().and_then(protocol_from_number));
                 conditions.protocols = Some(found.collect());
             }
             (Loaded::Source(_), Some(set)) => match subnets(&keys_of_set(channel, table, set)?, conditions.family) {
@@ -305,18 +313,18 @@ impl RuleParser {
         match name {
             "reject" => self.rule.verdict = FoundVerdict::Deny,
             "target" => {
-                if let Some("REJECT" | "DROP") = text(attributes, XT_NAME).as_deref() {
+                if let Some("REJECT" | "DROP") = attribute_text(attributes, XT_NAME).as_deref() {
                     self.rule.verdict = FoundVerdict::Deny;
                 }
             }
-            "range" if self.loaded == Loaded::Port => set_ports(conditions, range(attributes)),
+            "range" if self.loaded == Loaded::Port => restrict_ports(conditions, parse_range(attributes)),
             "ct" => self.loaded = loaded_connection(attributes),
             "match" => {
-                let name = text(attributes, XT_NAME);
-                let info = value(attributes, XT_INFO).unwrap_or_default();
+                let name = attribute_text(attributes, XT_NAME);
+                let info = attribute_bytes(attributes, XT_INFO).unwrap_or_default();
                 match parse_match(name.as_deref().unwrap_or_default(), &info) {
                     Some(Matched::Always) => {}
-                    Some(Matched::Ports(ports)) => set_ports(conditions, Some(ports)),
+                    Some(Matched::Ports(ports)) => restrict_ports(conditions, Some(ports)),
                     Some(Matched::Never) => conditions.never = true,
                     None => conditions.unsupported = true,
                 }
@@ -358,7 +366,7 @@ fn loaded_meta(meta: &[Meta]) -> Loaded {
 fn loaded_connection(attributes: &[DefaultNla]) -> Loaded {
     const CT_KEY: u16 = 2;
     // NFT_CT_STATE is zero.
-    let is_state = value(attributes, CT_KEY).is_some_and(|key| key == [0; 4]);
+    let is_state = attribute_bytes(attributes, CT_KEY).is_some_and(|key| key == [0; 4]);
     if is_state {
         Loaded::State(u32::MAX)
     } else {
@@ -430,7 +438,7 @@ fn prefix_of(mask: &[u8]) -> Option<u8> {
     if leading == ones { u8::try_from(ones).ok() } else { None }
 }
 
-fn transport(number: u8) -> Option<PortProtocol> {
+fn protocol_from_number(number: u8) -> Option<PortProtocol> {
     let all = [PortProtocol::Tcp, PortProtocol::Udp, PortProtocol::Sctp];
     all.into_iter().find(|protocol| protocol_number(*protocol) == number)
 }
@@ -442,7 +450,7 @@ fn set_protocol(protocols: &mut Option<Vec<PortProtocol>>, protocol: Option<Port
 
 /// Intersects the rule's ports with `found`, because the two bounds of a range arrive as separate comparisons. `None`
 /// means that the ports could not be parsed, which makes the rule unsupported.
-fn set_ports(conditions: &mut Conditions, found: Option<impl IntoRanges>) {
+fn restrict_ports(conditions: &mut Conditions, found: Option<impl IntoRanges>) {
     let Some(found) = found.map(IntoRanges::ranges) else {
         conditions.unsupported = true;
         return;
@@ -482,7 +490,7 @@ impl IntoRanges for Vec<RangeInclusive<u16>> {
     }
 }
 
-fn port_in(bytes: &[u8]) -> Option<u16> {
+fn parse_port(bytes: &[u8]) -> Option<u16> {
     bytes.try_into().ok().map(u16::from_be_bytes)
 }
 
@@ -503,7 +511,7 @@ fn exact_name(bytes: &[u8]) -> Option<String> {
     String::from_utf8(bytes[..end].to_vec()).ok()
 }
 
-fn value(attributes: &[DefaultNla], kind: u16) -> Option<Vec<u8>> {
+fn attribute_bytes(attributes: &[DefaultNla], kind: u16) -> Option<Vec<u8>> {
     /// Clears the two flags in an attribute's type: nested, and network byte order.
     const TYPE_MASK: u16 = 0x3fff;
     let found = attributes
@@ -514,26 +522,26 @@ fn value(attributes: &[DefaultNla], kind: u16) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-fn text(attributes: &[DefaultNla], kind: u16) -> Option<String> {
-    let bytes = value(attributes, kind)?;
+fn attribute_text(attributes: &[DefaultNla], kind: u16) -> Option<String> {
+    let bytes = attribute_bytes(attributes, kind)?;
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
     String::from_utf8(bytes[..end].to_vec()).ok()
 }
 
 /// Parses a `range` expression. Returns `None` if it is inverted or malformed.
-fn range(attributes: &[DefaultNla]) -> Option<RangeInclusive<u16>> {
+fn parse_range(attributes: &[DefaultNla]) -> Option<RangeInclusive<u16>> {
     const OPERATOR: u16 = 2;
     const FROM: u16 = 3;
     const TO: u16 = 4;
     // The operator zero means "within the range".
-    let is_inverted = value(attributes, OPERATOR)?.iter().any(|byte| *byte != 0);
+    let is_inverted = attribute_bytes(attributes, OPERATOR)?.iter().any(|byte| *byte != 0);
     if is_inverted {
         return None;
     }
     // Each bound is a nested attribute, whose port follows a header of four bytes.
     let bound = |kind| {
-        let nested = value(attributes, kind)?;
-        nested.get(4..6).and_then(port_in)
+        let nested = attribute_bytes(attributes, kind)?;
+        nested.get(4..6).and_then(parse_port)
     };
     Some(bound(FROM)?..=bound(TO)?)
 }
