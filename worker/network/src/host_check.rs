@@ -99,7 +99,7 @@ pub fn check_host(ports: &[(PortProtocol, u16)]) -> Vec<HostCheck> {
 pub fn check_vxlan_port(port: u16) -> Result<(), NetworkError> {
     links()
         .iter()
-        .try_for_each(|link| link.check_vxlan_clash(FIRST_VNI, port))
+        .try_for_each(|link| link.check_vxlan_clash(INGRESS_VNI, port))
 }
 
 fn links() -> Vec<FoundLink> {
@@ -114,8 +114,8 @@ fn check_vxlan_ids() -> HostCheck {
     let links = links();
     let has_tunnel = links
         .iter()
-        .any(|link| link.is_own_vxlan() && link.vni == Some(FIRST_VNI));
-    let check = |link: &FoundLink| link.check_vxlan_clash(FIRST_VNI, link.port.unwrap_or_default());
+        .any(|link| link.is_own_vxlan() && link.vni == Some(INGRESS_VNI));
+    let check = |link: &FoundLink| link.check_vxlan_clash(INGRESS_VNI, link.port.unwrap_or_default());
     let result = if has_tunnel {
         Ok(())
     } else {
@@ -128,8 +128,8 @@ fn check_vxlan_ids() -> HostCheck {
     )
 }
 
-/// Checks a host firewall that drops forwarded packets by default. eBPF takes most container traffic past such a
-/// firewall, and the problem names the traffic for which it cannot. Returns `None` if there is no such firewall.
+/// Checks a host firewall that drops forwarded packets by default. Most container traffic bypasses it through
+/// eBPF, so the check reports only the traffic that cannot. Returns `None` if there is no such firewall.
 fn check_forwarding(chains: &[FoundChain]) -> Option<HostCheck> {
     let chain = chains
         .iter()
@@ -195,17 +195,17 @@ fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
     let use_egress_hook = true;
     let return_path = test_reply_hooks(scratch, use_egress_hook).and_then(|hook| supported(hook != ReplyHook::Missing));
     vec![
-        HostCheck::required("bridges", "run `modprobe bridge`", create(scratch, &bridge)),
-        HostCheck::required("veth interfaces", "run `modprobe veth`", create(scratch, &veth)),
+        HostCheck::required("bridges", "run `modprobe bridge`", create_link(scratch, &bridge)),
+        HostCheck::required("veth interfaces", "run `modprobe veth`", create_link(scratch, &veth)),
         HostCheck::required(
             "VXLAN",
             "run `modprobe vxlan`; on Ubuntu for the Raspberry Pi, install linux-modules-extra-raspi first",
-            create(scratch, &vxlan),
+            create_link(scratch, &vxlan),
         ),
         HostCheck::required(
             "nftables with NAT",
             "use a kernel with NF_TABLES_INET, NFT_CT, NFT_NAT, NFT_MASQ, NFT_FIB_INET and NFT_REJECT_INET",
-            install(scratch, &HostRules::default().rebuild("shoal")),
+            install_table(scratch, &HostRules::default().rebuild("shoal")),
         ),
         HostCheck::required(
             "replies through the routing mesh",
@@ -215,12 +215,12 @@ fn check_kernel(scratch: &mut Namespace) -> Vec<HostCheck> {
         HostCheck::optional(
             "isolation on the gateway bridge",
             "use a kernel with NF_TABLES_BRIDGE; without it, containers on different networks can reach each other",
-            install(scratch, &isolation_rules("shoal", &[])),
+            install_table(scratch, &isolation_rules("shoal", &[])),
         ),
         HostCheck::optional(
             "probe replies from the kernel",
             "use a kernel with NFT_FWD_NETDEV; without it, tasks get no grace period while the daemon is away",
-            install(scratch, &probe_reply_rules("shoal", Some(("lo", mac)))),
+            install_table(scratch, &probe_reply_rules("shoal", Some(("lo", mac)))),
         ),
         HostCheck::optional(
             "eBPF on interfaces",
@@ -248,14 +248,14 @@ fn supported(is_supported: bool) -> io::Result<()> {
     }
 }
 
-fn create(scratch: &mut Namespace, step: &Step) -> io::Result<()> {
+fn create_link(scratch: &mut Namespace, step: &Step) -> io::Result<()> {
     let created = scratch.routes.queue(step, 0, Some(&scratch.handle));
     created
         .and_then(|()| scratch.routes.flush())
         .map_err(|failure| failure.error)
 }
 
-fn install(scratch: &mut Namespace, table: &Transaction) -> io::Result<()> {
+fn install_table(scratch: &mut Namespace, table: &Transaction) -> io::Result<()> {
     commit(&mut scratch.firewall, table).map_err(|failure| failure.error)
 }
 
@@ -346,4 +346,4 @@ fn accepts_port(rule: &FoundRule, (protocol, port): PortKey) -> bool {
 }
 
 /// The VXLAN ID of the ingress network, in Shoal and in Docker.
-const FIRST_VNI: u32 = 4096;
+const INGRESS_VNI: u32 = 4096;

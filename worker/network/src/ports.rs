@@ -27,7 +27,7 @@ pub(super) struct HeldPort {
 /// Reserves a port. If `port.published` is zero, the kernel picks one and the field is updated.
 pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
     let address = port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    match try_hold_families(port.protocol, port.host_ip, port.published) {
+    match bind_sockets(port.protocol, port.host_ip, port.published) {
         Ok((sockets, chosen)) => {
             port.published = chosen;
             Ok(HeldPort { _sockets: sockets })
@@ -46,16 +46,16 @@ pub(super) fn hold(port: &mut HostPort) -> Result<HeldPort, NetworkError> {
 
 /// Returns whether the port can be reserved on all addresses. Unlike [`hold`], it does not search for the holder.
 pub(super) fn is_free(protocol: PortProtocol, port: u16) -> bool {
-    try_hold_families(protocol, None, port).is_ok()
+    bind_sockets(protocol, None, port).is_ok()
 }
 
 /// Binds a port on `address`, or else on all addresses of both IP families. Returns the sockets and the port number.
-fn try_hold_families(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -> Result<(Vec<OwnedFd>, u16), Errno> {
+fn bind_sockets(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -> Result<(Vec<OwnedFd>, u16), Errno> {
     let first_address = address.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    let (held, chosen) = try_hold(protocol, SocketAddr::new(first_address, port))?;
+    let (held, chosen) = bind_socket(protocol, SocketAddr::new(first_address, port))?;
     let mut sockets = vec![held];
     if address.is_none() {
-        match try_hold(protocol, SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen))) {
+        match bind_socket(protocol, SocketAddr::from((Ipv6Addr::UNSPECIFIED, chosen))) {
             // The host may have no IPv6.
             Err(Errno::EAFNOSUPPORT | Errno::EADDRNOTAVAIL) => {}
             Err(error) => return Err(error),
@@ -65,7 +65,7 @@ fn try_hold_families(protocol: PortProtocol, address: Option<IpAddr>, port: u16)
     Ok((sockets, chosen))
 }
 
-fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16), Errno> {
+fn bind_socket(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16), Errno> {
     let family = if address.is_ipv4() {
         AddressFamily::Inet
     } else {
@@ -113,10 +113,10 @@ fn try_hold(protocol: PortProtocol, address: SocketAddr) -> Result<(OwnedFd, u16
 pub fn describe_holder(protocol: PortProtocol, port: u16) -> String {
     match find_holder(protocol, port) {
         None => "another process on this host".to_owned(),
-        Some((pid, _)) if pid == std::process::id().to_string() => {
+        Some(Holder { pid, .. }) if pid == std::process::id().to_string() => {
             format!("process {pid}, this daemon, for a container or service")
         }
-        Some((pid, command)) => format!("process {pid}, {command}"),
+        Some(Holder { pid, command }) => format!("process {pid}, {command}"),
     }
 }
 
@@ -124,14 +124,20 @@ pub fn describe_holder(protocol: PortProtocol, port: u16) -> String {
 /// too, because Docker may just have released it.
 pub(super) fn is_docker_port(protocol: PortProtocol, port: u16) -> bool {
     match find_holder(protocol, port) {
-        Some((_, command)) => matches!(command.as_str(), "dockerd" | "docker-proxy"),
+        Some(Holder { command, .. }) => matches!(command.as_str(), "dockerd" | "docker-proxy"),
         None => is_free(protocol, port),
     }
 }
 
-/// Returns the ID and the name of the process that has bound a port.
-fn find_holder(protocol: PortProtocol, port: u16) -> Option<(String, String)> {
-    let wanted = format!("socket:[{}]", socket_with(protocol, port)?);
+/// A process that has bound a port.
+struct Holder {
+    pid: String,
+    command: String,
+}
+
+/// Searches the open files of all processes for the socket that is bound to a port.
+fn find_holder(protocol: PortProtocol, port: u16) -> Option<Holder> {
+    let wanted = format!("socket:[{}]", socket_inode(protocol, port)?);
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let name = process.file_name();
         let Some(pid) = name.to_str() else { continue };
@@ -145,7 +151,10 @@ fn find_holder(protocol: PortProtocol, port: u16) -> Option<(String, String)> {
             |path: std::path::PathBuf| fs::read_link(path).is_ok_and(|target| target.as_os_str() == wanted.as_str());
         if files.flatten().any(|file| is_wanted_socket(file.path())) {
             let command = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
-            return Some((pid.to_owned(), command.trim().to_owned()));
+            return Some(Holder {
+                pid: pid.to_owned(),
+                command: command.trim().to_owned(),
+            });
         }
     }
     None
@@ -208,7 +217,7 @@ pub(super) enum BoundAt {
 pub(super) fn bound_at(protocol: PortProtocol, port: u16) -> BoundAt {
     const ROOT_UID: &str = "0";
     let is_privileged = port < first_unprivileged_port();
-    let sockets = sockets_with(protocol, port);
+    let sockets = sockets_on_port(protocol, port);
     let trusted = sockets.iter().filter(|socket| is_privileged || socket.user == ROOT_UID);
     let addresses: BTreeSet<IpAddr> = trusted
         .filter_map(|socket| parse_proc_address(&socket.address))
@@ -256,8 +265,8 @@ struct FoundSocket {
 }
 
 /// Returns the inode of a socket that listens on, or is bound to, a port.
-fn socket_with(protocol: PortProtocol, port: u16) -> Option<String> {
-    sockets_with(protocol, port)
+fn socket_inode(protocol: PortProtocol, port: u16) -> Option<String> {
+    sockets_on_port(protocol, port)
         .into_iter()
         .next()
         .map(|socket| socket.inode)
@@ -269,7 +278,7 @@ pub(super) fn ports_in_use(protocol: PortProtocol) -> BTreeSet<u16> {
 }
 
 /// Returns the sockets that listen on, or are bound to, a port.
-fn sockets_with(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
+fn sockets_on_port(protocol: PortProtocol, port: u16) -> Vec<FoundSocket> {
     server_sockets(protocol)
         .into_iter()
         .filter(|socket| socket.port == port)

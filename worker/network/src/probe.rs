@@ -67,8 +67,10 @@ struct ProbeTargets {
 struct ProbeActor<I> {
     networks: Networks,
     targets: watch::Receiver<ProbeTargets>,
+    /// The worker core's input queue, which receives the faults whenever they change.
     inputs: mpsc::Sender<I>,
     sockets: Option<Sockets>,
+    /// The last seen value of [`ProbeTargets::address_changes`].
     address_changes: u32,
     /// The earliest time of the next attempt to open the sockets.
     opens_at: Instant,
@@ -186,6 +188,7 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         let daemon_away = self.liveness.nodes_without_daemon();
         PathFaults {
             unreachable: self.liveness.unreachable_nodes(),
+            // Only a running daemon answers MTU probes.
             low_mtu: self
                 .path_mtus
                 .low_mtu_nodes()
@@ -268,8 +271,9 @@ impl<I: From<PathFaults>> ProbeActor<I> {
             .set_hosts(hosts.iter().map(|(node, host)| (*node, destination(host))));
     }
 
+    /// Sends the liveness, path MTU, TCP and checksum probes that are due.
     async fn tick(&mut self) {
-        self.open().await;
+        self.open_sockets().await;
         let Some(Sockets {
             frames,
             path,
@@ -284,7 +288,7 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         for (to, frame) in self.liveness.tick(Instant::now().into_std()) {
             if let Err(error) = frames.get_ref().send(to, &frame.encode()) {
                 tracing::trace!(%to, %error, "failed to send a probe");
-                if is_gone(&error) {
+                if is_interface_gone(&error) {
                     self.sockets = None;
                     return;
                 }
@@ -405,7 +409,7 @@ impl<I: From<PathFaults>> ProbeActor<I> {
     }
 
     /// Opens the sockets if they are closed. The network may not exist yet or may have been recreated.
-    async fn open(&mut self) {
+    async fn open_sockets(&mut self) {
         let Some(network) = self.targets.borrow().network else {
             return;
         };
@@ -414,7 +418,7 @@ impl<I: From<PathFaults>> ProbeActor<I> {
         }
         self.opens_at = Instant::now() + PROBE_REOPEN;
         match self.networks.open_probe(network).await {
-            Ok(opened) => match Sockets::watch(network, opened) {
+            Ok(opened) => match Sockets::register(network, opened) {
                 Ok(sockets) => {
                     self.path_mtus.set_link_mtu(sockets.path.link_mtu());
                     self.path_mtus.is_in_tunnel = sockets.path.is_in_tunnel();
@@ -498,7 +502,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
 }
 
 impl Sockets {
-    fn watch(network: NetworkId, opened: ProbeSockets) -> io::Result<Self> {
+    /// Registers the sockets with Tokio, and starts the TCP probes.
+    fn register(network: NetworkId, opened: ProbeSockets) -> io::Result<Self> {
         let ProbeSockets {
             frames,
             path,
@@ -553,7 +558,7 @@ fn watched(hosts: &BTreeMap<NodeId, ProbedHost>) -> impl Iterator<Item = (NodeId
 }
 
 /// Returns whether the error means that the socket's interface is gone. Only the first call afterwards gets this error.
-fn is_gone(error: &io::Error) -> bool {
+fn is_interface_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENETDOWN | ENODEV | ENXIO))
 }
 

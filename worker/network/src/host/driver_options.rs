@@ -58,12 +58,12 @@ impl DriverOptions {
     fn parse_bridge(options: &Labels, internal: bool) -> Result<Self, HostNetworkError> {
         let mut parsed = Self::default();
         for (key, value) in options {
-            let invalid = |remedy: &str| invalid(key, value, remedy);
-            let flag = || shoal_syntax::boolean::parse(value).ok_or_else(|| invalid("use true or false"));
+            let invalid = |remedy: &str| invalid_option(key, value, remedy);
+            let parse_bool = || shoal_syntax::boolean::parse(value).ok_or_else(|| invalid("use true or false"));
             match key.as_str() {
                 "com.docker.network.bridge.name" => parsed.bridge_name = Some(value.clone()),
-                "com.docker.network.bridge.enable_icc" => parsed.inter_container = flag()?,
-                "com.docker.network.bridge.enable_ip_masquerade" => parsed.masquerade = flag()?,
+                "com.docker.network.bridge.enable_icc" => parsed.inter_container = parse_bool()?,
+                "com.docker.network.bridge.enable_ip_masquerade" => parsed.masquerade = parse_bool()?,
                 "com.docker.network.bridge.host_binding_ipv4" => {
                     let address: Ipv4Addr = value.parse().map_err(|_| invalid("use an IPv4 address"))?;
                     // 0.0.0.0 means all addresses, which is the default.
@@ -98,7 +98,7 @@ impl DriverOptions {
                     };
                 }
                 // Docker sets this to true on its default bridge only, so false changes nothing.
-                "com.docker.network.bridge.default_bridge" if !flag()? => {}
+                "com.docker.network.bridge.default_bridge" if !parse_bool()? => {}
                 "com.docker.network.driver.mtu" | "com.docker.network.mtu" => parsed.mtu = parse_mtu(key, value)?,
                 _ if !is_driver_option(key) => parsed.ignored.push(key.clone()),
                 _ => return Err(invalid("the bridge driver does not support this option; remove it")),
@@ -110,16 +110,16 @@ impl DriverOptions {
     fn parse_macvlan_or_ipvlan(spec: &LocalNetworkSpec) -> Result<Self, HostNetworkError> {
         let mut parsed = Self::default();
         let mut parent = "";
-        let mut mac_mode = MacvlanMode::default();
-        let mut ip_mode = IpvlanMode::default();
+        let mut macvlan_mode = MacvlanMode::default();
+        let mut ipvlan_mode = IpvlanMode::default();
         let mut ipvlan_flag = IpvlanFlag::default();
         let is_macvlan = spec.driver == LocalDriver::Macvlan;
         for (key, value) in &spec.options {
-            let invalid = |remedy: &str| invalid(key, value, remedy);
+            let invalid = |remedy: &str| invalid_option(key, value, remedy);
             match key.as_str() {
                 "parent" => parent = value,
                 "macvlan_mode" if is_macvlan => {
-                    mac_mode = match value.as_str() {
+                    macvlan_mode = match value.as_str() {
                         "" | "bridge" => MacvlanMode::Bridge,
                         "private" => MacvlanMode::Private,
                         "vepa" => MacvlanMode::Vepa,
@@ -128,7 +128,7 @@ impl DriverOptions {
                     }
                 }
                 "ipvlan_mode" if !is_macvlan => {
-                    ip_mode = match value.as_str() {
+                    ipvlan_mode = match value.as_str() {
                         "" | "l2" => IpvlanMode::L2,
                         "l3" => IpvlanMode::L3,
                         "l3s" => IpvlanMode::L3s,
@@ -154,14 +154,14 @@ impl DriverOptions {
             }
         }
         let sharing = if is_macvlan {
-            LinkSharing::Macvlan(mac_mode)
+            LinkSharing::Macvlan(macvlan_mode)
         } else {
-            LinkSharing::Ipvlan(ip_mode, ipvlan_flag)
+            LinkSharing::Ipvlan(ipvlan_mode, ipvlan_flag)
         };
         // As in Docker, a network without external access needs no parent interface.
         if spec.internal || parent.is_empty() {
             parsed.medium = LocalMedium::Detached;
-            parsed.inter_container = mac_mode != MacvlanMode::Private && ipvlan_flag != IpvlanFlag::Private;
+            parsed.inter_container = macvlan_mode != MacvlanMode::Private && ipvlan_flag != IpvlanFlag::Private;
         } else {
             parsed.medium = LocalMedium::Shared(SharedLink {
                 parent: parent.to_owned(),
@@ -202,7 +202,7 @@ fn is_driver_option(key: &str) -> bool {
         )
 }
 
-fn invalid(key: &str, value: &str, remedy: &str) -> HostNetworkError {
+fn invalid_option(key: &str, value: &str, remedy: &str) -> HostNetworkError {
     HostNetworkError::invalid(format!("option {key}"), value, remedy)
 }
 
@@ -210,7 +210,7 @@ fn invalid(key: &str, value: &str, remedy: &str) -> HostNetworkError {
 fn parse_mtu(key: &str, value: &str) -> Result<Option<u32>, HostNetworkError> {
     let mtu: u32 = value
         .parse()
-        .map_err(|_| invalid(key, value, "use a number of bytes"))?;
+        .map_err(|_| invalid_option(key, value, "use a number of bytes"))?;
     Ok((mtu != 0).then_some(mtu))
 }
 

@@ -1,8 +1,9 @@
 //! Connects standalone containers to local and overlay networks, and registers their DNS names.
 //!
 //! A container that is only on overlay networks also gets a hidden interface on the default bridge, which carries its
-//! external traffic and published ports. Calls for different containers may run concurrently. The caller must serialize
-//! the calls for one container.
+//! external traffic and published ports. Names such as `needs_gateway` and `gateway_users` refer to that interface.
+//!
+//! Calls for different containers may run concurrently. The caller must serialize the calls for one container.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,8 +34,10 @@ impl HostNetworks {
         let id = match config.network {
             AttachmentNetwork::Local(id) => id,
             // An overlay network allows one static address, which the managers validate.
-            AttachmentNetwork::Overlay(_) if addresses.len() < 2 && config.mac.is_none() => return Ok(()),
             AttachmentNetwork::Overlay(_) => {
+                if addresses.len() <= 1 && config.mac.is_none() {
+                    return Ok(());
+                }
                 let remedy =
                     "on overlay networks the IPv6 and MAC addresses are derived from the IPv4 address: specify one";
                 let value = match config.mac {
@@ -155,6 +158,7 @@ impl HostNetworks {
                 Err(error) => error,
             };
             if let HostNetworkError::Kernel(NetworkError::PortTaken { port, protocol, .. }) = &error {
+                // If the request allows a range of host ports, try again with the next one.
                 let has_next_port = next_choice(&mut ports, &requests, (*protocol, *port));
                 if has_next_port {
                     continue;

@@ -92,7 +92,7 @@ pub(crate) enum InterfaceRole {
 const INGRESS_TABLE: u8 = 100;
 
 /// The first of the routing tables for packets whose source is a macvlan or ipvlan address. Each interface has its own.
-const SHARED_TABLES: u8 = 101;
+const FIRST_SHARED_TABLE: u8 = 101;
 
 /// The prefix lengths of IPv4 and IPv6 link-local addresses.
 const LINK_LOCAL_PREFIX_V4: u8 = 16;
@@ -154,8 +154,8 @@ pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> N
         plan.host(interface.create_step());
     }
     for interface in &layout.interfaces {
-        interface.host_steps(&mut plan);
-        interface.container_steps(&mut plan);
+        interface.add_host_steps(&mut plan);
+        interface.add_container_steps(&mut plan);
         if interface.tracks_return_path() {
             interface.add_return_path_rules(&mut plan, reply_hook);
         }
@@ -178,7 +178,7 @@ pub(crate) fn endpoint_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> N
 pub(crate) fn endpoint_removal(layout: &EndpointLayout) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     for interface in &layout.interfaces {
-        interface.host_removal(&mut plan);
+        interface.add_host_route_removal(&mut plan);
         if interface.is_shared() {
             plan.host(Step::SubinterfaceRemoved {
                 namespace: layout.namespace.clone(),
@@ -204,8 +204,8 @@ pub(crate) fn interface_plan(layout: &EndpointLayout, interface: &Interface) -> 
         path: layout.namespace.clone(),
     });
     plan.host(interface.create_step());
-    interface.host_steps(&mut plan);
-    interface.container_steps(&mut plan);
+    interface.add_host_steps(&mut plan);
+    interface.add_container_steps(&mut plan);
     if !interface.is_shared() {
         plan.host(Step::AwaitPort {
             name: interface.link.clone(),
@@ -221,7 +221,7 @@ pub(crate) fn interface_removal(layout: &EndpointLayout, interface: &Interface) 
     plan.host(Step::EnterNamespace {
         path: layout.namespace.clone(),
     });
-    interface.host_removal(&mut plan);
+    interface.add_host_route_removal(&mut plan);
     if interface.is_shared() {
         plan.container(Step::LinkRemoved { name: interface.name() });
     } else {
@@ -307,7 +307,7 @@ impl Interface {
         Step::Veth {
             name: self.link.clone(),
             bridge: self.bridge.clone(),
-            port: self.port(),
+            port: self.bridge_port_mode(),
             inside,
             index,
             mac: self.mac(),
@@ -320,7 +320,7 @@ impl Interface {
         Step::Join {
             name: self.link.clone(),
             bridge: self.bridge.clone(),
-            port: self.port(),
+            port: self.bridge_port_mode(),
         }
     }
 
@@ -332,7 +332,7 @@ impl Interface {
             plan.host(Step::LinkUp {
                 name: self.link.clone(),
             });
-            self.host_steps(&mut plan);
+            self.add_host_steps(&mut plan);
         }
         plan
     }
@@ -370,7 +370,7 @@ impl Interface {
         }
     }
 
-    fn host_removal(&self, plan: &mut NetworkPlan) {
+    fn add_host_route_removal(&self, plan: &mut NetworkPlan) {
         for route in self.host_routes() {
             let address = route.destination.address;
             plan.host(Step::RouteRemoved(route));
@@ -381,7 +381,7 @@ impl Interface {
         }
     }
 
-    fn port(&self) -> Port {
+    fn bridge_port_mode(&self) -> Port {
         match self.role {
             InterfaceRole::Local { isolated: true, .. } => Port::Isolated,
             InterfaceRole::Bridge { .. } if self.options.isolated => Port::GatewayOnly,
@@ -433,8 +433,8 @@ impl Interface {
     }
 
     /// Adds the host's static FDB entry, neighbour entries and routes for this interface, where its role needs them.
-    fn host_steps(&self, plan: &mut NetworkPlan) {
-        if self.port() == Port::Static {
+    fn add_host_steps(&self, plan: &mut NetworkPlan) {
+        if self.bridge_port_mode() == Port::Static {
             plan.host(Step::Forward {
                 link: self.link.clone(),
                 mac: self.mac(),
@@ -452,7 +452,7 @@ impl Interface {
 
     /// Adds the steps that configure the interface inside the container: sysctls, addresses and all but the main
     /// default routes.
-    fn container_steps(&self, plan: &mut NetworkPlan) {
+    fn add_container_steps(&self, plan: &mut NetworkPlan) {
         let name = &self.name();
         // The namespace creates no link-local addresses by default, because most containers have no IPv6.
         let has_ipv6 = self.addresses().any(|cidr| cidr.address.is_ipv6());
@@ -508,7 +508,7 @@ impl Interface {
     /// Adds source routing, so that replies from a macvlan or ipvlan address leave through that interface even if the
     /// default route does not.
     fn add_source_routes(&self, plan: &mut NetworkPlan) {
-        let table = SHARED_TABLES + self.position() as u8;
+        let table = FIRST_SHARED_TABLE + self.position() as u8;
         for gateway in self.gateways() {
             let own_address = self
                 .addresses()

@@ -173,14 +173,14 @@ fn tunnels() {
     };
     assert_golden("tunnel", &tunnel_plan(&tunnel).to_string());
     assert_golden("tunnel-removal", &tunnel_removal(&tunnel.device).to_string());
-    let user = NetworkPlanInput {
+    let encrypted_spec = NetworkPlanInput {
         kind: NetworkKind::Overlay,
         node_address: None,
         encrypted: true,
         ..ingress().spec
     };
     let network = OverlayRecord {
-        spec: user,
+        spec: encrypted_spec,
         mtu: 1370,
         ..ingress()
     };
@@ -229,29 +229,23 @@ fn local_layout() -> EndpointLayout {
         options: InterfaceOptions::default(),
         detached: false,
     };
-    let role = |gateway: &str, internal| InterfaceRole::Local {
-        gateway: address(gateway),
-        internal,
+    let internal_role = InterfaceRole::Local {
+        gateway: address("10.93.1.1"),
+        internal: true,
+        isolated: true,
+        ipv6_gateway: None,
+    };
+    let external_role = InterfaceRole::Local {
+        gateway: address("10.93.2.1"),
+        internal: false,
         isolated: true,
         ipv6_gateway: None,
     };
     EndpointLayout {
         namespace: PathBuf::from("/run/shoal/netns/web"),
         interfaces: vec![
-            local(
-                1,
-                "sv00002a0000010",
-                "sl00002a-1",
-                "10.93.1.2/24",
-                role("10.93.1.1", true),
-            ),
-            local(
-                2,
-                "sv00002a0000021",
-                "sl00002a-2",
-                "10.93.2.2/24",
-                role("10.93.2.1", false),
-            ),
+            local(1, "sv00002a0000010", "sl00002a-1", "10.93.1.2/24", internal_role),
+            local(2, "sv00002a0000021", "sl00002a-2", "10.93.2.2/24", external_role),
         ],
     }
 }
@@ -358,7 +352,7 @@ fn local_rules() {
     );
     assert_golden(
         "rules-local",
-        &steps(&HostRules::default().difference(&rules, "shoal-00002a")),
+        &print_transactions(&HostRules::default().difference(&rules, "shoal-00002a")),
     );
 }
 
@@ -382,8 +376,8 @@ fn shared_interfaces() {
     };
     let macvlan = LinkSharing::Macvlan(MacvlanMode::Bridge);
     let ipvlan = LinkSharing::Ipvlan(IpvlanMode::L3, IpvlanFlag::Private);
-    let tuned = "net.ipv4.conf.IFNAME.log_martians=1".to_owned();
-    let options = [("com.docker.network.endpoint.sysctls".to_owned(), tuned)].into();
+    let sysctl = "net.ipv4.conf.IFNAME.log_martians=1".to_owned();
+    let options = [("com.docker.network.endpoint.sysctls".to_owned(), sysctl)].into();
     let mut lan = shared(
         1,
         "sv00002a0000010",
@@ -447,9 +441,10 @@ fn peers() {
 #[test]
 fn virtual_ips() {
     let [first_network, second_network] = [1, 2].map(|number| NetworkNumber::from_id(NetworkId::from_random(number)));
-    let tasks = |last: &[u8]| {
-        last.iter()
-            .map(|last| IpAddr::from([10, 0, 1, *last]))
+    let tasks = |host_part: &[u8]| {
+        host_part
+            .iter()
+            .map(|host_part| IpAddr::from([10, 0, 1, *host_part]))
             .collect::<Vec<_>>()
     };
     let old = VipBackends::from([
@@ -483,10 +478,10 @@ fn virtual_ips() {
 
 #[test]
 fn rules() {
-    let target = |last: u8| (IpAddr::from([10, 0, 0, last]), 80);
+    let target = |host_part: u8| (IpAddr::from([10, 0, 0, host_part]), 80);
     let tcp = |port: u16| (IpFamily::V4, (PortProtocol::Tcp, port));
     let tcp6 = |port: u16| (IpFamily::V6, (PortProtocol::Tcp, port));
-    let target6 = |last: u16| (IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, last]), 80);
+    let target6 = |host_part: u16| (IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, host_part]), 80);
     let group = |port: u16, targets: &[(IpAddr, u16)]| PortGroup {
         ports: BTreeMap::from([(port, 80)]),
         backends: targets.iter().map(|(address, _)| *address).collect(),
@@ -534,39 +529,53 @@ fn rules() {
     assert_golden("rules", &(old.rebuild("shoal-00002a").to_string() + "\n"));
     let mut new = old.clone();
     new.services.insert(tcp(8080), group(8080, &[target(6), target(7)]));
-    assert_golden("rules-backend", &steps(&old.difference(&new, "shoal-00002a")));
+    assert_golden(
+        "rules-backend",
+        &print_transactions(&old.difference(&new, "shoal-00002a")),
+    );
     new.services = BTreeMap::from([(tcp(8080), group(8080, &[])), (tcp(8081), group(8081, &[target(5)]))]);
     new.host_ports.clear();
     new.overlay_port = None;
     new.ranges.pop();
-    assert_golden("rules-all", &steps(&old.difference(&new, "shoal-00002a")));
-    guards(&new, old.ranges);
+    assert_golden("rules-all", &print_transactions(&old.difference(&new, "shoal-00002a")));
+    assert_guard_rules(&new, old.ranges);
 }
 
 /// Checks the rules that protect the ports and tunnels of `new`, and masquerading on `ranges`.
-fn guards(new: &HostRules, ranges: Vec<SourceRange>) {
+fn assert_guard_rules(new: &HostRules, ranges: Vec<SourceRange>) {
     let mut guarded = new.clone();
     guarded.tunnel = Some(TunnelGuard {
         device: "sw00002a".to_owned(),
         port: 4788,
     });
-    assert_golden("rules-tunnel", &steps(&new.difference(&guarded, "shoal-00002a")));
+    assert_golden(
+        "rules-tunnel",
+        &print_transactions(&new.difference(&guarded, "shoal-00002a")),
+    );
     let mut with_deny_rules = new.clone();
-    let verdict = |link: Option<&str>, source: &str, denied| PortVerdict {
-        link: link.map(str::to_owned),
+    let deny_all = PortVerdict {
+        link: None,
         destination: None,
-        source: cidr(source),
-        denied,
+        source: cidr("0.0.0.0/0"),
+        denied: true,
     };
-    let verdicts = vec![
-        verdict(Some("eth0"), "0.0.0.0/0", true),
-        verdict(None, "10.0.0.0/8", false),
-        verdict(None, "0.0.0.0/0", true),
-    ];
+    let deny_eth0 = PortVerdict {
+        link: Some("eth0".to_owned()),
+        ..deny_all.clone()
+    };
+    let allow_private = PortVerdict {
+        source: cidr("10.0.0.0/8"),
+        denied: false,
+        ..deny_all.clone()
+    };
+    let verdicts = vec![deny_eth0, allow_private, deny_all];
     with_deny_rules
         .verdicts
         .insert((IpFamily::V4, (PortProtocol::Tcp, 8081)), verdicts);
-    assert_golden("rules-deny", &steps(&new.difference(&with_deny_rules, "shoal-00002a")));
+    assert_golden(
+        "rules-deny",
+        &print_transactions(&new.difference(&with_deny_rules, "shoal-00002a")),
+    );
     assert!(
         new.difference(new, "shoal-00002a")
             .iter()
@@ -579,12 +588,12 @@ fn guards(new: &HostRules, ranges: Vec<SourceRange>) {
     masquerading.ranges[1].masquerades_clients = true;
     assert_golden(
         "rules-masquerade",
-        &steps(&HostRules::default().difference(&masquerading, "shoal-00002a")),
+        &print_transactions(&HostRules::default().difference(&masquerading, "shoal-00002a")),
     );
 }
 
 /// Prints a sequence of transactions, skipping empty ones.
-fn steps(all: &[Transaction]) -> String {
+fn print_transactions(all: &[Transaction]) -> String {
     all.iter()
         .filter(|step| !step.changes.is_empty())
         .map(|step| format!("{step}\n"))

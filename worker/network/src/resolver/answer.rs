@@ -314,6 +314,7 @@ impl Reply<'_> {
             return Verdict::Answer(bytes);
         }
         // Not all of them fit. Find the largest number that does by binary search.
+        // The candidates start at 1, so the number of candidates that fit is also the largest of them.
         let counts: Vec<usize> = (1..most).collect();
         let fitting = counts.partition_point(|count| encode(*count).is_some());
         encode(fitting).map_or(Verdict::Drop, Verdict::Answer)

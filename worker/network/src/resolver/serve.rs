@@ -82,13 +82,13 @@ impl Resolver {
             upstream,
             rotation: AtomicUsize::new(0),
         });
-        let server = Server {
+        let actor = ResolverActor {
             inbox,
             state: Arc::clone(&state),
             containers: HashMap::new(),
             serving: JoinSet::new(),
         };
-        shoal_spawn::spawn(server.run());
+        shoal_spawn::spawn(actor.run());
         Self { commands, state }
     }
 
@@ -120,14 +120,14 @@ impl Resolver {
     }
 }
 
-struct Server {
+struct ResolverActor {
     inbox: mpsc::Receiver<Command>,
     state: Arc<ResolverState>,
     containers: HashMap<String, AbortHandle>,
     serving: JoinSet<()>,
 }
 
-impl Server {
+impl ResolverActor {
     async fn run(mut self) {
         loop {
             tokio::select! {
@@ -156,7 +156,7 @@ impl Server {
                     scope,
                     sockets,
                 });
-                let server = Container {
+                let server = ContainerServer {
                     udp,
                     tcp,
                     lookup,
@@ -228,7 +228,7 @@ impl ContainerLookup {
     /// Resolves a name that no container has. Like the host, it tries a name without a dot in the search domains first.
     async fn forward(&self, query: &[u8], transport: Transport) -> Verdict {
         // Until the records of its networks are known, an upstream NXDOMAIN may be wrong for a local name.
-        let is_known = !self.state.zones.borrow().any_pending(&self.scope.networks);
+        let has_all_records = !self.state.zones.borrow().any_pending(&self.scope.networks);
         for searched in search_queries(query, &self.sockets.search_domains()) {
             let Some(response) = self.query_upstream(&searched, transport).await else {
                 return failure(query, transport);
@@ -238,7 +238,7 @@ impl ContainerLookup {
             }
         }
         match self.query_upstream(query, transport).await {
-            Some(response) if is_known || !is_nxdomain(&response) => relay(query, response, transport),
+            Some(response) if has_all_records || !is_nxdomain(&response) => relay(query, response, transport),
             _ => failure(query, transport),
         }
     }
@@ -272,7 +272,7 @@ impl ContainerLookup {
 }
 
 /// The DNS server of one container.
-struct Container {
+struct ContainerServer {
     udp: Arc<UdpSocket>,
     tcp: TcpListener,
     lookup: Arc<ContainerLookup>,
@@ -281,15 +281,15 @@ struct Container {
     connections: JoinSet<()>,
 }
 
-impl Container {
+impl ContainerServer {
     async fn run(mut self) {
         self.lookup.await_records().await;
         let mut buffer = vec![0; QUERY_BYTES];
         // While accepting is paused, the time at which it resumes.
-        let mut resume: Option<Instant> = None;
+        let mut resume_at: Option<Instant> = None;
         loop {
             // Further connections wait in the listener's backlog.
-            let accepts = resume.is_none() && self.connections.len() < CONNECTIONS_PER_CONTAINER;
+            let accepts = resume_at.is_none() && self.connections.len() < CONNECTIONS_PER_CONTAINER;
             tokio::select! {
                 received = self.udp.recv_from(&mut buffer) => match received {
                     Ok((length, client)) => self.handle_datagram(&buffer[..length], client).await,
@@ -297,13 +297,13 @@ impl Container {
                     Err(error) => tracing::trace!(%error, "failed to receive a DNS query"),
                 },
                 accepted = self.tcp.accept(), if accepts => match accepted {
-                    Ok((stream, _)) => self.connect(stream),
+                    Ok((stream, _)) => self.spawn_connection(stream),
                     Err(error) => {
                         tracing::debug!(%error, "failed to accept a DNS connection");
-                        resume = Some(Instant::now() + ACCEPT_PAUSE);
+                        resume_at = Some(Instant::now() + ACCEPT_PAUSE);
                     }
                 },
-                () = sleep_until(resume.unwrap_or_else(Instant::now)), if resume.is_some() => resume = None,
+                () = sleep_until(resume_at.unwrap_or_else(Instant::now)), if resume_at.is_some() => resume_at = None,
                 Some(_done) = self.queries.join_next() => {}
                 Some(_done) = self.connections.join_next() => {}
             }
@@ -329,7 +329,7 @@ impl Container {
         }
     }
 
-    fn connect(&mut self, stream: TcpStream) {
+    fn spawn_connection(&mut self, stream: TcpStream) {
         let lookup = Arc::clone(&self.lookup);
         self.connections.spawn(boxed(async move {
             if let Err(error) = serve_connection(stream, &lookup).await {

@@ -64,6 +64,7 @@ type NegativeCache = HashMap<(SocketAddr, Vec<u8>), (Instant, Vec<u8>)>;
 
 /// The NXDOMAIN response of the most preferred server so far.
 struct Nxdomain {
+    /// The server's position in the order of preference. Zero is the most preferred.
     rank: usize,
     response: Vec<u8>,
 }
@@ -146,6 +147,7 @@ impl Upstream {
     async fn race(&self, exchanges: Vec<Exchange>, options: Options) -> Option<Vec<u8>> {
         let stagger = options.timeout / UPSTREAM_STAGGER;
         let mut next_at = Instant::now();
+        // Stop waiting for something better than NXDOMAIN shortly before the client's own timeout.
         let gives_up_at = Instant::now() + options.timeout - stagger;
         // A server's rank is its position in the order of preference.
         let mut queued = exchanges.into_iter().enumerate();
@@ -193,8 +195,9 @@ impl Upstream {
                         nxdomain = Some(Nxdomain { rank, response });
                     }
                 }
-                Some(response) if !is_server_failure(&response) => break Some(response),
-                response => failure = response.or(failure),
+                Some(response) if is_server_failure(&response) => failure = Some(response),
+                Some(response) => break Some(response),
+                None => {}
             }
         };
         // The slower exchanges run until they time out, so that a dead server is noticed.

@@ -1,5 +1,5 @@
-//! Holds the DNS records of each network, which together are its *zone*. This module does no I/O. In lookups, `on`
-//! lists the networks of the container that asks, in order of precedence.
+//! Holds the DNS records of each network, which together are its *zone*. This module does no I/O. In lookups,
+//! `networks` lists the networks of the container that asks, in order of precedence.
 
 mod own_names;
 
@@ -66,7 +66,9 @@ impl NamedNetwork {
 /// The records of one network. Names are in lower case.
 #[derive(Debug, Clone, Default)]
 struct Zone {
+    /// The network's name, or empty if it is unknown.
     name: String,
+    /// The records of services, aliases and containers.
     names: HashMap<String, Addresses>,
     /// The services that have each name or alias.
     services: HashMap<String, Vec<String>>,
@@ -154,18 +156,18 @@ impl Zones {
     }
 
     /// Returns whether the records of any of these networks have not arrived yet.
-    pub(crate) fn any_pending(&self, on: &[NetworkId]) -> bool {
-        self.awaits_swarm && on.iter().any(|id| self.zone(id).is_none())
+    pub(crate) fn any_pending(&self, networks: &[NetworkId]) -> bool {
+        self.awaits_swarm && networks.iter().any(|id| self.zone(id).is_none())
     }
 
     fn zone(&self, network: &NetworkId) -> Option<&Zone> {
         self.swarm.get(network).or_else(|| self.local.get(network))
     }
 
-    /// Looks up a name for a container on the networks `on`. The first network that has it wins; `NAME.NETWORK` selects
+    /// Looks up a name for a container on `networks`. The first network that has it wins; `NAME.NETWORK` selects
     /// one.
-    pub(crate) fn find(&self, on: &[NetworkId], name: &str) -> Option<&Addresses> {
-        self.find_among(|zone| &zone.names, on, name)
+    pub(crate) fn find(&self, networks: &[NetworkId], name: &str) -> Option<&Addresses> {
+        self.find_among(|zone| &zone.names, networks, name)
     }
 
     /// Looks up the container that one of `links` calls `name`.
@@ -177,23 +179,23 @@ impl Zones {
     }
 
     /// Like [`find`](Self::find), for the host names of tasks.
-    pub(crate) fn find_host(&self, on: &[NetworkId], name: &str) -> Option<&Addresses> {
-        self.find_among(|zone| &zone.hostnames, on, name)
+    pub(crate) fn find_host(&self, networks: &[NetworkId], name: &str) -> Option<&Addresses> {
+        self.find_among(|zone| &zone.hostnames, networks, name)
     }
 
     fn find_among(
         &self,
-        names: fn(&Zone) -> &HashMap<String, Addresses>,
-        on: &[NetworkId],
+        table_of: fn(&Zone) -> &HashMap<String, Addresses>,
+        networks: &[NetworkId],
         name: &str,
     ) -> Option<&Addresses> {
         let name = name.trim_end_matches('.').to_lowercase();
-        for zone in on.iter().filter_map(|id| self.zone(id)) {
-            if let Some(found) = names(zone).get(&name) {
+        for zone in networks.iter().filter_map(|id| self.zone(id)) {
+            if let Some(found) = table_of(zone).get(&name) {
                 return Some(found);
             }
             if let Some(short_name) = zone.strip_network_name(&name)
-                && let Some(found) = names(zone).get(short_name)
+                && let Some(found) = table_of(zone).get(short_name)
             {
                 return Some(found);
             }
@@ -202,8 +204,8 @@ impl Zones {
     }
 
     /// Returns the backends of a virtual IP in its IP family. Empty if `address` is not a virtual IP.
-    pub(crate) fn vip_backends(&self, on: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
-        let mut zones = on.iter().filter_map(|id| self.zone(id));
+    pub(crate) fn vip_backends(&self, networks: &[NetworkId], address: IpAddr) -> Vec<IpAddr> {
+        let mut zones = networks.iter().filter_map(|id| self.zone(id));
         let Some(tasks) = zones.find_map(|zone| zone.tasks_behind(address)) else {
             return Vec::new();
         };
@@ -212,15 +214,17 @@ impl Zones {
     }
 
     /// Returns the `NAME.NETWORK` that an address belongs to.
-    pub(crate) fn reverse(&self, on: &[NetworkId], address: IpAddr) -> Option<String> {
-        on.iter().filter_map(|id| self.zone(id)).find_map(|zone| {
-            let name = zone.reverse.get(&address)?;
-            Some(if zone.name.is_empty() {
-                name.clone()
-            } else {
-                format!("{name}.{}", zone.name)
-            })
-        })
+    pub(crate) fn reverse(&self, networks: &[NetworkId], address: IpAddr) -> Option<String> {
+        for zone in networks.iter().filter_map(|id| self.zone(id)) {
+            let Some(name) = zone.reverse.get(&address) else {
+                continue;
+            };
+            if zone.name.is_empty() {
+                return Some(name.clone());
+            }
+            return Some(format!("{name}.{}", zone.name));
+        }
+        None
     }
 }
 
@@ -282,8 +286,7 @@ impl Zone {
             .flat_map(|task| network.addresses(task.address))
             .collect();
         let (addresses, ttl) = match service.vip {
-            // Such a service normally resolves to its tasks. Until the first one runs, a client gets the virtual IP,
-            // which will lead to that task.
+            // There is no task to resolve to yet, so a client gets the virtual IP, which will lead to the first one.
             Some(vip) if service.resolves_to_tasks && tasks.is_empty() => (network.addresses(vip), TTL_TASK),
             Some(_) if service.resolves_to_tasks => (tasks.clone(), TTL_TASK),
             Some(vip) => (network.addresses(vip), TTL_VIP),

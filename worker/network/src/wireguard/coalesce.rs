@@ -34,7 +34,7 @@ pub(super) struct Coalescer {
     /// `None` if the buffer is empty.
     flow: Option<Flow>,
     /// The end of the buffered payload, while the next packet's headers overwrite it.
-    saved: [u8; HEADERS_MAX],
+    saved_tail: [u8; HEADERS_MAX],
 }
 
 /// The connection that the buffered packet belongs to.
@@ -43,7 +43,7 @@ struct Flow {
     layout: Layout,
     segments: usize,
     /// The payload size of each segment, in bytes.
-    size: usize,
+    segment_size: usize,
     /// The next expected sequence number, or `None` if nothing more may be merged.
     next_sequence: Option<u32>,
 }
@@ -65,7 +65,7 @@ impl Coalescer {
             frame: vec![0; HEADER + 2 * (PACKET_MAX + SLACK)],
             length: 0,
             flow: None,
-            saved: [0; HEADERS_MAX],
+            saved_tail: [0; HEADERS_MAX],
         }
     }
 
@@ -74,7 +74,7 @@ impl Coalescer {
     pub(super) fn reserve(&mut self, bytes: usize) -> (Reservation, &mut [u8]) {
         let header_bytes = self.flow.map_or(0, |flow| flow.layout.payload);
         let begin = HEADER + self.length - header_bytes;
-        self.saved[..header_bytes].copy_from_slice(&self.frame[begin..begin + header_bytes]);
+        self.saved_tail[..header_bytes].copy_from_slice(&self.frame[begin..begin + header_bytes]);
         (Reservation { begin }, &mut self.frame[begin..begin + bytes])
     }
 
@@ -88,17 +88,17 @@ impl Coalescer {
         if frame_continues {
             // Restoring the end of the previous payload erases the new packet's headers, so that the two payloads are
             // adjacent.
-            self.frame[overlap].copy_from_slice(&self.saved[..header_bytes]);
+            self.frame[overlap].copy_from_slice(&self.saved_tail[..header_bytes]);
             self.length += length.saturating_sub(header_bytes);
             return;
         }
         // The packet starts a new frame, but its headers overlap the end of the previous one. Swap that end back in for
         // the flush, and then swap the packet's headers in again.
-        self.frame[overlap.clone()].swap_with_slice(&mut self.saved[..header_bytes]);
+        self.frame[overlap.clone()].swap_with_slice(&mut self.saved_tail[..header_bytes]);
         self.flush(out);
-        self.frame[overlap].swap_with_slice(&mut self.saved[..header_bytes]);
+        self.frame[overlap].swap_with_slice(&mut self.saved_tail[..header_bytes]);
         self.frame.copy_within(packet, HEADER);
-        self.begin(length, out);
+        self.start_frame(length, out);
     }
 
     /// Passes the buffered frame, if any, to `out`.
@@ -117,7 +117,7 @@ impl Coalescer {
 
     /// Starts a frame with the packet of `length` bytes at the front of the buffer. If nothing can be merged into that
     /// packet, passes it to `out` at once.
-    fn begin(&mut self, length: usize, out: &mut impl FnMut(&[u8])) {
+    fn start_frame(&mut self, length: usize, out: &mut impl FnMut(&[u8])) {
         self.length = length;
         let packet = &self.frame[HEADER..HEADER + length];
         let layout = if self.merges {
@@ -131,7 +131,7 @@ impl Coalescer {
             Flow {
                 layout,
                 segments: 1,
-                size,
+                segment_size: size,
                 next_sequence: Some(sequence(packet, &layout).wrapping_add(size as u32)),
             }
         });
@@ -153,14 +153,14 @@ impl Coalescer {
         }
         let first_headers = &self.frame[HEADER..HEADER + layout.payload];
         let size = packet.len() - layout.payload;
-        let fits = size > 0 && size <= flow.size && self.length + size <= MERGED_MAX;
+        let fits = size > 0 && size <= flow.segment_size && self.length + size <= MERGED_MAX;
         let follows = fits && sequence(packet, &layout) == next && same_connection(first_headers, packet, &layout);
         if !follows || !has_valid_checksum(packet, &layout) {
             return false;
         }
         let push = packet[layout.transport + TCP_FLAGS_AT] & TCP_PUSH;
         // Only the last segment of a GSO packet may be shorter or have the PSH flag.
-        let is_last_segment = size != flow.size || push != 0;
+        let is_last_segment = size != flow.segment_size || push != 0;
         flow.next_sequence = if is_last_segment {
             None
         } else {
@@ -177,7 +177,8 @@ impl Coalescer {
         let packet = &mut self.frame[HEADER..HEADER + length];
         layout.set_lengths(packet);
         // The outer UDP header needs no checksum, because WireGuard's authentication is stronger.
-        packet[layout.outer_transport + 6..layout.outer_transport + 8].fill(0);
+        let udp_checksum_at = layout.outer_transport + 6;
+        packet[udp_checksum_at..udp_checksum_at + 2].fill(0);
         let sum = pseudo_header(&packet[layout.network..], length - layout.transport).unwrap_or_default();
         // With `NEEDS_CHECKSUM`, the TCP checksum field holds only the sum of the pseudo-header.
         let at = layout.checksum();
@@ -188,7 +189,7 @@ impl Coalescer {
             flags: NEEDS_CHECKSUM,
             gso_type: kind | GSO_TUNNEL_IPV6,
             headers: layout.payload as u16,
-            gso_size: flow.size as u16,
+            gso_size: flow.segment_size as u16,
             checksum_start: layout.transport as u16,
             checksum_offset: layout.checksum_offset() as u16,
             outer_transport: layout.outer_transport as u16,

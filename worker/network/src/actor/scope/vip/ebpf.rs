@@ -61,6 +61,7 @@ impl EbpfTranslator {
         })
     }
 
+    /// Updates the maps to `backends`. A failure leaves `applied` unset, so the next call rereads the maps.
     fn apply(&mut self, backends: &VipBackends) -> Result<(), EbpfError> {
         let applied = match self.applied.take() {
             Some(applied) => applied,
@@ -174,6 +175,7 @@ impl VipTranslator for EbpfTranslator {
             step: step(),
             source: io::Error::other(error),
         })?;
+        // A namespace from a previous run may have a stale table.
         if netns.inherited {
             let has_table = executor
                 .has_vip_table(container, &netns.namespace)
