@@ -3,6 +3,9 @@
 //! A proxy that runs another executable, as after an upgrade, or has other ports or log limits is replaced. Its
 //! successor accepts on the same sockets before the old proxy is told to stop, so no connection is refused. Nothing is
 //! touched until a manager has sent the routes.
+//!
+//! A *sample* is the proxy's report of its load, which the leader uses for autoscaling and canary releases. It is
+//! *urgent* if the leader must act at once, as when a request waits for a service that has scaled to zero.
 
 mod access_log;
 mod process;
@@ -63,7 +66,7 @@ impl ProxyHandle {
         }
     }
 
-    /// Waits until the proxy has the latest routes, and the tasks that they lack have finished their requests or
+    /// Waits until the proxy has the latest routes, and the tasks removed from them have finished their requests or
     /// have had a short time to do so.
     pub(crate) async fn drained(&self) {
         let is_drained = |progress: &Progress| !progress.is_draining && progress.handled == *self.wanted.borrow();
@@ -190,7 +193,7 @@ impl ProxySupervisor {
             let is_draining = self.reconcile().await;
             let is_busy = !self.busy_tasks.borrow().is_empty();
             // The proxy is polled only while there is something to wait for or to retry.
-            let is_unfinished = is_busy || self.error.is_some() || self.processes.has_others();
+            let needs_polling = is_busy || self.error.is_some() || self.processes.has_others();
             let period = if is_draining {
                 HELPER_POLL
             } else if is_busy {
@@ -202,7 +205,7 @@ impl ProxySupervisor {
             loop {
                 tokio::select! {
                     Ok(()) = self.wanted.changed() => break,
-                    () = &mut pause, if is_unfinished => break,
+                    () = &mut pause, if needs_polling => break,
                     // Outside a call, the proxy only ever writes to ask for a sample.
                     tag = next_tag(&mut self.channel) => match tag {
                         Ok(_) => self.urgent.notify_one(),

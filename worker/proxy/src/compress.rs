@@ -127,6 +127,7 @@ pub(crate) fn apply(reply: &mut Reply, encoding: Option<Encoding>) {
     {
         *tag = weak;
     }
+    // Wrap the body in the encoder.
     reply.body_mut().filter(|body| Compressed {
         body,
         encoder: Some(encoder),

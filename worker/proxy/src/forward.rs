@@ -39,6 +39,7 @@ use crate::upstream::{Backend, Lease, Upstream};
 pub(crate) struct Guards {
     lease: Option<Lease>,
     observation: Option<Observation>,
+    /// Counts the request as open, for autoscaling.
     measured: Option<Measured>,
     pub(crate) request: Option<OpenRequest>,
 }
@@ -71,6 +72,7 @@ pub(crate) type Upgrade = (OnUpgrade, HeaderValue);
 pub(crate) struct Forward<'a> {
     pub(crate) rule: &'a Rule,
     pub(crate) thread: usize,
+    /// Collects the request's details for the statistics and the access log.
     pub(crate) record: &'a mut Record,
     pub(crate) upgrade: Option<Upgrade>,
 }
@@ -87,10 +89,10 @@ impl<'a> Forward<'a> {
             None
         };
         // A request that asks for a side takes no part in the comparison of the versions.
-        let comparison = rule
-            .canary
-            .as_ref()
-            .filter(|(split, canary)| requested.is_none() && split.is_active(canary));
+        let comparison = match &rule.canary {
+            Some((split, canary)) if requested.is_none() && split.is_active(canary) => Some((split, canary)),
+            _ => None,
+        };
         // A sticky cookie names a task, and so also a version. Only a route without one needs the comparison's cookie.
         let cookie = rule.cookie.as_ref().or(comparison.map(|(split, _)| &split.cookie));
         let session = cookie.and_then(|name| headers::cookie(request.headers(), name));
@@ -210,6 +212,15 @@ impl<'a> Forward<'a> {
         }
     }
 
+    /// Keeps a failure on a pooled connection from counting against the task, which may close an idle connection at any
+    /// time. The access log names the task only if the request may have been received.
+    fn excuse_attempt(&mut self, may_have_been_received: bool) {
+        let task = self.record.task.take();
+        if may_have_been_received && let Some(task) = task {
+            self.record.failed.push(task);
+        }
+    }
+
     /// Tries tasks until one responds. A request that the comparison assigned to the canary falls back to the stable
     /// version if the canary fails or has no task.
     async fn send(
@@ -299,16 +310,10 @@ impl<'a> Forward<'a> {
                     }
                 }
             }
-            // The attempt has failed. A task may close an idle connection at any time, so a failure on a pooled
-            // connection does not count against the task. The access log names the task only if it may have received
-            // the request.
+            // The attempt has failed.
             if is_reused {
-                let task = self.record.task.take();
-                if unanswered_session.is_some()
-                    && let Some(task) = task
-                {
-                    self.record.failed.push(task);
-                }
+                let may_have_been_received = unanswered_session.is_some();
+                self.excuse_attempt(may_have_been_received);
             } else {
                 lease.backend.penalize();
                 tried.push(lease.backend.task);

@@ -114,7 +114,8 @@ pub(crate) fn items(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIt
     values.map(|item| str::from_utf8(item).unwrap_or_default().trim())
 }
 
-/// Returns the protocols in `Upgrade`, without those that carry HTTP. Their requests would bypass the routes.
+/// Returns the protocols in `Upgrade`, except those that carry HTTP, because requests inside such a tunnel would bypass
+/// the routes.
 pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocols: Vec<&str> = items(headers, UPGRADE).filter(|item| may_upgrade_to(item)).collect();
     if protocols.is_empty() {
@@ -138,22 +139,9 @@ pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocols: HeaderValue) {
 
 /// Removes the hop-by-hop headers, and any other for whose lower-case name `matches` returns true.
 pub(crate) fn remove(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
-    let is_hop = |name: &str| {
-        matches!(
-            name,
-            "connection"
-                | "keep-alive"
-                | "proxy-authenticate"
-                | "proxy-authorization"
-                | "proxy-connection"
-                | "te"
-                | "transfer-encoding"
-                | "upgrade"
-        )
-    };
     let mut names: Vec<HeaderName> = headers
         .keys()
-        .filter(|name| is_hop(name.as_str()) || matches(name.as_str()))
+        .filter(|name| is_hop_by_hop(name.as_str()) || matches(name.as_str()))
         .cloned()
         .collect();
     if !names.is_empty() {
@@ -164,6 +152,20 @@ pub(crate) fn remove(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
     for name in names {
         headers.remove(name);
     }
+}
+
+fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "proxy-connection"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+    )
 }
 
 /// Returns whether a server could read this character of a header name as a hyphen. CGI and its descendants do that

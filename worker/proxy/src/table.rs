@@ -39,7 +39,7 @@ pub(crate) struct Table {
     /// hosts.
     pub(crate) default_key: Option<Arc<CertifiedKey>>,
     services: BTreeMap<ServiceId, Arc<Service>>,
-    /// Asks the daemon to take a sample.
+    /// Notified to make the daemon collect a load report ([`Self::sample`]) at once.
     pub(crate) urgent: Arc<Notify>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct VirtualHost {
     pub(crate) pause: Option<Arc<Pause>>,
 }
 
-/// A route with all that its requests need.
+/// A route, with the backends, middleware and counters that serve its requests.
 #[derive(Debug)]
 pub(crate) struct Rule {
     pub(crate) route: Route,
@@ -274,6 +274,7 @@ impl Table {
         report
     }
 
+    /// Returns the counters of the routes, each with its service's ID.
     pub(crate) fn route_stats(&self) -> Reply {
         let rules = self
             .services
@@ -288,6 +289,7 @@ impl Table {
         }
     }
 
+    /// Returns the counters of the routes and of the tasks.
     pub(crate) fn stats(&self) -> Reply {
         let routes = self
             .services
@@ -356,15 +358,15 @@ impl Service {
                 .get(&key)
                 .cloned()
                 .unwrap_or_else(|| Upstream::new(trust));
-            let known = upstream.backends.load_full();
+            let old_backends = upstream.backends.load_full();
             let mut current = Vec::new();
             for (id, task) in backends {
                 let task_port = task.ports.get(&port).copied().unwrap_or(port);
                 let address = SocketAddr::new(task.address, task_port);
-                if let Ok(index) = known.binary_search_by_key(id, |backend| backend.task)
-                    && known[index].address == address
+                if let Ok(index) = old_backends.binary_search_by_key(id, |backend| backend.task)
+                    && old_backends[index].address == address
                 {
-                    current.push(Arc::clone(&known[index]));
+                    current.push(Arc::clone(&old_backends[index]));
                     continue;
                 }
                 let counters = Arc::clone(&self.tasks[&task.name]);
@@ -377,7 +379,8 @@ impl Service {
         }
     }
 
-    /// The parsed users remember the passwords that were checked, so they are kept while their file is the same.
+    /// Parses the htpasswd files for basic authentication. An unchanged file keeps its [`Users`] from `previous`, which
+    /// caches the passwords that were checked.
     fn add_users(&mut self, previous: &Self) {
         for name in specs(&self.record).iter().filter_map(|spec| spec.basic_auth.as_ref()) {
             let file = users_file(&self.record, name);
@@ -391,7 +394,7 @@ impl Service {
 
     fn add_rules(&mut self, previous: &Self) {
         let record = &self.record;
-        let known: HashMap<String, &Rule> = previous
+        let previous_rules: HashMap<String, &Rule> = previous
             .rules
             .iter()
             .map(|rule| (rule.route.to_string(), rule.as_ref()))
@@ -401,14 +404,14 @@ impl Service {
         let identity: Vec<String> = identity.into_iter().cloned().collect();
         let mut rules = Vec::new();
         for (route, spec) in routes(record) {
-            let previous_rule = known.get(&route.to_string()).copied();
+            let previous_rule = previous_rules.get(&route.to_string()).copied();
             rules.push(Arc::new(self.new_rule(route, spec, &identity, previous_rule)));
         }
         self.rules = rules;
     }
 
-    /// `identity` has the identity headers of all the service's routes. `known` is the same route in the last table.
-    fn new_rule(&self, route: &Route, spec: &Arc<RouteSpec>, identity: &[String], known: Option<&Rule>) -> Rule {
+    /// `identity` has the identity headers of all the service's routes. `previous` is the route in the previous table.
+    fn new_rule(&self, route: &Route, spec: &Arc<RouteSpec>, identity: &[String], previous: Option<&Rule>) -> Rule {
         let record = &self.record;
         let endpoint = (route.port, Trust::of(spec, record));
         let new_prefix = spec
@@ -417,28 +420,27 @@ impl Service {
             .and_then(|options| options.replace_prefix.clone());
         let mut guarded_paths = guarded_paths(record, route, spec);
         let is_strict = !guarded_paths.is_empty() || new_prefix.is_some() || forward_auth(spec).is_some();
+        // Any guarded path makes the rule strict, but the rule stores only those that are longer than its own.
         guarded_paths.retain(|path| path.len() > route.path.len());
+        let canary_upstream = self.upstreams.get(&(endpoint.clone(), Side::Canary)).cloned();
         Rule {
             route: route.clone(),
             options: Arc::clone(spec),
             service: Arc::clone(record),
-            chain: Chain::new(spec, identity, known.and_then(|known| known.chain.as_deref())),
+            chain: Chain::new(spec, identity, previous.and_then(|previous| previous.chain.as_deref())),
             // Stripping the prefix is the same as replacing it with nothing.
             new_prefix: new_prefix.or(spec.strip_prefix.then(String::new)),
             is_strict,
             guarded_paths,
             users: spec.basic_auth.as_ref().map(|name| Arc::clone(&self.users[name])),
             cookie: spec.sticky.then(|| format!("shoal_{}", opaque(&record.name))),
-            upstream: Arc::clone(&self.upstreams[&(endpoint.clone(), Side::Stable)]),
-            canary: self
-                .split
-                .clone()
-                .zip(self.upstreams.get(&(endpoint, Side::Canary)).cloned()),
+            upstream: Arc::clone(&self.upstreams[&(endpoint, Side::Stable)]),
+            canary: self.split.clone().zip(canary_upstream),
             gauge: self.gauge.clone(),
             can_sleep: record.can_sleep,
-            counters: known.map_or_else(
+            counters: previous.map_or_else(
                 || Counters::new(&record.name, route.to_string()),
-                |known| Arc::clone(&known.counters),
+                |previous| Arc::clone(&previous.counters),
             ),
         }
     }

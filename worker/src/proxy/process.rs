@@ -34,7 +34,7 @@ pub(crate) struct Processes {
     /// The containers that must not be used again.
     retired: BTreeMap<ContainerId, Retirement>,
     /// Whether there may be containers besides the current one, including those of an earlier daemon.
-    has_others: bool,
+    may_have_others: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +48,7 @@ enum Retirement {
 #[derive(Debug)]
 struct Current {
     id: ContainerId,
+    /// The HTTP port and the HTTPS port.
     ports: [u16; 2],
     log: LogSpec,
 }
@@ -57,7 +58,8 @@ impl Processes {
         Self {
             log,
             helper: Helper::new(keeper, exec_root, PROXY_DIRECTORY, PROGRAM),
-            has_others: exec_root.join(PROXY_DIRECTORY).exists(),
+            // If the directory exists, an earlier daemon may have left a proxy running.
+            may_have_others: exec_root.join(PROXY_DIRECTORY).exists(),
             listeners: BTreeMap::new(),
             current: None,
             retired: BTreeMap::new(),
@@ -74,14 +76,14 @@ impl Processes {
 
     /// Returns whether there may be containers besides the current one.
     pub(super) fn has_others(&self) -> bool {
-        self.has_others
+        self.may_have_others
     }
 
     /// Retires the current proxy. It keeps running until [`Self::stop_others`].
     pub(super) fn forget_current(&mut self) {
         if let Some(Current { id, .. }) = self.current.take() {
             self.retired.insert(id, Retirement::Pending);
-            self.has_others = true;
+            self.may_have_others = true;
         }
     }
 
@@ -89,8 +91,9 @@ impl Processes {
     pub(super) async fn open(&mut self, settings: &ProxySettings) -> io::Result<Channel> {
         let ports = settings.ports();
         let log = self.log.spec(settings.log_driver.as_ref());
-        self.has_others = true;
-        let mut running = self.running().await?;
+        // This call may replace the current proxy, or fail after starting one. Both leave a container to stop.
+        self.may_have_others = true;
+        let mut running = self.recover_from_keeper().await?;
         let missing = ports.into_iter().filter(|port| !self.listeners.contains_key(port));
         let bound = listen_on_all(missing.collect());
         // If the keeper has crashed, it has lost the sockets, but old proxies may still hold the ports. Stop those
@@ -103,16 +106,19 @@ impl Processes {
         let [http_port, https_port] = ports;
         let log_bytes = log.max_size.unwrap_or_default();
         let settings_key = format!("{http_port}-{https_port}-{log_bytes:x}-{}", log.max_files);
-        let kind = self.helper.kind(&settings_key)?;
+        let name_prefix = self.helper.kind(&settings_key)?;
         running.retain(|id| !self.retired.contains_key(id));
-        let (id, channel) = match self.helper.adopt(&running, &kind).await {
+        let (id, channel) = match self.helper.adopt(&running, &name_prefix).await {
             Some(found) => found,
             None => {
-                let created = self.log.create();
-                if let Err(error) = &created {
-                    tracing::error!(%error, "failed to create the access log; the proxy starts without it");
-                }
-                self.helper.start(&kind, created.is_ok().then(|| log.clone())).await?
+                let access_log = match self.log.create() {
+                    Ok(_) => Some(log.clone()),
+                    Err(error) => {
+                        tracing::error!(%error, "failed to create the access log; the proxy starts without it");
+                        None
+                    }
+                };
+                self.helper.start(&name_prefix, access_log).await?
             }
         };
         // Give the keeper a copy of each socket for the next daemon, and then pass the sockets to the proxy.
@@ -133,10 +139,10 @@ impl Processes {
 
     /// Lets every proxy but the current one finish its connections, and closes the ports that only they had.
     pub(super) async fn stop_others(&mut self) -> io::Result<()> {
-        if !self.has_others {
+        if !self.may_have_others {
             return Ok(());
         }
-        let mut others = self.running().await?;
+        let mut others = self.recover_from_keeper().await?;
         others.retain(|id| self.current.as_ref().is_none_or(|current| current.id != *id));
         self.retired.retain(|id, _| others.contains(id));
         for id in &others {
@@ -147,17 +153,20 @@ impl Processes {
                 self.retired.insert(id.clone(), Retirement::Stopping);
             }
         }
-        let ports = self.current.as_ref().map(|current| current.ports).unwrap_or_default();
+        let ports_in_use: &[u16] = match &self.current {
+            Some(current) => &current.ports,
+            None => &[],
+        };
         // Shut the unused sockets down. Closing them would not free the ports, because the keeper has copies.
-        for (_, listener) in self.listeners.extract_if(.., |port, _| !ports.contains(port)) {
+        for (_, listener) in self.listeners.extract_if(.., |port, _| !ports_in_use.contains(port)) {
             shutdown(listener, Shutdown::Both)?;
         }
-        self.has_others = !others.is_empty();
+        self.may_have_others = !others.is_empty();
         Ok(())
     }
 
-    /// Returns the proxies that run, and takes over their sockets.
-    async fn running(&mut self) -> io::Result<BTreeSet<ContainerId>> {
+    /// Adds the sockets that the keeper holds for running proxies to `self.listeners`, and returns those proxies.
+    async fn recover_from_keeper(&mut self) -> io::Result<BTreeSet<ContainerId>> {
         let running = self.helper.running().await?;
         for id in &running {
             // An error is ignored, because the proxy may have just exited. The keeper names each socket by its port.
@@ -176,13 +185,13 @@ impl Processes {
 fn listen_on_all(ports: Vec<u16>) -> io::Result<Vec<(u16, OwnedFd)>> {
     let mut sockets = Vec::new();
     for port in ports {
-        sockets.push((port, bind(port).map_err(|error| name_holder(port, error))?));
+        sockets.push((port, bind(port).map_err(|error| explain_port_conflict(port, error))?));
     }
     let mut listeners = Vec::new();
     for (port, socket) in sockets {
         let listener = socket
             .listen(u16::MAX.into())
-            .map_err(|error| name_holder(port, error))?;
+            .map_err(|error| explain_port_conflict(port, error))?;
         listeners.push((port, listener.into_std()?.into()));
     }
     Ok(listeners)
@@ -203,7 +212,7 @@ fn bind(port: u16) -> io::Result<TcpSocket> {
 }
 
 /// Replaces an "address in use" error with one that names what holds the port.
-fn name_holder(port: u16, error: io::Error) -> io::Error {
+fn explain_port_conflict(port: u16, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::AddrInUse {
         return error;
     }
