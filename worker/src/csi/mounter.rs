@@ -3,6 +3,9 @@
 //! Nothing is mounted until the first assignment arrives, because the volume may have moved to another node. A host
 //! shutdown unmounts all volumes. Invariant: a volume is never unmounted, or reported as released, while a container
 //! uses it or is being created with it.
+//!
+//! A *publication* is one assignment of a volume to this node. When the managers end it, the node unmounts the volume
+//! and reports it as *released*, so that it can move to another node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -61,7 +64,7 @@ enum Shutdown {
 #[derive(Debug)]
 pub(crate) struct MountedVolume {
     pub(crate) path: PathBuf,
-    /// Identifies the publication, the assignment of the volume to this node, that the mount was made for.
+    /// Identifies the publication that the mount was made for.
     since: Version,
     /// Marks the plugin as in use while the volume is mounted.
     _plugin: Reference,
@@ -201,7 +204,7 @@ struct MountState {
     failures: u32,
     retry_at: Option<Instant>,
     /// The mount's guard. The volume is not unmounted while anybody holds it.
-    held: Weak<MountedVolume>,
+    guard: Weak<MountedVolume>,
 }
 
 impl Mounter {
@@ -292,7 +295,7 @@ impl Mounter {
             // Nothing may change until the first assignment arrives.
             None => return true,
         };
-        let (mut wanted, leaving): (Assignments, Assignments) = assigned
+        let (mut wanted, to_release): (Assignments, Assignments) = assigned
             .into_iter()
             .partition(|(_, volume)| publication(volume).state == PublicationState::Published);
         if is_shutting_down {
@@ -308,7 +311,7 @@ impl Mounter {
         for id in &pending {
             self.start_operation(*id, wanted.get(id).cloned());
         }
-        self.report_released(&leaving);
+        self.report_released(&to_release);
         pending.is_empty()
     }
 
@@ -320,6 +323,7 @@ impl Mounter {
             mounts.retain(|id, outcome| match (wanted.get(id), outcome) {
                 (None, _) => false,
                 (Some(assigned), Ok(mounted)) => mounted.since == publication(assigned).since,
+                // Keep the error for tasks to report until a retry replaces it.
                 (Some(_), Err(_)) => true,
             });
             up_to_date.extend(mounts.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(id, _)| *id));
@@ -327,9 +331,9 @@ impl Mounter {
         up_to_date
     }
 
-    /// Reports those of the volumes that the managers want back which are no longer on this node.
-    fn report_released(&self, leaving: &Assignments) {
-        let gone = leaving.iter().filter(|(id, _)| !self.present.contains_key(id));
+    /// Reports the volumes in `to_release` that are no longer mounted here.
+    fn report_released(&self, to_release: &Assignments) {
+        let gone = to_release.iter().filter(|(id, _)| !self.present.contains_key(id));
         let released: ReleasedVolumes = gone.map(|(id, volume)| (*id, publication(volume).since)).collect();
         self.volumes.released.send_if_modified(|known| {
             let has_changed = *known != released;
@@ -346,7 +350,7 @@ impl Mounter {
         // Check the guards before the containers: the creator of a container drops its guard only after the container
         // is listed, so this order cannot miss both.
         let is_used = || {
-            state.held.strong_count() > 0
+            state.guard.strong_count() > 0
                 || self.containers.uses_directory(directory.path())
                 // A container with an unreadable record may use any volume.
                 || !self.containers.live_unreadable().is_empty()
@@ -378,7 +382,7 @@ impl Mounter {
             }
             CallOutcome::Mounted(mounted) => {
                 let mounted = Arc::new(mounted);
-                state.held = Arc::downgrade(&mounted);
+                state.guard = Arc::downgrade(&mounted);
                 Ok(mounted)
             }
             CallOutcome::Failed(error) => {

@@ -23,7 +23,8 @@ use tonic::{Code, Response, Status};
 use crate::executor::chain;
 use crate::limits::{CSI_CALL_TIMEOUT, CSI_RESPONSE_BYTES_MAX};
 
-/// This node's CSI plugins: those that `--csi-plugin` names, and the managed ones. Cheap to clone.
+/// This node's CSI plugins: those that `--csi-plugin` names, and the *managed* ones, which were installed with
+/// `docker plugin install`. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct CsiPlugins {
     sockets: Arc<BTreeMap<String, PathBuf>>,
@@ -308,14 +309,14 @@ impl Plugin<'_> {
         name: &'static str,
         request: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, CsiError> {
-        let instance = fs::metadata(&self.socket).and_then(|socket| socket.modified()).ok();
+        let socket_mtime = fs::metadata(&self.socket).and_then(|socket| socket.modified()).ok();
         let call = (self.socket.clone(), name);
-        if self.unimplemented().get(&call) == Some(&instance) {
+        if self.unimplemented().get(&call) == Some(&socket_mtime) {
             return Err(CsiError::Unimplemented(name));
         }
         match request.await {
             Err(status) if status.code() == Code::Unimplemented => {
-                self.unimplemented().insert(call, instance);
+                self.unimplemented().insert(call, socket_mtime);
                 Err(CsiError::Unimplemented(name))
             }
             outcome => Ok(outcome?.into_inner()),
@@ -364,12 +365,13 @@ fn create_request(volume: &CsiVolume) -> csi::CreateVolumeRequest {
         required_bytes: spec.required_bytes,
         limit_bytes: spec.limit_bytes,
     };
+    let has_range = range != csi::CapacityRange::default();
+    let has_requirement = requirement != csi::TopologyRequirement::default();
     csi::CreateVolumeRequest {
         name: spec.name.clone(),
         // The CSI specification does not allow either field to be present but empty.
-        capacity_range: Some(range).filter(|range| *range != csi::CapacityRange::default()),
-        accessibility_requirements: Some(requirement)
-            .filter(|requirement| *requirement != csi::TopologyRequirement::default()),
+        capacity_range: has_range.then_some(range),
+        accessibility_requirements: has_requirement.then_some(requirement),
         volume_capabilities: vec![capability(&spec.access)],
         parameters: spec.options.clone(),
         secrets: secrets(volume),

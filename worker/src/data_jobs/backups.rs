@@ -45,7 +45,7 @@ fn list(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
 
 /// Lists the subject's backups, and creates the repository if it is missing and never had any. That is safe, because
 /// restic refuses to create a repository over another.
-fn open(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
+fn list_or_init(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
     match list(job, restic) {
         Err(StepError(reason)) if says_repository_is_missing(&reason) && restic.repository.has_backups => {
             Err(StepError(format!(
@@ -77,7 +77,7 @@ fn says_repository_is_missing(reason: &str) -> bool {
 
 /// Checks that the repository can be opened, and creates it if necessary.
 pub(super) fn check(job: &Job) -> Result<(), StepError> {
-    open(job, &restic(job)?).map(drop)
+    list_or_init(job, &restic(job)?).map(drop)
 }
 
 /// Reads all data in the repository to find damage.
@@ -95,7 +95,7 @@ pub(super) fn verify(job: &Job) -> Result<(), StepError> {
     // No lock is needed, because the managers run no backup meanwhile. With one, a stale lock of a dead host would be
     // reported as damage.
     let check = restic.command(&["check", "--read-data", "--no-lock"]);
-    job.wait(restic.run(check, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))??;
+    job.wait(restic.run(check, RESTIC_STALL, |io| job.progress.add_done(io.read)))??;
     Ok(())
 }
 
@@ -116,12 +116,13 @@ fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError>
     })
 }
 
-/// Backs up the job's subject. Unless `may_begin_series` is set, it fails if all earlier backups are of other data.
+/// Backs up the job's subject. Unless `may_begin_series` is set, it fails if there are earlier backups and all
+/// belong to other series, as after a volume was deleted and recreated.
 pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> Result<DataJobSuccess, StepError> {
     let restic = restic(job)?;
     let backup = Backup {
         job,
-        earlier: open(job, &restic)?,
+        earlier: list_or_init(job, &restic)?,
         restic,
         may_begin_series,
         is_scheduled,
@@ -129,9 +130,9 @@ pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> R
     // This removes only the locks of processes that have died.
     job.wait(backup.restic.query(&["unlock"]))??;
     if job.assignment.subject == BackupRecord::SWARM {
-        backup.of_swarm()
+        backup.back_up_swarm()
     } else {
-        job.with_workspace("backup", |workspace| backup.of_slot(workspace))
+        job.with_workspace("backup", |workspace| backup.back_up_slot(workspace))
     }
 }
 
@@ -155,6 +156,7 @@ struct Summary {
 /// A snapshot that is ready for restic.
 struct Upload {
     command: Command,
+    /// The tags that identify the series.
     series: Vec<String>,
     time: Timestamp,
     bytes: u64,
@@ -168,14 +170,14 @@ impl Destination for Vec<Receiver> {
 
 impl Backup<'_> {
     /// Backs up the state of the manager in this daemon.
-    fn of_swarm(&self) -> Result<DataJobSuccess, StepError> {
+    fn back_up_swarm(&self) -> Result<DataJobSuccess, StepError> {
         let Some(export) = self.job.resources.swarm_state.0.get() else {
             return Err(StepError("the manager is starting".to_owned()));
         };
         let time = shoal_engine::events::now();
         let (cluster, state) = self.job.wait(export())?.map_err(StepError)?;
         let mut success = DataJobSuccess::default();
-        let series = self.series([cluster], &mut success)?;
+        let series = self.series_tags([cluster], &mut success)?;
         // restic reads the state from a file in memory. The keys must not reach the disk, and a pipe would make a
         // truncated backup if the daemon died.
         let mut file = File::from(memfd_create("swarm", MemfdFlags::CLOEXEC)?);
@@ -195,11 +197,11 @@ impl Backup<'_> {
     }
 
     /// Takes a snapshot of the slot's trees in `workspace`, and backs it up.
-    fn of_slot(&self, workspace: &LockedDirectory) -> Result<DataJobSuccess, StepError> {
+    fn back_up_slot(&self, workspace: &LockedDirectory) -> Result<DataJobSuccess, StepError> {
         let job = self.job;
         let source = Source::find(job)?;
         let mut success = DataJobSuccess::default();
-        let series = self.slot_series(&source, &mut success)?;
+        let series = self.slot_series_tags(&source, &mut success)?;
         let commands = run_commands(job)?;
         if let CommandsRun::Skipped = commands {
             success.warn("the command before the last snapshot was skipped, because no task was running");
@@ -207,8 +209,8 @@ impl Backup<'_> {
         if let Err(StepError(reason)) = publish::check_replaceable(job.trees()) {
             success.warn(&format!("a restore would be refused: {reason}"));
         }
-        let mut trees = source.snapshotters(&workspace.path)?;
-        let needed: Size = trees.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?;
+        let mut snapshotters = source.snapshotters(&workspace.path)?;
+        let needed: Size = snapshotters.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?;
         check_space(&workspace.path, needed)?;
         let directory = workspace.path.join("snapshot");
         let snapshot = Replica::open(directory.clone())?;
@@ -217,8 +219,8 @@ impl Backup<'_> {
             .iter()
             .map(|tree| Receiver::with_margin(snapshot.tree(tree.name())))
             .collect::<Result<Vec<_>, _>>()?;
-        let (taken, time) = source.take(job, &mut trees, &mut receivers)?;
-        drop(trees);
+        let (taken, time) = source.take(job, &mut snapshotters, &mut receivers)?;
+        drop(snapshotters);
         // The data is captured, so the slot's other snapshots may now run their commands.
         drop(commands);
         fs::write(
@@ -245,14 +247,14 @@ impl Backup<'_> {
     }
 
     /// Returns the tags that name the identities of a slot's trees.
-    fn slot_series(&self, source: &Source, success: &mut DataJobSuccess) -> Result<Vec<String>, StepError> {
+    fn slot_series_tags(&self, source: &Source, success: &mut DataJobSuccess) -> Result<Vec<String>, StepError> {
         let identity_of = |tree: &Tree| format!("{:x}", source.manifest.identities[tree.name()].0);
         // A directory gets a new identity in a restore or a failover, so directories define the series only if the slot
         // has no volume.
         let defines_series = |tree: &Tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty();
         let (defining, directories): (Vec<&Tree>, Vec<&Tree>) =
             self.job.trees().iter().partition(|tree| defines_series(tree));
-        let mut tags = self.series(defining.into_iter().map(identity_of), success)?;
+        let mut tags = self.series_tags(defining.into_iter().map(identity_of), success)?;
         for directory in directories {
             tags.push(format!("directory-{}", identity_of(directory)));
         }
@@ -260,7 +262,7 @@ impl Backup<'_> {
     }
 
     /// Returns the series tags for these identities. Fails if they would begin a new series without the user's request.
-    fn series(
+    fn series_tags(
         &self,
         identities: impl IntoIterator<Item = String>,
         success: &mut DataJobSuccess,
@@ -346,7 +348,7 @@ impl Backup<'_> {
             &time_text,
         ]);
         command.args(["--tag", &tags.join(","), "--tag", &history::bytes_tag(bytes)]);
-        match job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.read)))? {
+        match job.wait(restic.run(command, RESTIC_STALL, |io| job.progress.add_done(io.read)))? {
             Ok(output) => Ok(serde_json::from_str(&output)?),
             Err(failure) => {
                 // restic saves a backup even if it could not read some files. Remove that incomplete backup.
@@ -400,7 +402,7 @@ fn accept_download(job: &Job, copy: &LockedDirectory, download: &Path, backup_id
     Ok(manifest)
 }
 
-/// Downloads the last backup up to `at` into the directory `copy`, and prepares that for publishing.
+/// Downloads the last backup up to `at` into the directory `copy`, and prepares it to replace the live data.
 pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Result<DataJobSuccess, StepError> {
     publish::check_replaceable(job.trees())?;
     let restic = restic(job)?;
@@ -428,11 +430,12 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     if is_sparse {
         command.arg("--sparse");
     }
-    job.wait(restic.run(command, RESTIC_STALL, |bytes| job.progress.add_done(bytes.written)))??;
+    job.wait(restic.run(command, RESTIC_STALL, |io| job.progress.add_done(io.written)))??;
     let manifest = accept_download(job, &copy, &download, &backup.id)?;
-    // A backup from before the slot joined its group lacks the other members' trees. They are reported, not restored.
-    let is_partial = job.assignment.allows_missing && !manifest.trees.is_empty();
-    let is_missing = |tree: &Tree| is_partial && !manifest.trees.iter().any(|held| held.name() == tree.name());
+    // Services that share data are backed up as a group. A backup from before the slot joined its group lacks the other
+    // members' trees, which are reported as missing.
+    let may_be_partial = job.assignment.allows_missing && !manifest.trees.is_empty();
+    let is_missing = |tree: &Tree| may_be_partial && !manifest.trees.iter().any(|held| held.name() == tree.name());
     let (missing, restored): (Vec<Tree>, Vec<Tree>) = job.trees().iter().cloned().partition(is_missing);
     publish::prepare(job, &copy, &restored)?;
     let missing = missing.iter().map(|tree| tree.name().to_owned()).collect();

@@ -97,28 +97,29 @@ impl Source {
         Ok(snapshotters)
     }
 
-    /// Takes a snapshot and sends it to `to`. Returns the job's result, and the instant that the snapshot shows.
+    /// Takes a snapshot and sends it to `destination`. Returns the job's result and the snapshot's time.
     pub(super) fn take(
         &self,
         job: &Job,
-        trees: &mut [Snapshotter],
-        to: &mut impl Destination,
+        snapshotters: &mut [Snapshotter],
+        destination: &mut impl Destination,
     ) -> Result<(DataJobSuccess, Timestamp), StepError> {
         let max_freeze = job.assignment.snapshot.max_freeze;
         let _permit = job.wait(job.resources.snapshots.acquire())?;
         check_space(&job.volumes().copies_directory(), Size::default())?;
         for _ in 0..LIVE_PASSES_MAX {
             let began = Instant::now();
-            for (index, tree) in trees.iter_mut().enumerate() {
-                tree.live_pass(&mut to.sink(index), &job.progress)
-                    .map_err(|error| to.explain(error))?;
+            for (index, snapshotter) in snapshotters.iter_mut().enumerate() {
+                snapshotter
+                    .live_pass(&mut destination.sink(index), &job.progress)
+                    .map_err(|error| destination.explain(error))?;
             }
             // After a long pass, too much may have changed to capture during the freeze, so make another pass.
             if began.elapsed() < max_freeze {
                 break;
             }
         }
-        trees.iter().try_for_each(Snapshotter::flush)?;
+        snapshotters.iter().try_for_each(Snapshotter::flush)?;
         let roots = self.roots.clone();
         let volumes = job.volumes().clone();
         let writes_to_trees =
@@ -130,19 +131,22 @@ impl Source {
         let freezing = engine.freeze(move |record| record.mounts.iter().any(&writes_to_trees), max_freeze);
         let frozen = runtime.block_on(freezing)?;
         let time = shoal_engine::events::now();
-        let captured = trees.iter_mut().try_for_each(|tree| tree.capture(&job.progress));
+        let captured = snapshotters
+            .iter_mut()
+            .try_for_each(|snapshotter| snapshotter.capture(&job.progress));
         // Thaw the containers even if the capture has failed.
         let frozen_for = job.wait(frozen.thaw())??;
         captured?;
         if Self::find(job)? != *self {
             return Err(StepError("a volume was replaced during the snapshot".to_owned()));
         }
-        for (index, tree) in trees.iter_mut().enumerate() {
-            tree.finish(&mut to.sink(index), &job.progress)
-                .map_err(|error| to.explain(error))?;
+        for (index, snapshotter) in snapshotters.iter_mut().enumerate() {
+            snapshotter
+                .finish(&mut destination.sink(index), &job.progress)
+                .map_err(|error| destination.explain(error))?;
         }
         let identities = self.manifest.identities.clone();
-        let warning = self.left_out(job).unwrap_or_default();
+        let warning = self.left_out_warning(job).unwrap_or_default();
         let success = DataJobSuccess {
             frozen: frozen_for,
             sent: job.progress.sent(),
@@ -154,16 +158,16 @@ impl Source {
     }
 
     /// Returns a warning if the slot's newest container writes to a directory that the snapshot does not hold.
-    fn left_out(&self, job: &Job) -> Option<String> {
+    fn left_out_warning(&self, job: &Job) -> Option<String> {
         let task = slot_containers(job).into_iter().next()?;
-        let is_held = |mount: &MountPoint| self.roots.iter().any(|root| is_inside(job.volumes(), mount, root));
+        let is_in_snapshot = |mount: &MountPoint| self.roots.iter().any(|root| is_inside(job.volumes(), mount, root));
         // A tmpfs has no source, and a bind mount may be of a socket.
         let has_data = |mount: &MountPoint| mount.writable && (mount.name.is_some() || mount.source.is_dir());
         let mounts = task
             .record
             .mounts
             .iter()
-            .filter(|mount| has_data(mount) && !is_held(mount));
+            .filter(|mount| has_data(mount) && !is_in_snapshot(mount));
         let targets = mounts.map(|mount| mount.target.as_str()).collect();
         SnapshotOptions::left_out_warning(&job.assignment.snapshot.skipped, targets)
     }
@@ -173,6 +177,7 @@ impl Source {
 fn slot_containers(job: &Job) -> Vec<ContainerView> {
     let prefix = format!("{}.", job.assignment.subject);
     let mut containers = job.resources.engine.list();
+    // The engine's client is the swarm agent, so this excludes standalone containers.
     containers.retain(|view| view.record.owner == Owner::Client && view.record.name.starts_with(&prefix));
     containers
 }
@@ -197,6 +202,7 @@ pub(super) fn check_identities(job: &Job) -> Result<(), StepError> {
     Ok(())
 }
 
+/// Returns the identity of a tree's data, which tells it apart from other data under the same name.
 fn identify(job: &Job, tree: &Tree) -> Result<Option<DataIdentity>, StepError> {
     match tree {
         Tree::Volume(name) => Ok(job.volumes().identify(name)?),

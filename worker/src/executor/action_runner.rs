@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use shoal_network::PortReadiness;
@@ -91,8 +91,8 @@ impl ActionRunner {
             .map(|existing| existing.container.clone())
             .collect();
         let kept = self.endpoints.adopt(alive).await?;
-        let mut endpoints: HashMap<String, TaskEndpoint> = kept.into_iter().collect();
-        let mut known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_container: HashMap<String, TaskEndpoint> = kept.into_iter().collect();
+        let mut by_task = self.lock_task_endpoints();
         let mut adopted = Vec::new();
         for existing in found {
             let ExistingContainer {
@@ -102,9 +102,9 @@ impl ActionRunner {
                 joined,
             } = existing;
             let mut info = None;
-            if let Some(endpoint) = endpoints.remove(&container) {
+            if let Some(endpoint) = by_container.remove(&container) {
                 info = Some(endpoint.info.clone());
-                known.insert(task, endpoint);
+                by_task.insert(task, endpoint);
             }
             adopted.push(AdoptedContainer {
                 task,
@@ -121,8 +121,8 @@ impl ActionRunner {
         ])
     }
 
-    /// Moves the time at which the keeper, the containers' supervisor process, ends the containers that need a lease.
-    /// `until` is measured from the host's boot.
+    /// Extends this node's lease in the keeper, the containers' supervisor process. When the lease expires, the keeper
+    /// ends the containers that need one. `until` is measured from the host's boot.
     pub(super) async fn extend_lease(self, until: Duration) -> Vec<Input> {
         if let Err(failure) = self.containers.hold_lease(until).await {
             // The previous deadline still applies, so leased containers never run too long.
@@ -241,7 +241,7 @@ impl ActionRunner {
                 files,
             } => {
                 let id = task.id;
-                let endpoint = self.endpoint_for(id, namespace);
+                let endpoint = self.endpoint_to_join(id, namespace);
                 let outcome = match endpoint {
                     Ok(endpoint) => {
                         self.create(CreateRequest {
@@ -317,19 +317,13 @@ impl ActionRunner {
         let task = plan.task;
         let endpoint = self.endpoints.create(&self.containers.id_of(task), &plan).await?;
         let info = endpoint.info.clone();
-        self.task_endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(task, endpoint);
+        self.lock_task_endpoints().insert(task, endpoint);
         Ok(Input::EndpointReady { task, endpoint: info })
     }
 
     async fn remove_endpoint(&self, task: TaskId) -> Result<Input, Failure> {
         self.endpoints.remove(&self.containers.id_of(task)).await?;
-        self.task_endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&task);
+        self.lock_task_endpoints().remove(&task);
         Ok(Input::EndpointRemoved { task })
     }
 
@@ -350,24 +344,24 @@ impl ActionRunner {
 
     /// Returns the path of each task's network namespace.
     fn namespaces(&self) -> BTreeMap<TaskId, PathBuf> {
-        let known = self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner);
-        known
+        let by_task = self.lock_task_endpoints();
+        by_task
             .iter()
             .map(|(task, endpoint)| (*task, endpoint.namespace.clone()))
             .collect()
     }
 
+    fn lock_task_endpoints(&self) -> MutexGuard<'_, HashMap<TaskId, TaskEndpoint>> {
+        self.task_endpoints.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn endpoint_of(&self, task: TaskId) -> Option<TaskEndpoint> {
-        self.task_endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&task)
-            .cloned()
+        self.lock_task_endpoints().get(&task).cloned()
     }
 
     /// Returns the endpoint that a task's container joins, or `None` if it uses the network of the host or of another
     /// task.
-    fn endpoint_for(&self, task: TaskId, namespace: NetworkNamespace) -> Result<Option<TaskEndpoint>, Failure> {
+    fn endpoint_to_join(&self, task: TaskId, namespace: NetworkNamespace) -> Result<Option<TaskEndpoint>, Failure> {
         match namespace {
             NetworkNamespace::Host | NetworkNamespace::Joined => Ok(None),
             NetworkNamespace::Endpoint => {

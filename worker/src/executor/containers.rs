@@ -81,15 +81,16 @@ impl Containers for TaskContainers {
     fn watch(&self, inputs: mpsc::Sender<Input>) {
         self.engine.set_listener(move |key, notification| {
             let task = task_of(key);
-            // Sending fails only after the node has left the swarm.
-            let _left = inputs.blocking_send(match notification {
+            let input = match notification {
                 Notification::Exited(exit) => Input::ContainerExited {
                     task,
                     exit: container_exit(&exit),
                 },
                 Notification::Healthy => Input::Healthy { task },
                 Notification::Unhealthy(reason) => Input::Unhealthy { task, reason },
-            });
+            };
+            // Sending fails only after the node has left the swarm.
+            let _left = inputs.blocking_send(input);
         });
     }
 
@@ -161,9 +162,8 @@ impl Containers for TaskContainers {
 
     async fn start(&self, container: &str) -> Result<Started, Failure> {
         // Read the PID before the start, because the process may exit at once.
-        let (RunState::Created { pid } | RunState::Running { pid, .. }) =
-            self.engine.inspect(container).map_err(failure)?.state
-        else {
+        let state = self.engine.inspect(container).map_err(failure)?.state;
+        let (RunState::Created { pid } | RunState::Running { pid, .. }) = state else {
             return Err(failure(ContainerError::NotRunning(container.to_owned())));
         };
         match self.engine.start(container).await {

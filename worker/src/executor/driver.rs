@@ -61,7 +61,7 @@ pub(crate) struct Driver {
     /// The reports that the session has yet to send.
     outgoing: Arc<Outgoing>,
     /// The operations in progress. Each yields its results as inputs for the core.
-    performing: JoinSet<Vec<Input>>,
+    operations: JoinSet<Vec<Input>>,
     /// The image pulls among those operations, so that the core can cancel them.
     pulls: BTreeMap<PullId, AbortHandle>,
     /// The session with the leader, and its log publisher.
@@ -71,7 +71,7 @@ pub(crate) struct Driver {
     /// The synced save in progress, if any.
     saving: JoinSet<Result<(), WorkerError>>,
     /// The last save failed, so the next one waits until this time.
-    save_retry: Option<tokio::time::Instant>,
+    retry_save_at: Option<tokio::time::Instant>,
     /// A revision that is acknowledged once the proxy has drained the tasks that it removes.
     draining_revision: Option<Revision>,
     /// When the core wants its next `Tick`.
@@ -171,12 +171,12 @@ impl Driver {
             inputs,
             inbox,
             outgoing: Arc::default(),
-            performing: JoinSet::new(),
+            operations: JoinSet::new(),
             pulls: BTreeMap::new(),
             session: JoinSet::new(),
             write_queue: WriteQueue::default(),
             saving: JoinSet::new(),
-            save_retry: None,
+            retry_save_at: None,
             timer: None,
             draining_revision: None,
             leaving: None,
@@ -209,7 +209,7 @@ impl Driver {
                     vec![Input::HostRenamed { hostname: self.hostname.borrow_and_update().clone() }]
                 }
                 Ok(()) = self.image_changes.changed() => self.held_images(),
-                Some(done) = self.performing.join_next() => self.after_inbox(operation_results(done)),
+                Some(done) = self.operations.join_next() => self.prepend_queued_inputs(operation_results(done)),
                 () = sleep_until_timestamp(self.timer, self.clock.now()) => {
                     self.timer = None;
                     vec![Input::Tick]
@@ -218,8 +218,8 @@ impl Driver {
                     self.on_save_finished(saved);
                     Vec::new()
                 }
-                () = sleep_until_instant(self.save_retry) => {
-                    self.save_retry = None;
+                () = sleep_until_instant(self.retry_save_at) => {
+                    self.retry_save_at = None;
                     Vec::new()
                 }
                 () = sleep_until_instant(self.leaving.as_ref().map(|leaving| leaving.deadline)) => Vec::new(),
@@ -231,7 +231,7 @@ impl Driver {
             if self.core.is_shut_down() && self.saving.is_empty() {
                 self.is_shut_down.send_replace(true);
             }
-            if let Some(pause) = batch_pause(self.performing.len()) {
+            if let Some(pause) = batch_pause(self.operations.len()) {
                 tokio::time::sleep(pause).await;
             }
         }
@@ -255,12 +255,13 @@ impl Driver {
                 }
                 Err(failure) => {
                     tracing::error!(reason = %failure.message, "failed to list the containers; retrying");
-                    tokio::time::sleep(SAVE_RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
+    /// Returns the inputs that tell the core which images this node has, and marks their changes as seen.
     fn held_images(&mut self) -> Vec<Input> {
         self.image_changes.mark_unchanged();
         self.runner.images.held()
@@ -287,7 +288,7 @@ impl Driver {
                     result: Revision(1),
                     ..AssignmentDiff::default()
                 };
-                self.after_inbox(vec![
+                self.prepend_queued_inputs(vec![
                     Input::SessionDown,
                     Input::AttachmentRequests(BTreeMap::new()),
                     Input::Assignments(empty_set),
@@ -347,8 +348,8 @@ impl Driver {
         for _ in 0..INPUTS_PER_ITERATION {
             if let Ok(input) = self.inbox.try_recv() {
                 inputs.push(input);
-            } else if let Some(done) = self.performing.try_join_next() {
-                inputs.extend(self.after_inbox(operation_results(done)));
+            } else if let Some(done) = self.operations.try_join_next() {
+                inputs.extend(self.prepend_queued_inputs(operation_results(done)));
             } else {
                 break;
             }
@@ -393,12 +394,12 @@ impl Driver {
         for action in ready {
             self.dispatch(action);
         }
-        self.save();
+        self.start_synced_save();
     }
 
     /// Returns the queued inputs followed by an operation's results. The core thus sees a container's exit before the
     /// result of its stop.
-    fn after_inbox(&mut self, results: Vec<Input>) -> Vec<Input> {
+    fn prepend_queued_inputs(&mut self, results: Vec<Input>) -> Vec<Input> {
         let mut inputs = Vec::new();
         while let Ok(input) = self.inbox.try_recv() {
             inputs.push(input);
@@ -408,8 +409,8 @@ impl Driver {
     }
 
     /// Starts the next synced save in the background, if one is due.
-    fn save(&mut self) {
-        if self.save_retry.is_none()
+    fn start_synced_save(&mut self) {
+        if self.retry_save_at.is_none()
             && let Some(record) = self.write_queue.begin()
         {
             let state = self.state.clone();
@@ -426,7 +427,7 @@ impl Driver {
                     error = &error as &dyn std::error::Error,
                     "failed to save the assignments; retrying"
                 );
-                self.save_retry = Some(tokio::time::Instant::now() + SAVE_RETRY);
+                self.retry_save_at = Some(tokio::time::Instant::now() + RETRY_DELAY);
                 self.write_queue.failed()
             }
             Err(error) => {
@@ -450,6 +451,7 @@ impl Driver {
             // The write queue has already turned these into a state update.
             Action::PersistAssignments(_) | Action::PersistEnded(_) => {}
             Action::Report { sequence, reports } => self.outgoing.report(sequence, reports),
+            // With a proxy, `run` acknowledges the revision once the removed tasks have drained.
             Action::Applied { revision } if self.runner.proxy.is_wanted() => self.draining_revision = Some(revision),
             Action::Applied { revision } => {
                 self.draining_revision = None;
@@ -459,11 +461,11 @@ impl Driver {
             Action::ReportAttachments(requests) => self.outgoing.attachments(requests),
             Action::ReportMoves(reports) => self.outgoing.moves(reports),
             Action::Move { id, step } => {
-                self.performing
+                self.operations
                     .spawn(boxed(self.moves.begin(id, step, self.inputs.clone())));
             }
             Action::BeginDataJob(job) => {
-                self.performing
+                self.operations
                     .spawn(boxed(self.data_jobs.begin(job, self.inputs.clone())));
             }
             Action::CancelDataJob(id) => self.data_jobs.cancel(id),
@@ -472,7 +474,7 @@ impl Driver {
             Action::RenewLease { number } => self.outgoing.renew(number),
             Action::HoldLease { until } => {
                 let extension = self.runner.clone().extend_lease(self.clock.boot_time(until));
-                self.performing.spawn(boxed(extension));
+                self.operations.spawn(boxed(extension));
             }
             Action::AnnounceShutdown => self.announcer.announce(Departure::Shutdown),
             Action::Resync => self.outgoing.resync(),
@@ -510,7 +512,7 @@ impl Driver {
             Action::ReportImages(report) => self.outgoing.images(report),
             action => {
                 tracing::debug!(%action, "begin");
-                self.performing.spawn(boxed(self.runner.clone().perform(action)));
+                self.operations.spawn(boxed(self.runner.clone().perform(action)));
             }
         }
     }
@@ -519,7 +521,7 @@ impl Driver {
         tracing::debug!(image = request.image, "pull");
         let pull = request.pull;
         let running = self
-            .performing
+            .operations
             .spawn(boxed(self.runner.clone().pull(request, self.inputs.clone())));
         self.pulls.retain(|_, running| !running.is_finished());
         self.pulls.insert(pull, running);
@@ -625,4 +627,4 @@ async fn sleep_until_instant(deadline: Option<tokio::time::Instant>) {
 }
 
 /// The delay after a failed save or listing. It is short, so that the agent recovers soon after disk space is freed.
-const SAVE_RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -43,7 +43,7 @@ struct Reporter {
     assignment: Arc<MoveAssignment>,
     inputs: mpsc::Sender<Input>,
     /// The total bytes of the trees, from the offer. `progress` learns the total only one tree at a time.
-    expected: u64,
+    offered_bytes: u64,
     progress: Arc<Progress>,
 }
 
@@ -59,7 +59,7 @@ impl Mover {
         let reporter = Reporter {
             assignment,
             inputs: inputs.clone(),
-            expected: 0,
+            offered_bytes: 0,
             progress: Arc::default(),
         };
         let mut download = self.begin_download(reporter, transfer).await?;
@@ -90,7 +90,7 @@ impl Mover {
             reporter,
             ..
         } = download;
-        let state: FinalState = self.reply(&reporter.assignment, &mut connection).await?;
+        let state: FinalState = self.read_reply(&reporter.assignment, &mut connection).await?;
         Ok(self
             .parts
             .engine
@@ -115,7 +115,7 @@ impl Mover {
             manifest,
             sizes,
             can_resume,
-        } = self.reply(assignment, &mut connection).await?;
+        } = self.read_reply(assignment, &mut connection).await?;
         if !manifest.describes(&self.content(&assignment.subject)) {
             return Err(StepError(format!(
                 "the source offered something other than {}",
@@ -127,7 +127,7 @@ impl Mover {
             .moves()
             .stage_move(assignment.id, assignment.subject.clone(), manifest)
             .await?;
-        reporter.expected = sizes.iter().fold(0, |sum, size| size.bytes.saturating_add(sum));
+        reporter.offered_bytes = sizes.iter().fold(0, |sum, size| size.bytes.saturating_add(sum));
         let sized_trees: Arc<[_]> = trees.iter().cloned().zip(sizes).collect();
         let check_free_space = || {
             let sized_trees = Arc::clone(&sized_trees);
@@ -150,13 +150,14 @@ impl Mover {
         let mut receivers: Vec<Receiver> =
             blocking(move || trees.into_iter().map(|tree| Ok(open_receiver(tree)?)).collect()).await?;
         if is_seeded {
+            // Tell the source what the seeded trees contain, so that it sends only the differences.
             connection.send(&Command::Resume).await?;
             let sent = connection.copy(move |stream| {
                 receivers.iter().try_for_each(|receiver| receiver.send_index(stream))?;
                 Ok(receivers)
             });
             (connection, receivers) = sent.await?;
-            self.reply::<()>(assignment, &mut connection).await?;
+            self.read_reply::<()>(assignment, &mut connection).await?;
         }
         engine.moves().prepare_move(assignment.id).await?;
         Ok(Download {
@@ -179,9 +180,9 @@ impl Mover {
                 repository: None,
                 origin: PullOrigin::User,
             };
-            let refusal;
-            (connection, refusal) = self.download_image(connection, wanted, reporter).await?;
-            refusal.map_err(StepError)?;
+            let reply;
+            (connection, reply) = self.download_image(connection, wanted, reporter).await?;
+            reply.map_err(StepError)?;
         }
         for task in reporter.assignment.tasks() {
             let spec = &task.task.spec.container;
@@ -255,8 +256,8 @@ impl Mover {
         Ok(connection)
     }
 
-    /// Fetches an image from the source, unless it is here. Returns the connection, and the refusal if the source has
-    /// refused.
+    /// Fetches an image from the source, unless it is here. Returns the connection, and the source's reply, which is
+    /// an error if it has refused.
     async fn download_image(
         &self,
         mut connection: Connection,
@@ -286,7 +287,7 @@ impl Mover {
             reporter,
         } = download;
         connection.send(&command).await?;
-        self.reply::<()>(&reporter.assignment, &mut connection).await?;
+        self.read_reply::<()>(&reporter.assignment, &mut connection).await?;
         let progress = Arc::clone(&reporter.progress);
         let sent_before = reporter.progress.sent();
         let cancel = connection.cancel.clone();
@@ -332,7 +333,7 @@ impl Mover {
     }
 
     /// Receives the source's next reply. If the connection has broken, asks the source why.
-    async fn reply<T: DeserializeOwned>(
+    async fn read_reply<T: DeserializeOwned>(
         &self,
         assignment: &MoveAssignment,
         connection: &mut Connection,
@@ -368,7 +369,7 @@ impl Reporter {
         let mut pass = std::pin::pin!(pass);
         let mut due = interval(MOVE_PROGRESS_INTERVAL);
         let report = || {
-            let total = self.progress.total().max(self.expected);
+            let total = self.progress.total().max(self.offered_bytes);
             self.report(MoveProgress {
                 total,
                 done: self.progress.done(),

@@ -98,18 +98,17 @@ pub(super) struct Stream {
     frames: mpsc::Sender<WorkerFrame>,
     inbound: Streaming<ManagerFrame>,
     pub(super) leader_version: FormatVersion,
-    /// `None` if the leader is too old to say.
+    /// `None` if the leader runs an older release that does not send its ID.
     leader: Option<NodeId>,
     /// An early deadline for the leader's next frame. It is set when the leader's host stops answering probes.
     reply_due: Option<Instant>,
-    /// The heartbeat interval.
-    period: Duration,
+    heartbeat_period: Duration,
     /// The heartbeats that have no reply yet, oldest first.
     heartbeats: VecDeque<SentHeartbeat>,
     /// The sequence number of the last task report that was sent.
     last_report: Option<u64>,
     /// The last revision that was reported as applied, or zero before the first.
-    applied: u64,
+    applied_revision: u64,
     /// The tasks that have left the HTTP routes and still have open requests.
     open_requests: watch::Receiver<BTreeSet<TaskId>>,
     announcer: SessionAnnouncer,
@@ -185,10 +184,10 @@ impl Stream {
             leader_version: FormatVersion::V1,
             leader: None,
             reply_due: None,
-            period: HEARTBEAT_DEFAULT,
+            heartbeat_period: HEARTBEAT_DEFAULT,
             heartbeats: VecDeque::new(),
             last_report: None,
-            applied: 0,
+            applied_revision: 0,
             open_requests: parts.open_requests.clone(),
             announcer: parts.announcer.open_session(),
             announced: Announcement::default(),
@@ -202,7 +201,7 @@ impl Stream {
             local_volumes: parts.local_volumes.clone(),
         };
         stream.local_volumes.mark_changed();
-        let FromManager::Welcome(welcome) = stream.next().await? else {
+        let FromManager::Welcome(welcome) = stream.next_frame().await? else {
             return Err(SessionEnd::Protocol("the first frame is not a welcome"));
         };
         parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
@@ -215,14 +214,14 @@ impl Stream {
 
     /// Serves the session until it ends.
     pub(super) async fn serve(mut self, parts: &SessionParts, manager_picker: &mut ManagerPicker) -> SessionEnd {
-        let mut next_heartbeat = Instant::now() + self.period;
+        let mut next_heartbeat = Instant::now() + self.heartbeat_period;
         let mut last_received = Instant::now();
         // `select!` borrows `self` for the next frame, so the other branches watch clones. Those that are marked as
         // changed send their current value at the start of the session.
         let mut tunnel_keys = parts.tunnel_keys.clone();
         let registered_keys = self.registered_keys.clone();
         let routes = self.routes.clone();
-        let mut other_routes = std::pin::pin!(host_routes_changed_from(&routes));
+        let mut routes_changed = std::pin::pin!(host_routes_changed_from(&routes));
         let mut plugins = self.plugins.clone();
         let mut released = parts.volumes.released();
         released.mark_changed();
@@ -239,16 +238,16 @@ impl Stream {
         loop {
             let deadline = self
                 .reply_due
-                .unwrap_or(last_received + self.period * HEARTBEATS_MISSED);
+                .unwrap_or(last_received + self.heartbeat_period * HEARTBEATS_MISSED);
             let outcome = tokio::select! {
-                frame = self.next() => {
+                frame = self.next_frame() => {
                     last_received = Instant::now();
                     self.reply_due = None;
                     match frame {
                         Ok(frame) => {
                             let handled = self.handle_frame(frame, parts, manager_picker).await;
                             // The period may have become shorter.
-                            next_heartbeat = next_heartbeat.min(last_received + self.period);
+                            next_heartbeat = next_heartbeat.min(last_received + self.heartbeat_period);
                             handled
                         }
                         Err(end) => Err(end),
@@ -256,13 +255,13 @@ impl Stream {
                 }
                 pending = parts.outgoing.take() => self.send_pending(pending).await,
                 () = tokio::time::sleep_until(next_heartbeat) => {
-                    next_heartbeat = Instant::now() + self.period;
+                    next_heartbeat = Instant::now() + self.heartbeat_period;
                     self.send_heartbeat(NO_RENEWAL).await
                 }
                 () = tokio::time::sleep_until(deadline) => Err(SessionEnd::Timeout),
                 // These are sent only at registration, so a change ends the session.
                 () = tunnel_keys.changed_from(&registered_keys) => Err(SessionEnd::KeysChanged),
-                () = &mut other_routes => Err(SessionEnd::RoutesChanged),
+                () = &mut routes_changed => Err(SessionEnd::RoutesChanged),
                 Ok(()) = plugins.changed() => Err(SessionEnd::PluginsChanged),
                 Ok(()) = hostname.changed() => Err(SessionEnd::HostRenamed),
                 true = async { peer_address.wait_for(|address| *address != registered_address).await.is_ok() } => {
@@ -273,7 +272,8 @@ impl Stream {
                     self.announce(announcement, parts).await
                 }
                 Ok(()) = local_volumes.changed() => self.send_local_volumes().await,
-                Ok(()) = open_requests.changed() => self.send_applied(self.applied).await,
+                // The `Applied` frame also lists the tasks with open requests, so repeat it.
+                Ok(()) = open_requests.changed() => self.send_applied(self.applied_revision).await,
                 Ok(()) = health.changed() => self.send_health(&mut health).await,
                 report = load.recv() => self.send_load(report.ok()).await,
                 Ok(()) = released.changed() => {
@@ -327,7 +327,7 @@ impl Stream {
         send(&self.frames, ToManager::Heartbeat(heartbeat)).await
     }
 
-    async fn next(&mut self) -> Result<FromManager, SessionEnd> {
+    async fn next_frame(&mut self) -> Result<FromManager, SessionEnd> {
         loop {
             match self.inbound.message().await {
                 Ok(Some(ManagerFrame { kind: Some(kind) })) => return Ok(kind),
@@ -478,7 +478,7 @@ impl Stream {
         let is_leader_silent = self.leader.is_some_and(|leader| faults.unreachable.contains(&leader));
         // Use the short timeout only after this session has applied assignments. Each new session repeats this report,
         // and the reply could queue behind the full assignment set, so every session would time out.
-        if is_leader_silent && self.applied > 0 {
+        if is_leader_silent && self.applied_revision > 0 {
             self.reply_due.get_or_insert(Instant::now() + SILENT_LEADER_TIMEOUT);
             self.send_heartbeat(NO_RENEWAL).await?;
         }
@@ -486,7 +486,7 @@ impl Stream {
     }
 
     async fn send_applied(&mut self, revision: u64) -> Result<(), SessionEnd> {
-        self.applied = revision;
+        self.applied_revision = revision;
         let busy_task_ids = self.open_requests.borrow().iter().map(ToString::to_string).collect();
         let applied = Applied {
             revision,
@@ -498,7 +498,7 @@ impl Stream {
     /// Adopts the leader's heartbeat interval. Zero means that the leader has not sent one.
     fn set_period(&mut self, milliseconds: u64) {
         if milliseconds > 0 {
-            self.period = Duration::from_millis(milliseconds).clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
+            self.heartbeat_period = Duration::from_millis(milliseconds).clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
         }
     }
 }

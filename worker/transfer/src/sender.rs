@@ -78,7 +78,7 @@ impl Reading<'_> {
 }
 
 /// The state of one pass.
-struct Output<'a, 's> {
+struct PassWriter<'a, 's> {
     sink: &'a mut Sink<'s>,
     root: Root,
     reading: Reading<'a>,
@@ -123,7 +123,8 @@ impl Sender {
         Ok(summary)
     }
 
-    /// Learns what the receiver already has. The stream should be buffered.
+    /// Reads the receiver's *index*, which lists what it already has: a `Create` message for each entry, followed by a
+    /// `Data` message with the hash of each of its blocks. The stream should be buffered.
     pub fn read_index(&mut self, stream: &mut impl Read) -> Result<(), TransferError> {
         let invalid = Err(TransferError::Protocol("expected the index of a tree"));
         let Message::Index { block_size } = Message::read(stream)? else {
@@ -226,7 +227,7 @@ impl Sender {
             entries: size.entries,
             bytes_sent: 0,
         };
-        let mut output = Output {
+        let mut output = PassWriter {
             sink,
             root,
             reading,
@@ -252,9 +253,9 @@ impl Sender {
     }
 
     /// Sends the difference between `sent` and `listing`, which then takes its place.
-    fn send_changes(&mut self, output: &mut Output<'_, '_>, listing: Listing) -> Result<(), TransferError> {
+    fn send_changes(&mut self, output: &mut PassWriter<'_, '_>, listing: Listing) -> Result<(), TransferError> {
         // The entries whose attributes must be set. Adding or removing a name changes its directory's modification time.
-        let mut touched = vec![false; listing.len()];
+        let mut needs_attributes = vec![false; listing.len()];
         let parent_of = |entry: &Entry| position(&listing, entry.path.parent()?);
         // Removals go in reverse order, so that a directory's contents are removed before the directory.
         for old in self.sent.iter().rev() {
@@ -264,7 +265,7 @@ impl Sender {
                     path: path_bytes(&old.path),
                 })?;
                 if let Some(parent) = parent_of(old) {
-                    touched[parent] = true;
+                    needs_attributes[parent] = true;
                 }
             }
         }
@@ -273,7 +274,8 @@ impl Sender {
             output.progress.check()?;
             let old = self.find_sent(entry);
             let needs_data = self.needs_data(entry, old);
-            touched[index] |= needs_data || old.is_none_or(|old| self.sent[old].attributes != entry.attributes);
+            needs_attributes[index] |=
+                needs_data || old.is_none_or(|old| self.sent[old].attributes != entry.attributes);
             // Only the root has no parent, and it always exists.
             if old.is_none()
                 && let Some(parent) = parent_of(entry)
@@ -282,7 +284,7 @@ impl Sender {
                     path: path_bytes(&entry.path),
                     kind: entry.kind.clone(),
                 })?;
-                touched[parent] = true;
+                needs_attributes[parent] = true;
             }
             let sent_content = match old {
                 Some(old) => std::mem::take(&mut self.contents[old]),
@@ -294,8 +296,8 @@ impl Sender {
                 sent_content
             });
         }
-        for (entry, is_touched) in listing.iter().zip(touched) {
-            if is_touched && !matches!(entry.kind, Kind::HardLink { .. }) {
+        for (entry, is_needed) in listing.iter().zip(needs_attributes) {
+            if is_needed && !matches!(entry.kind, Kind::HardLink { .. }) {
                 let attributes = entry.attributes.clone();
                 output.write(Message::SetAttributes {
                     path: path_bytes(&entry.path),
@@ -324,7 +326,7 @@ impl Sender {
     }
 }
 
-impl Output<'_, '_> {
+impl PassWriter<'_, '_> {
     fn write(&mut self, message: Message) -> Result<(), TransferError> {
         self.sink.write(message, &[])
     }
@@ -372,6 +374,7 @@ impl Output<'_, '_> {
             })?;
         }
         let mut data = Vec::new();
+        // Unchanged blocks have a hash by now. Send the others.
         for block in blocks.iter_mut().filter(|block| block.hash.is_none()) {
             self.progress.check()?;
             block.read(&file, &mut data).at(path)?;
@@ -414,8 +417,8 @@ pub(crate) fn open_entry(root: &Root, entry: &Entry) -> io::Result<File> {
 fn is_same_object(old: &Entry, new: &Entry) -> bool {
     // The receiver's index has no inodes, so its entries are matched by path alone. A hard link is the exception: it is
     // always created again, because its target may have been replaced.
-    let is_indexed = old.inode == UNKNOWN_INODE && !matches!(old.kind, Kind::HardLink { .. });
-    let may_be_reused = old.inode == new.inode || is_indexed || old.kind == Kind::Directory;
+    let matches_by_path = old.inode == UNKNOWN_INODE && !matches!(old.kind, Kind::HardLink { .. });
+    let may_be_reused = old.inode == new.inode || matches_by_path || old.kind == Kind::Directory;
     old.kind == new.kind && may_be_reused
 }
 

@@ -53,11 +53,11 @@ struct Usage {
 /// The response to `Mount`.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Mounted {
+struct MountResponse {
     mountpoint: PathBuf,
 }
 
-/// Releases a user unless its mount succeeds, also if the caller stops waiting.
+/// A guard that releases a user's mounts if mounting fails or is cancelled.
 struct Attempt<'a> {
     volumes: &'a Volumes,
     user: String,
@@ -87,6 +87,7 @@ impl Volumes {
         path.ancestors().find(|ancestor| ancestor.parent() == Some(&mounts))
     }
 
+    /// Adds `spec.container` as a user of the volume, and mounts and populates the volume if necessary.
     pub(super) async fn mount_in_plugin(&self, volume: PluginVolume, spec: MountSpec) -> Result<(), VolumeError> {
         // A user named `CONTAINER/ANYTHING` shares the mount of its container.
         let container = spec.container.split('/').next().unwrap_or_default();
@@ -139,9 +140,11 @@ impl Volumes {
         set_link(&link, None).await?;
         let failed = |source| VolumeError::plugin("error while mounting volume", &volume.name, source);
         let request = json!({ "Name": key.volume, "ID": key.container });
-        let response = plugin.call::<Mounted>(MOUNT, &request, PLUGIN_ATTACH_TIMEOUT).await;
+        let response = plugin
+            .call::<MountResponse>(MOUNT, &request, PLUGIN_ATTACH_TIMEOUT)
+            .await;
         match response {
-            Ok(Mounted { mountpoint }) if mountpoint.is_absolute() => {
+            Ok(MountResponse { mountpoint }) if mountpoint.is_absolute() => {
                 let target = checked_host_path(plugin, &mountpoint, &key.volume).await?;
                 set_link(&link, Some(target)).await?;
                 self.plugin_mounts()
@@ -203,7 +206,7 @@ impl Volumes {
 
     /// Keeps the mounts that a previous daemon made for a container, if `is_used` accepts their volume and container.
     pub(super) fn keep_plugin_mounts(&self, is_used: impl Fn(&MountKey) -> bool) {
-        for key in self.links().into_iter().filter(is_used) {
+        for key in self.mounts_on_disk().into_iter().filter(is_used) {
             self.plugin_mounts().insert(
                 key.clone(),
                 Usage {
@@ -216,14 +219,14 @@ impl Volumes {
 
     /// Unmounts the plugin volumes of containers that exited while no daemon was running.
     pub(super) fn release_unused_plugin_mounts(&self) {
-        for key in self.links() {
+        for key in self.mounts_on_disk() {
             self.unmount_in_background(key);
         }
     }
 
     /// Makes one attempt to unmount each volume of a plugin that no container uses, and waits for it.
     pub async fn finish_plugin_unmounts(&self) {
-        join_all(self.links().iter().map(|key| self.unmount_if_unused(key))).await;
+        join_all(self.mounts_on_disk().iter().map(|key| self.unmount_if_unused(key))).await;
     }
 
     /// Unmounts a volume unless it is in use. Retries until the plugin has answered, or the volume is used again or
@@ -304,7 +307,7 @@ impl Volumes {
     }
 
     /// Lists the mounts that have a link on disk. Unreadable records are skipped.
-    fn links(&self) -> Vec<MountKey> {
+    fn mounts_on_disk(&self) -> Vec<MountKey> {
         let records = &self.shared.records;
         let mut keys = Vec::new();
         for volume in records.all().into_iter().flatten() {
@@ -360,6 +363,7 @@ async fn unmount(plugin: &Plugin, key: &MountKey, link: &Path) -> Result<(), Vol
     remove_link(link)
 }
 
+/// Points a link at `target`. `None` writes a dangling link.
 async fn set_link(link: &Path, target: Option<PathBuf>) -> Result<(), VolumeError> {
     let path = link.to_owned();
     let written = async { spawn_blocking(move || write_link(&path, target.as_deref())).await? };

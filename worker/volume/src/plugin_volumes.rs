@@ -104,11 +104,11 @@ impl Volumes {
 
     /// Asks one plugin for a volume. Returns `driver` if the plugin has it.
     async fn search_plugin(&self, driver: String, name: &str) -> Result<Option<String>, VolumeError> {
-        let asked = async { find(&self.lookup(&driver).await?, name).await };
+        let asked = async { get_or_confirm_missing(&self.lookup(&driver).await?, name).await };
         let answer = within(PLUGIN_SEARCH_TIMEOUT, &driver, GET, asked).await;
         match answer {
             Ok(found) => Ok(found.map(|_| driver)),
-            Err(error) if is_no_volume_plugin(&error) => Ok(None),
+            Err(error) if is_not_a_volume_plugin(&error) => Ok(None),
             Err(error) => Err(VolumeError::Undecided {
                 name: name.to_owned(),
                 driver,
@@ -143,39 +143,30 @@ impl Volumes {
         } else if !is_valid_name(name) {
             return Err(VolumeError::PluginVolumeName(name.to_owned()));
         }
-        within(PLUGIN_ATTACH_TIMEOUT, driver, CREATE, self.create_now(wanted)).await
+        within(PLUGIN_ATTACH_TIMEOUT, driver, CREATE, self.create_and_record(wanted)).await
     }
 
     /// Does the work of [`Self::create_in_plugin`], without a time limit. If this host has a record of the volume, the
     /// record's labels and options are kept.
-    async fn create_now(&self, mut wanted: PluginVolume) -> Result<PluginVolumeView, VolumeError> {
+    async fn create_and_record(&self, mut wanted: PluginVolume) -> Result<PluginVolumeView, VolumeError> {
         let name = &wanted.name.clone();
         let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
         let mut recorded = self.plugin_volume(name)?;
-        let plugin = match &recorded {
-            Some(recorded) if short_name(&recorded.driver) == short_name(&wanted.driver) => {
-                self.await_plugin(recorded).await?
-            }
-            _ => match self.lookup(&wanted.driver).await {
-                // Wait for a plugin that is installed, because it may still be starting. Do not wait for an unknown
-                // name, which is more likely a typo.
-                Err(VolumeError::Driver { source, .. }) if matches!(*source, PluginError::Unreachable { .. }) => {
-                    self.await_plugin(&wanted).await?
-                }
-                outcome => outcome?,
-            },
-        };
+        let plugin = self.plugin_for_create(&wanted, recorded.as_ref()).await?;
         plugin.name().clone_into(&mut wanted.driver);
         self.check_not_local(name)?;
-        let mut reported = get(&plugin, name).await?;
+        let mut reported = get_or_assume_missing(&plugin, name).await?;
         // If the volume was deleted directly in its plugin and is now requested with other options, the old record is
-        // dropped. That needs certainty that the volume is gone, so `find` confirms it.
+        // dropped. That needs certainty that the volume is gone, so ask again.
         let is_outdated = |recorded: &PluginVolume| {
             short_name(&recorded.driver) == short_name(&wanted.driver)
                 && !wanted.options.is_empty()
                 && recorded.options != wanted.options
         };
-        if reported.is_none() && recorded.as_ref().is_some_and(is_outdated) && find(&plugin, name).await?.is_none() {
+        if reported.is_none()
+            && recorded.as_ref().is_some_and(is_outdated)
+            && get_or_confirm_missing(&plugin, name).await?.is_none()
+        {
             recorded = None;
         }
         if let Some(recorded) = &recorded {
@@ -186,7 +177,7 @@ impl Volumes {
             let request = json!({ "Name": name, "Opts": volume.options });
             let created = plugin.call::<IgnoredAny>(CREATE, &request, PLUGIN_ATTACH_TIMEOUT).await;
             created.map_err(|source| VolumeError::plugin("create", name, source))?;
-            reported = get(&plugin, name).await.unwrap_or_default();
+            reported = get_or_assume_missing(&plugin, name).await.unwrap_or_default();
         }
         if recorded.is_none() {
             self.record(volume.clone()).await?;
@@ -196,6 +187,26 @@ impl Volumes {
         Ok(view(&plugin, volume, reported.unwrap_or_default(), is_global))
     }
 
+    /// Finds the plugin of `wanted`. Waits for one that is installed or that the volume's record names, because it may
+    /// still be starting. Does not wait for an unknown name, which is more likely a typo.
+    async fn plugin_for_create(
+        &self,
+        wanted: &PluginVolume,
+        recorded: Option<&PluginVolume>,
+    ) -> Result<Plugin, VolumeError> {
+        if let Some(recorded) = recorded
+            && short_name(&recorded.driver) == short_name(&wanted.driver)
+        {
+            return self.await_plugin(recorded).await;
+        }
+        match self.lookup(&wanted.driver).await {
+            Err(VolumeError::Driver { source, .. }) if matches!(*source, PluginError::Unreachable { .. }) => {
+                self.await_plugin(wanted).await
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Asks the plugin about a volume. Returns `None` if no plugin has it.
     pub async fn inspect_in_plugin(&self, name: &str) -> Result<Option<PluginVolumeView>, VolumeError> {
         let Some(driver) = self.find_plugin(name).await? else {
@@ -203,7 +214,7 @@ impl Volumes {
         };
         let inspect = async {
             let plugin = self.lookup(&driver).await?;
-            let Some(found) = find(&plugin, name).await? else {
+            let Some(found) = get_or_confirm_missing(&plugin, name).await? else {
                 return Ok(None);
             };
             let volume = self.plugin_volume(name)?.unwrap_or_else(|| unrecorded(name, &driver));
@@ -250,7 +261,7 @@ impl Volumes {
         let answer = within(PLUGIN_SURVEY_TIMEOUT, &driver, LIST, listing).await;
         match answer {
             Ok(views) => (views, None),
-            Err(error) if recorded.is_empty() && is_no_volume_plugin(&error) => (Vec::new(), None),
+            Err(error) if recorded.is_empty() && is_not_a_volume_plugin(&error) => (Vec::new(), None),
             Err(error) => {
                 let warning = format!("the volumes of plugin {driver} may be incomplete: {}", chain(&error));
                 (recorded.into_iter().map(recorded_view).collect(), Some(warning))
@@ -280,7 +291,7 @@ impl Volumes {
         for (name, volume) in missing {
             let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
             let is_unused = !used.contains(name) && self.shared.records.containers(name)?.is_empty();
-            if is_unused && get(&plugin, name).await?.is_none() {
+            if is_unused && get_or_assume_missing(&plugin, name).await?.is_none() {
                 self.forget(name).await?;
             } else {
                 views.push(PluginVolumeView {
@@ -300,7 +311,7 @@ impl Volumes {
             if self.plugin_volume(name)?.is_none() {
                 self.record(unrecorded(name, driver)).await?;
             }
-            match self.remove_now(name, driver, force).await {
+            match self.unmount_and_remove(name, driver, force).await {
                 Err(VolumeError::Driver { source, .. } | VolumeError::Plugin { source, .. })
                     if force && source.is_absent() => {}
                 removed => removed?,
@@ -314,7 +325,7 @@ impl Volumes {
 
     /// Unmounts the volume and sends `Remove`. A refusal counts as success if the plugin no longer has the volume or,
     /// with `force`, cannot say whether it has.
-    async fn remove_now(&self, name: &str, driver: &str, force: bool) -> Result<(), VolumeError> {
+    async fn unmount_and_remove(&self, name: &str, driver: &str, force: bool) -> Result<(), VolumeError> {
         for container in self.shared.records.containers(name)? {
             let key = MountKey {
                 volume: name.to_owned(),
@@ -330,7 +341,7 @@ impl Volumes {
             return Ok(());
         };
         if matches!(error, PluginError::Rejected { .. }) {
-            match find(&plugin, name).await {
+            match get_or_confirm_missing(&plugin, name).await {
                 Ok(None) => return Ok(()),
                 Err(_) if force => return Ok(()),
                 Ok(Some(_)) | Err(_) => {}
@@ -362,6 +373,7 @@ impl Volumes {
         let _finished_or_slow = finished.recv_timeout(PLUGIN_SURVEY_TIMEOUT);
     }
 
+    /// Saves this host's record of a volume. Fails if a local volume has the name.
     async fn record(&self, volume: PluginVolume) -> Result<(), VolumeError> {
         let volumes = self.clone();
         let directory = self.shared.records.directory(&volume.name);
@@ -375,6 +387,7 @@ impl Volumes {
             .map_err(|error| VolumeError::file("create volume", directory, io::Error::from(error)))?
     }
 
+    /// Deletes this host's record of a volume, without calling the plugin.
     async fn forget(&self, name: &str) -> Result<(), VolumeError> {
         let volumes = self.clone();
         let owned_name = name.to_owned();
@@ -443,19 +456,19 @@ pub(super) async fn within<T>(
     method: &'static str,
     operation: impl Future<Output = Result<T, VolumeError>>,
 ) -> Result<T, VolumeError> {
-    let late = |_| {
+    let timed_out = |_| {
         VolumeError::TimedOut(Box::new(PluginError::TimedOut {
             name: driver.to_owned(),
             method,
             limit,
         }))
     };
-    timeout(limit, operation).await.map_err(late)?
+    timeout(limit, operation).await.map_err(timed_out)?
 }
 
 /// Looks a volume up in its plugin. Returns `None` only if it is certain that the plugin lacks the volume. The protocol
 /// has no status for that, so an error from `Get` counts only if `List` succeeds and omits the volume.
-async fn find(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
+async fn get_or_confirm_missing(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
     let request = json!({ "Name": name });
     let error = match plugin.call::<Response>(GET, &request, PLUGIN_ATTACH_TIMEOUT).await {
         Ok(response) => return Ok(response.volume),
@@ -475,7 +488,7 @@ async fn list(plugin: &Plugin) -> Result<Vec<Reported>, VolumeError> {
 }
 
 /// Returns whether the error says that the plugin is of another kind, or has just been removed or disabled.
-fn is_no_volume_plugin(error: &VolumeError) -> bool {
+fn is_not_a_volume_plugin(error: &VolumeError) -> bool {
     let VolumeError::Driver { source, .. } = error else {
         return false;
     };
@@ -488,9 +501,9 @@ fn is_no_volume_plugin(error: &VolumeError) -> bool {
     )
 }
 
-/// Like [`find`], but takes any error from the plugin for a missing volume. That is safe before `Create`, which the plugin
-/// can refuse, and after a `List` that omitted the volume.
-async fn get(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
+/// Looks a volume up in its plugin, and treats any error response as a missing volume. That is safe before `Create`,
+/// which the plugin can refuse, and after a `List` that omitted the volume.
+async fn get_or_assume_missing(plugin: &Plugin, name: &str) -> Result<Option<Reported>, VolumeError> {
     let request = json!({ "Name": name });
     match plugin.call::<Response>(GET, &request, PLUGIN_ATTACH_TIMEOUT).await {
         Ok(response) => Ok(response.volume),

@@ -304,6 +304,7 @@ impl Volumes {
         }
         // A volume with options is populated when it is mounted.
         let content = if options.is_empty() { request.content } else { None };
+        // `populate` runs even without content, because it also finishes a copy that a crash interrupted.
         let root_content = content.filter(|content| content.subpath.is_none());
         populate(&directory, root_content, is_new)?;
         if let Some(content) = content
@@ -343,8 +344,7 @@ impl Volumes {
         &self.shared.plugins
     }
 
-    /// Takes the lock of the names. While the guard is held, no other thread creates, populates or replaces a local
-    /// volume.
+    /// Takes `create_lock`. While the guard is held, no other thread creates, populates or replaces a local volume.
     pub(super) fn lock_names(&self) -> MutexGuard<'_, ()> {
         self.shared.create_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -22,7 +22,7 @@ pub(super) struct Batcher<'a> {
     /// Tasks whose logs have been opened.
     opened: BTreeSet<TaskId>,
     /// The open logs whose lines are sent as they arrive, in no particular order between logs.
-    items: SelectAll<BoxStream<'static, Item>>,
+    streaming: SelectAll<BoxStream<'static, Item>>,
 }
 
 /// The manager has ended the call.
@@ -83,7 +83,7 @@ impl<'a> Batcher<'a> {
             request,
             pattern,
             opened: BTreeSet::new(),
-            items: SelectAll::new(),
+            streaming: SelectAll::new(),
         }
     }
 
@@ -105,17 +105,17 @@ impl<'a> Batcher<'a> {
         if self.request.options.ordered {
             self.send_in_order(batches).await?;
         } else {
-            self.open_unread(Listing::Initial).await;
+            self.open_new_logs(Listing::Initial).await;
         }
         while !self.is_over() {
             tokio::select! {
-                item = self.items.next(), if !self.items.is_empty() => {
+                item = self.streaming.next(), if !self.streaming.is_empty() => {
                     // `None` means that all streams have ended.
                     if let Some(item) = item {
                         send_batch(batches, self.batch(item)).await?;
                     }
                 }
-                Some(()) = creations.next(), if self.request.options.follow => self.open_unread(Listing::Later).await,
+                Some(()) = creations.next(), if self.request.options.follow => self.open_new_logs(Listing::Later).await,
             }
         }
         let closing = LogBatch {
@@ -129,19 +129,19 @@ impl<'a> Batcher<'a> {
     fn is_over(&self) -> bool {
         let is_only_container_open = matches!(self.request.target, LogTarget::Task(_)) && !self.opened.is_empty();
         let may_open_more = self.request.options.follow && !is_only_container_open;
-        self.items.is_empty() && !may_open_more
+        self.streaming.is_empty() && !may_open_more
     }
 
     /// Opens the logs of containers that are not open yet.
-    async fn open_unread(&mut self, listing: Listing) {
-        for (container, task) in self.unread(listing).await {
+    async fn open_new_logs(&mut self, listing: Listing) {
+        for (container, task) in self.claim_unopened(listing).await {
             let lines = open(&*self.source, &container, task, self.query(task, listing)).await;
-            self.items.push(lines);
+            self.streaming.push(lines);
         }
     }
 
     /// Returns the containers whose logs are not open yet, with their tasks, and marks them as open.
-    async fn unread(&mut self, listing: Listing) -> Vec<(String, TaskId)> {
+    async fn claim_unopened(&mut self, listing: Listing) -> Vec<(String, TaskId)> {
         let target = self.request.target;
         let mut found = Vec::new();
         if listing == Listing::Initial
@@ -167,10 +167,10 @@ impl<'a> Batcher<'a> {
         found
     }
 
-    /// Sends the lines that exist now, merged by their times. A followed log then joins `items`, for its later lines.
+    /// Sends the lines that exist now, merged by their times. A followed log then continues in `streaming`.
     async fn send_in_order(&mut self, batches: &mpsc::Sender<LogBatch>) -> Result<(), CallEnded> {
         let mut logs = BTreeMap::new();
-        for (container, task) in self.unread(Listing::Initial).await {
+        for (container, task) in self.claim_unopened(Listing::Initial).await {
             let query = self.query(task, Listing::Initial);
             let end = if query.follow {
                 last_record(&*self.source, &container, task, &query).await
@@ -180,7 +180,7 @@ impl<'a> Batcher<'a> {
             let mut rest = open(&*self.source, &container, task, query).await;
             // A followed log without a line so far has nothing to merge.
             if end.is_none() && self.request.options.follow {
-                self.items.push(rest);
+                self.streaming.push(rest);
             } else if let Some(next) = rest.next().await {
                 let log = MergingLog { next, rest, end };
                 logs.insert(log.sort_key(), log);
@@ -196,7 +196,7 @@ impl<'a> Batcher<'a> {
                 bytes = 0;
             }
             if is_at_end {
-                self.items.push(log.rest);
+                self.streaming.push(log.rest);
             } else if let Some(next) = log.rest.next().await {
                 log.next = next;
                 logs.insert(log.sort_key(), log);
@@ -244,7 +244,7 @@ impl<'a> Batcher<'a> {
         let mut batch = LogBatch::default();
         let mut bytes = add(&mut batch, first);
         while bytes < LOG_BATCH_BYTES
-            && let Some(Some(item)) = self.items.next().now_or_never()
+            && let Some(Some(item)) = self.streaming.next().now_or_never()
         {
             bytes += add(&mut batch, item);
         }
