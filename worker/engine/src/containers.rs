@@ -6,7 +6,8 @@
 //! container's lock is granted before the supervisor has restored the network endpoints at startup.
 //!
 //! A container "has an owner" if a client, such as the agent, supervises it: see [`ContainerSpec::owner`]. Only the
-//! other, standalone containers have a stored spec.
+//! other, standalone containers have a stored spec. A *run* lasts from a start to the next exit. The *keeper* is the
+//! separate process that runs the containers, so they outlive the daemon, and the next daemon *adopts* them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -235,6 +236,7 @@ impl Containers {
 
     /// Cancels a pending automatic restart and wakes those who wait for it. Returns whether there was one.
     pub(crate) fn cancel_restart(&self, id: &str) -> bool {
+        // The state does not change. Its channel is only used to wake `await_restart`.
         let cancel = |entry: &mut Entry| entry.state.send_if_modified(|_| entry.restart.pending.take().is_some());
         self.with_entry(id, cancel).unwrap_or(false)
     }
@@ -280,7 +282,7 @@ impl Containers {
         self.maps().entries.values().map(Entry::view).collect()
     }
 
-    /// The running containers with their meters, by ID.
+    /// Returns the running containers with their meters, in order of ID. Creates the meters that are missing.
     pub(crate) fn meters(&self) -> Vec<(ContainerView, SharedMeter)> {
         let mut maps = self.maps();
         let running = maps
@@ -307,7 +309,12 @@ impl Containers {
     pub(crate) fn find(&self, reference: &str) -> Result<ContainerView, ContainerError> {
         let text = reference.strip_prefix('/').unwrap_or(reference);
         let Maps { entries, names } = &*self.maps();
-        if let Some(entry) = entries.get(text).or_else(|| entries.get(names.get(text)?)) {
+        if let Some(entry) = entries.get(text) {
+            return Ok(entry.view());
+        }
+        if let Some(id) = names.get(text)
+            && let Some(entry) = entries.get(id)
+        {
             return Ok(entry.view());
         }
         let mut matches = entries
@@ -331,7 +338,7 @@ impl Containers {
         self.maps().entries.get(id)?.stored.clone()
     }
 
-    /// The containers that have a process and links, by ID.
+    /// The ID and stored spec of each container that has a process and uses `--link`.
     pub(crate) fn live_with_links(&self) -> Vec<(String, Arc<StoredSpec>)> {
         let mut linking = Vec::new();
         for (id, entry) in &self.maps().entries {
@@ -345,7 +352,7 @@ impl Containers {
         linking
     }
 
-    /// The process of a running container that has joined the network of container `id`.
+    /// The PID of a running container that has joined the network of container `id`.
     pub(crate) fn process_in_network_of(&self, id: &str) -> Option<i32> {
         for entry in self.maps().entries.values() {
             if let Some(stored) = &entry.stored
@@ -441,8 +448,8 @@ impl Containers {
         drop(self.restored.subscribe().wait_for(|restored| *restored).await);
     }
 
-    /// Waits until the container's recorded state is `reached`. The state follows the keeper's events, which another
-    /// thread handles, so it can lag behind the keeper's reply to a request.
+    /// Waits until the container's recorded state satisfies `reached`. The state follows the keeper's events, which
+    /// another thread handles, so it can lag behind the keeper's reply to a request.
     pub(crate) async fn await_state(&self, id: &str, limit: Duration, reached: fn(&RunState) -> bool) {
         let Ok(mut state) = self.watch(id) else { return };
         if tokio::time::timeout(limit, state.wait_for(reached)).await.is_err() {
@@ -465,6 +472,7 @@ impl Containers {
         }
     }
 
+    /// Returns the last exit, if the restart policy is about to start the container again.
     pub(crate) fn pending_restart(&self, id: &str) -> Option<ExitInfo> {
         self.with_restart(id, |restart| restart.pending.clone())?
     }
@@ -582,9 +590,9 @@ impl Drop for NameReservation<'_> {
     }
 }
 
-/// Finds the newest container of a task with Compose's life cycle whose host name is `text`.
+/// Finds the newest container whose host name is `text`, among the tasks with the label [`COMPOSE_CONTAINER`].
 ///
-/// Programs inspect their own container by their host name, which is normally its short ID. With Compose's life cycle,
+/// Programs inspect their own container by their host name, which is normally its short ID. In a task with that label,
 /// the host name looks like a short ID but need not be the current container's, so a search by prefix fails.
 fn find_by_hostname<'a>(entries: impl Iterator<Item = &'a Entry>, text: &str) -> Option<ContainerView> {
     if text.len() != SHORT_ID || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {

@@ -1,5 +1,7 @@
 //! Execs: commands that run inside a running container. It owns the table of execs and their exit codes.
 //!
+//! The keeper, the separate process that runs the containers, also runs the execs, and gives each an ID of its own.
+//!
 //! An exec is created, started at most once, and remembered after it exits. The keeper's event for the exit can arrive
 //! before its reply to the start. The exit code is then kept until that reply says which exec it belongs to.
 
@@ -122,7 +124,7 @@ struct ExecTable {
 struct Exec {
     view: ExecView,
     /// The container's state when the exec was created.
-    run: RunState,
+    container_state: RunState,
     keeper_id: Option<ExecId>,
     exited: watch::Sender<bool>,
 }
@@ -160,7 +162,7 @@ impl Execs {
         }
         let id = shoal_syntax::hex::encode(rand::rng().random::<[u8; 32]>());
         let action = event_action("exec_create", &request);
-        let exec = ExecView {
+        let exec_view = ExecView {
             id: id.clone(),
             container: view.record.id.clone(),
             request,
@@ -169,8 +171,8 @@ impl Execs {
             exit_code: None,
         };
         let exec = Exec {
-            view: exec,
-            run: view.state.clone(),
+            view: exec_view,
+            container_state: view.state.clone(),
             keeper_id: None,
             exited: watch::Sender::new(false),
         };
@@ -192,7 +194,7 @@ impl Execs {
         };
         let view = self.containers.inspect(&container)?;
         // As in Docker, an exec belongs to one run of its container.
-        let is_same_run = self.with(id, |exec| Ok(exec.run == view.state))?;
+        let is_same_run = self.with(id, |exec| Ok(exec.container_state == view.state))?;
         if !is_same_run {
             return Err(ContainerError::ExecNotFound(id.to_owned()));
         }
@@ -202,11 +204,11 @@ impl Execs {
             exec.view.running = true;
             Ok((exec.view.request.clone(), exec.exited.subscribe()))
         })?;
-        let exec = id.to_owned();
+        let exec_id = id.to_owned();
         let handle = self
             .threads
             .run_as(Work::Exec, self, move |this| {
-                this.start_process(&exec, &container, &request, detach)
+                this.start_process(&exec_id, &container, &request, detach)
             })
             .await?;
         if detach {
@@ -325,16 +327,7 @@ impl Execs {
         detach: bool,
     ) -> Result<ExecHandle, ContainerError> {
         let mut spec = ExecSpec::new(request.args.clone());
-        spec.env.clone_from(&request.env);
-        if request.tty && !request.env.iter().any(|entry| entry.starts_with("TERM=")) {
-            spec.env.push("TERM=xterm".to_owned());
-        }
-        let has_own_term = |view: ContainerView| view.record.config.env.iter().any(|entry| entry.starts_with("TERM="));
-        if !request.tty && !self.containers.get(container).is_some_and(has_own_term) {
-            // The container has `TERM` only if it has a terminal of its own, so an exec without one must not inherit
-            // it. A name without a value removes the variable.
-            spec.env.insert(0, "TERM".to_owned());
-        }
+        spec.env = self.environment(container, request);
         spec.cwd.clone_from(&request.cwd);
         spec.user.clone_from(&request.user);
         spec.capabilities = request.privileged.then(all_capabilities);
@@ -346,7 +339,7 @@ impl Execs {
         let handle = match self.keeper.exec(&runtime_id(container)?, &spec) {
             Ok(handle) => handle,
             Err(error) => {
-                self.finish_exec(id, exec_code(&error));
+                self.finish_exec(id, failed_start_code(&error));
                 return Err(error.into());
             }
         };
@@ -364,6 +357,25 @@ impl Execs {
             self.report_exec_exit(container, id, code);
         }
         Ok(handle)
+    }
+
+    /// Returns the exec's changes to the container's environment.
+    fn environment(&self, container: &str, request: &ExecRequest) -> Vec<String> {
+        let mut env = request.env.clone();
+        if request.tty {
+            if !sets_term(&env) {
+                env.push("TERM=xterm".to_owned());
+            }
+            return env;
+        }
+        let view = self.containers.get(container);
+        let is_term_configured = view.is_some_and(|view| sets_term(&view.record.config.env));
+        if !is_term_configured {
+            // Any `TERM` in the container was added for its own terminal, so this exec must not inherit it. A name
+            // without a value removes the variable.
+            env.insert(0, "TERM".to_owned());
+        }
+        env
     }
 
     /// Handles the keeper's event for the exit of an exec.
@@ -429,6 +441,10 @@ impl Execs {
     }
 }
 
+fn sets_term(env: &[String]) -> bool {
+    env.iter().any(|entry| entry.starts_with("TERM="))
+}
+
 fn check_not_started(exec: &ExecView) -> Result<(), ContainerError> {
     if !exec.running && exec.exit_code.is_none() {
         return Ok(());
@@ -467,7 +483,7 @@ fn event_action(action: &str, request: &ExecRequest) -> String {
 }
 
 /// Docker's exit code for a command that could not be run.
-fn exec_code(error: &KeeperError) -> i32 {
+fn failed_start_code(error: &KeeperError) -> i32 {
     match error {
         KeeperError::Rejected(Failure::Start(failure)) if failure.exit_code() != 128 => i32::from(failure.exit_code()),
         // For any other failure, a container reports 128 and an exec reports 126.

@@ -3,6 +3,9 @@
 //!
 //! Each running container with a check has one monitor, which stops when the container exits and skips checks while it
 //! is paused. A marker file records that the container is healthy, so that it still is after a restart of the daemon.
+//!
+//! Apart from a user's pause, a container can be *frozen* briefly while a snapshot of its data is taken. Its *owner*,
+//! if it has one, is the client that supervises it, such as the agent.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -91,7 +94,7 @@ impl Check {
         Some(Self {
             args,
             interval: or_default(requested.interval, DEFAULT_INTERVAL),
-            timeout: or_default(requested.timeout, DEFAULT_INTERVAL),
+            timeout: or_default(requested.timeout, DEFAULT_TIMEOUT),
             start_period: or_default(requested.start_period, Duration::ZERO),
             start_interval: or_default(requested.start_interval, DEFAULT_START_INTERVAL),
             retries: u32::try_from(requested.retries)
@@ -183,24 +186,18 @@ impl Monitor {
         // Whether the previous result was a failure that was ignored because of a snapshot's freeze.
         let mut was_excused = false;
         loop {
-            let in_start_period =
-                self.health.status == HealthStatus::Starting && self.since.elapsed() < self.check.start_period;
-            let pause = if in_start_period {
-                self.check.start_interval.min(self.check.interval)
-            } else {
-                self.check.interval
-            };
+            let delay = self.delay_before_check();
             let mut state = self.state.clone();
             tokio::select! {
                 _finished = state.wait_for(RunState::is_finished) => return,
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(delay) => {}
             }
             let Some(checks) = self.checks.upgrade() else { return };
             let is_paused = || checks.containers.get(&self.record.id).is_some_and(|view| view.paused);
             if is_paused() {
                 continue;
             }
-            let freezes = checks.containers.freezes(&self.record.id);
+            let freezes_before = checks.containers.freezes(&self.record.id);
             let result = self.probe(&checks.execs).await;
             if result.exit_code != 0 {
                 // A pause makes the check fail even before the pause is recorded. The pause request holds the
@@ -212,24 +209,42 @@ impl Monitor {
             }
             // A snapshot's freeze can make a check time out, so such a failure is ignored. That never happens twice in
             // a row, or frequent snapshots would hide a hang.
-            let failed_during_freeze = result.exit_code != 0 && checks.containers.freezes(&self.record.id) != freezes;
+            let failed_during_freeze =
+                result.exit_code != 0 && checks.containers.freezes(&self.record.id) != freezes_before;
             was_excused = failed_during_freeze && !was_excused;
             if is_paused() || was_excused {
                 continue;
             }
-            let previous_status = self.health.status;
-            let in_start_period = self.since.elapsed() < self.check.start_period;
-            self.health.record(result, self.check.retries, in_start_period);
-            checks.set(&self.record.id, self.health.clone());
-            let has_changed = previous_status != self.health.status;
-            if has_changed {
-                self.report(&checks);
-            }
-            // Repeat the notification while the container is unhealthy. After a restart of the daemon, the first one
-            // may come before the owner has adopted the container.
-            if has_changed || self.health.status == HealthStatus::Unhealthy {
-                self.notify_owner(&checks).await;
-            }
+            self.apply_result(result, &checks).await;
+        }
+    }
+
+    fn in_start_period(&self) -> bool {
+        self.since.elapsed() < self.check.start_period
+    }
+
+    fn delay_before_check(&self) -> Duration {
+        if self.health.status == HealthStatus::Starting && self.in_start_period() {
+            self.check.start_interval.min(self.check.interval)
+        } else {
+            self.check.interval
+        }
+    }
+
+    /// Records a check's result, and announces any change of the status.
+    async fn apply_result(&mut self, result: HealthResult, checks: &HealthChecks) {
+        let previous_status = self.health.status;
+        let in_start_period = self.in_start_period();
+        self.health.record(result, self.check.retries, in_start_period);
+        checks.set(&self.record.id, self.health.clone());
+        let has_changed = previous_status != self.health.status;
+        if has_changed {
+            self.report(checks);
+        }
+        // Repeat the notification while the container is unhealthy. After a restart of the daemon, the first one may
+        // come before the owner has adopted the container.
+        if has_changed || self.health.status == HealthStatus::Unhealthy {
+            self.notify_owner(checks).await;
         }
     }
 
@@ -336,7 +351,7 @@ async fn read_prefix(stream: Option<impl AsyncRead + Unpin>, prefix: &mut Vec<u8
 }
 
 /// Runs a command, and returns its exit code and the start of its output. After the timeout, the command is killed, the
-/// code is [`NO_EXIT_CODE`], and the output begins with a message that calls the command `noun`.
+/// code is [`NO_EXIT_CODE`], and the output begins with "{noun} exceeded timeout".
 pub(crate) async fn run_command(
     execs: &Arc<Execs>,
     container: &str,
@@ -384,7 +399,7 @@ pub(crate) async fn run_command(
 
 /// Stands for the exit code of a command that could not run or timed out.
 const NO_EXIT_CODE: i32 = -1;
-/// Docker's default for both the interval and the timeout.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: u32 = 3;

@@ -1,5 +1,8 @@
 //! Validates and resolves the mounts of a spec: its own, those that it has inherited with `volumes_from`, and an
 //! anonymous volume for each `VOLUME` of the image.
+//!
+//! `spec.mounts` also holds the parsed entries of the Docker API's `HostConfig.Binds` and `Config.Volumes`. Here,
+//! `spec.binds` and `spec.volumes` only tell which mounts came from those two fields.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 use shoal_proto::model::{
-    BindOptions, ContainerKey, Labels, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions, container_id,
+    BindOptions, ContainerKey, Mount, MountKind, MountPropagation, TmpfsOptions, VolumeOptions, container_id,
 };
 use shoal_runtime::spec as runtime;
 use shoal_volume::{DriverOptions, ImageContent, VolumeError, VolumeRequest, Volumes, subpath};
@@ -78,8 +81,8 @@ pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
     for (index, mount) in spec.mounts.iter().enumerate() {
         let has_same_target = |target: &str| is_same_path(target, &mount.target);
         let is_anonymous = matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
-        let is_from_volumes = is_anonymous && spec.volumes.iter().any(|target| has_same_target(target));
-        let is_replaced_by_inherited = is_from_volumes
+        let is_config_volume = is_anonymous && spec.volumes.iter().any(|target| has_same_target(target));
+        let is_replaced_by_inherited = is_config_volume
             && spec
                 .inherited_mounts
                 .iter()
@@ -91,7 +94,7 @@ pub(crate) fn requested_mounts(spec: &ContainerSpec) -> Vec<Mount> {
         let is_from_binds = index < spec.binds.len();
         let mut mount = mount.clone();
         // The container's volume driver applies to `Binds` and `Volumes`, which cannot name one.
-        if (is_from_binds || is_from_volumes)
+        if (is_from_binds || is_config_volume)
             && let MountKind::Volume { options, .. } = &mut mount.kind
             && options.driver.is_empty()
         {
@@ -127,7 +130,7 @@ pub(crate) fn mounts(
 ) -> Result<Vec<Mounted>, ContainerError> {
     checked_mounts(spec, declared_volumes)?
         .iter()
-        .map(|mount| mounted(mount, context))
+        .map(|mount| resolve(mount, context))
         .collect()
 }
 
@@ -205,10 +208,9 @@ pub(crate) fn check(mounts: &[Mount], spec: &ContainerSpec) -> Result<(), Contai
         return Err(ContainerError::InvalidRequest(problem));
     }
     for subpath in spec.image_mounts.iter().filter_map(|image| image.subpath.as_ref()) {
-        if Path::new(subpath)
-            .components()
-            .any(|part| matches!(part, Component::RootDir | Component::ParentDir))
-        {
+        let mut parts = Path::new(subpath).components();
+        let may_leave_image = parts.any(|part| matches!(part, Component::RootDir | Component::ParentDir));
+        if may_leave_image {
             return Err(ContainerError::invalid(
                 "image subpath",
                 subpath,
@@ -251,6 +253,7 @@ fn host_path(source: &str) -> &str {
     }
 }
 
+/// Validates a local volume's driver options. Those of a plugin's volume are left to the plugin.
 fn check_volume(options: &VolumeOptions) -> Result<(), ContainerError> {
     if !names_plugin(options) {
         DriverOptions::new(options.driver_options.clone())?;
@@ -262,7 +265,8 @@ pub(crate) fn names_plugin(options: &VolumeOptions) -> bool {
     !matches!(options.driver.as_str(), "" | "local")
 }
 
-fn mounted(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, ContainerError> {
+/// Resolves one validated mount, and creates its local volume or its bind source if needed.
+fn resolve(mount: &Mount, context: MountContext<'_>) -> Result<Mounted, ContainerError> {
     match &mount.kind {
         MountKind::Bind { source, options } => bind(mount, source, options),
         MountKind::Volume { source, options } => volume(mount, source, options, context),
@@ -342,22 +346,19 @@ fn volume(
         target: &mount.target,
         subpath: options.subpath.as_deref(),
     };
-    let labels: &Labels = &options.labels;
-    let driver_options = &DriverOptions::new(options.driver_options.clone())?;
-    let anonymous = source.is_empty();
-    let content = (!options.no_copy).then_some(content);
+    let driver_options = DriverOptions::new(options.driver_options.clone())?;
     let request = VolumeRequest {
         name: &name,
-        labels,
-        options: driver_options,
-        anonymous,
-        content,
+        labels: &options.labels,
+        options: &driver_options,
+        anonymous: source.is_empty(),
+        content: (!options.no_copy).then_some(content),
     };
     let mut data = context.volumes.ensure(request)?;
     let mut beneath = None;
     if let Some(inner) = &options.subpath {
-        // Another container can replace a part of the subpath with a symlink before the keeper mounts it, so tell the
-        // keeper which directory the mount must stay beneath.
+        // Another container can replace a part of the subpath with a symlink before the runtime mounts it, so tell the
+        // runtime which directory the mount must stay beneath.
         beneath = Some(
             data.canonicalize()
                 .map_err(|error| ContainerError::file("resolve", &data, error))?,

@@ -1,6 +1,10 @@
 //! Turns a spec and an image into the runtime's container description and the record. Planning does no I/O:
 //! `planner` prepares the directories and volumes that the plan refers to and looks up the other containers, and
 //! [`host`] looks up the devices.
+//!
+//! Here, `spec` is the engine's [`ContainerSpec`], and `container` is the runtime's type of the same name. A spec has
+//! an `owner` if a client such as the agent supervises the container. A sandbox is the container's own network
+//! namespace.
 
 mod cdi;
 mod devices;
@@ -147,12 +151,7 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
 
 fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Namespaces, ContainerError> {
     let spec = &input.stored.spec;
-    let shared = input.stored.spec.host_namespaces;
-    let namespace = |of_host, container: Option<&String>| match container {
-        Some(id) => runtime_id(id).map(runtime::Namespace::Container),
-        None if of_host => Ok(runtime::Namespace::Host),
-        None => Ok(runtime::Namespace::New),
-    };
+    let shared = spec.host_namespaces;
     let ipc_container = match &spec.ipc_mode {
         IpcMode::Container(id) => Some(id),
         _ => None,
@@ -173,6 +172,15 @@ fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Names
         cgroup: namespace(shared.cgroup || defaults_to_host, None)?,
         user: input.defaults.user_namespace_of(spec).cloned(),
     })
+}
+
+/// Chooses the namespace of `joined_container`, or else the host's or a new one.
+fn namespace(uses_host: bool, joined_container: Option<&String>) -> Result<runtime::Namespace, ContainerError> {
+    match joined_container {
+        Some(id) => Ok(runtime::Namespace::Container(runtime_id(id)?)),
+        None if uses_host => Ok(runtime::Namespace::Host),
+        None => Ok(runtime::Namespace::New),
+    }
 }
 
 /// Applies the security settings. Privileged mode lifts the defaults, but not what the spec asks for.
@@ -286,17 +294,19 @@ fn hostname(input: &PlanInput<'_>) -> Result<String, ContainerError> {
     let host = input.host_name;
     let shares_uts = input.stored.spec.host_namespaces.uts;
     let is_on_host_network = input.sandbox.is_none() && input.stored.spec.network_container().is_none();
-    match &input.stored.spec.hostname {
-        Some(name) if shares_uts && name != host => {
+    if let Some(name) = &input.stored.spec.hostname {
+        if shares_uts && name != host {
             let message = format!("conflicting options: hostname and the UTS mode: leave out the hostname {name:?}");
-            Err(ContainerError::InvalidRequest(message))
+            return Err(ContainerError::InvalidRequest(message));
         }
-        Some(name) => Ok(name.clone()),
-        None if (shares_uts || is_on_host_network) && !host.is_empty() => Ok(host.to_owned()),
-        None => match &input.host.network {
-            Some(joined) => Ok(joined.hostname.clone()),
-            None => Ok(input.id[..SHORT_ID].to_owned()),
-        },
+        return Ok(name.clone());
+    }
+    if (shares_uts || is_on_host_network) && !host.is_empty() {
+        return Ok(host.to_owned());
+    }
+    match &input.host.network {
+        Some(joined) => Ok(joined.hostname.clone()),
+        None => Ok(input.id[..SHORT_ID].to_owned()),
     }
 }
 

@@ -4,6 +4,9 @@
 //! The container's lock is not held while waiting for the exit, so a container that is slow to stop can still be killed
 //! or removed.
 //!
+//! The keeper, the separate process that runs the containers, sends the signals. `lock_unfenced` takes a container's
+//! lock, but fails while the container is moving to another host.
+//!
 //! A shutdown is not a stop request of the user: nothing on disk changes, so the next daemon applies each container's
 //! restart policy.
 
@@ -75,7 +78,8 @@ impl Stopper {
         let id = self.containers.resolve(reference)?;
         let lock = self.fences.lock_unfenced(&id).await?;
         let saved = self.record_stop(&id).await;
-        if self.cancel_restart(&id).await? {
+        let was_awaiting_restart = self.cancel_restart(&id).await?;
+        if was_awaiting_restart {
             self.containers.publish(&id, "stop", BTreeMap::new());
             return saved;
         }
@@ -112,10 +116,12 @@ impl Stopper {
         if signal == Signal::KILL || stop_signal == Some(signal) {
             let _lock = self.fences.lock_unfenced(&id).await?;
             saved = self.record_stop(&id).await;
-            if self.cancel_restart(&id).await? {
+            let was_awaiting_restart = self.cancel_restart(&id).await?;
+            if was_awaiting_restart {
                 return saved;
             }
         } else if view.restarting.is_some() {
+            // Between two runs, there is no process to signal.
             return Ok(());
         }
         // As in Docker, a paused container stays paused only if it has a stop signal and this is a different one.
@@ -191,9 +197,9 @@ impl Stopper {
     ) -> Result<(), ContainerError> {
         let record = self.containers.get(id).map(|view| view.record);
         // Another request can start the next run before this one sees the exit, so any other state also ends the wait.
-        let run = state.borrow().clone();
+        let initial = state.borrow().clone();
         let has_ended = |state: &RunState| {
-            let has_moved_on = run.is_running() && *state != run;
+            let has_moved_on = initial.is_running() && *state != initial;
             state.is_finished() || has_moved_on
         };
         let request = |signal, grace| {
@@ -201,6 +207,7 @@ impl Stopper {
             self.threads
                 .run_as(Work::Signal, self, move |this| this.request_stop(&id, signal, grace))
         };
+        // This function sends SIGKILL itself. The keeper's later deadline applies if the daemon dies meanwhile.
         request(signal, timeout.saturating_add(KEEPER_KILL_DELAY)).await?;
         // The wait's own result is ignored: it fails only if the container has been removed, which also ends the run.
         let timed_out = tokio::time::timeout(timeout, state.wait_for(has_ended)).await.is_err();
@@ -251,11 +258,11 @@ impl Stopper {
 
     /// Releases the volumes and addresses that were acquired for a restart that does not happen.
     pub(crate) async fn release_unused_resources(&self, id: &str) -> Result<(), ContainerError> {
-        let is_requested = self
+        let has_restart_request = self
             .containers
             .with_restart(id, |restart| restart.requests > 0)
             .unwrap_or(false);
-        if is_requested || self.containers.has_process(id) {
+        if has_restart_request || self.containers.has_process(id) {
             return Ok(());
         }
         self.volumes.release(id);

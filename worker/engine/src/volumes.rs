@@ -104,10 +104,12 @@ impl Mounts {
         let volumes = &self.volumes;
         let name = volume_name(stored.key, &mount.target, source);
         let is_known = volumes.plugin_volume(&name)?.is_some();
-        let driver = match options.driver.as_str() {
-            // A named volume without a driver may already exist in one of the plugins.
-            "" if !is_known && !source.is_empty() => volumes.find_plugin(&name).await?,
-            driver => names_plugin(options).then(|| driver.to_owned()),
+        // A named volume without a driver may already exist in one of the plugins.
+        let must_search_plugins = options.driver.is_empty() && !is_known && !source.is_empty();
+        let driver = if must_search_plugins {
+            volumes.find_plugin(&name).await?
+        } else {
+            names_plugin(options).then(|| options.driver.clone())
         };
         let Some(driver) = driver else { return Ok(None) };
         let mut labels = options.labels.clone();
@@ -163,7 +165,7 @@ impl Mounts {
             return Ok(());
         }
         let mounts = stored.spec.mounts.iter().chain(&stored.spec.inherited_mounts);
-        let anonymous_names: Vec<String> = mounts.map(|mount| anonymous_name(stored.key, &mount.target)).collect();
+        let names_if_anonymous: Vec<String> = mounts.map(|mount| anonymous_name(stored.key, &mount.target)).collect();
         let id = id.to_owned();
         let stored = Arc::clone(stored);
         let requests = self
@@ -171,7 +173,7 @@ impl Mounts {
             .run(self, move |this| this.volumes_to_mount(&id, &stored))
             .await?;
         let volumes = requests.iter().map(|request| request.volume.clone());
-        let anonymous: Vec<String> = volumes.filter(|name| anonymous_names.contains(name)).collect();
+        let anonymous: Vec<String> = volumes.filter(|name| names_if_anonymous.contains(name)).collect();
         for request in requests {
             if let Err(error) = self.volumes.mount(request).await {
                 // Remove the local anonymous volumes among the requests, because nothing else would. They have driver
@@ -240,8 +242,9 @@ impl Mounts {
     }
 
     /// Returns a mount request for each volume that has a file system of its own. A local volume with driver options is
-    /// created first if it is missing. A plugin's volume must already exist.
-    fn volumes_to_mount(&self, id: &str, stored: &StoredSpec) -> Result<Vec<MountSpec>, ContainerError> {
+    /// created first if it is missing. A plugin's volume must already exist. `user` is a container's ID or the user of
+    /// a [`VolumeHold`].
+    fn volumes_to_mount(&self, user: &str, stored: &StoredSpec) -> Result<Vec<MountSpec>, ContainerError> {
         let mounts = self.mounts_of(stored)?;
         let image = self.images.inspect(&stored.image_id)?;
         let layers = self.images.layers(&image.id)?;
@@ -257,7 +260,8 @@ impl Mounts {
                     return Err(VolumeError::NotFound(volume).into());
                 }
                 let driver_options = &DriverOptions::new(options.driver_options.clone())?;
-                if driver_options.is_empty() && !self.has_file_system(&volume)? {
+                let is_plain = driver_options.is_empty() && !self.has_file_system(&volume)?;
+                if is_plain {
                     continue;
                 }
                 self.volumes.ensure(VolumeRequest {
@@ -271,7 +275,7 @@ impl Mounts {
             let content = (!options.no_copy).then(|| (layers.clone(), mount.target.clone()));
             requests.push(MountSpec {
                 volume,
-                container: id.to_owned(),
+                container: user.to_owned(),
                 content,
                 subpath: options.subpath.clone(),
             });
@@ -337,7 +341,7 @@ impl Mounts {
         stored: &StoredSpec,
     ) -> Result<(), ContainerError> {
         for mount in self.mounts_of(stored)? {
-            if !matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty()) {
+            if !is_anonymous(&mount) {
                 continue;
             }
             let volume = match self.volumes.inspect(&anonymous_name(previous, &mount.target)) {
@@ -369,7 +373,7 @@ impl Mounts {
         }
     }
 
-    /// Tells the volume store which volumes the adopted containers use.
+    /// Tells the volume store at startup which volumes are used by containers that have outlived the previous daemon.
     pub(crate) fn adopt_volumes(&self) -> Result<(), ContainerError> {
         let live = self
             .containers
@@ -414,13 +418,11 @@ impl Mounts {
             .inspect(&stored.image_id)
             .map(|image| image.config.volumes)
             .unwrap_or_default();
-        let is_anonymous =
-            |mount: &&Mount| matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty());
         let anonymous_targets = stored
             .spec
             .mounts
             .iter()
-            .filter(is_anonymous)
+            .filter(|mount| is_anonymous(mount))
             .map(|mount| mount.target.clone());
         let names = anonymous_targets
             .chain(image_volumes(&declared_by_image))
@@ -442,7 +444,7 @@ impl Mounts {
                 .containers
                 .inspect(reference)
                 .map_err(|error| ContainerError::InvalidRequest(error.to_string()))?;
-            // This container's mounts replace the image mounts that earlier containers had at the same targets.
+            // This donor's mounts replace the image mounts that earlier donors had at the same targets.
             for point in &donor.record.mounts {
                 images.retain(|known| !is_same_path(&known.target, &point.target));
             }
@@ -499,8 +501,8 @@ impl Mounts {
         }))
     }
 
-    /// Returns the options of a bind mount from the stored spec. If that does not have them, as for a container with an
-    /// owner such as the agent, only the propagation is known, from the record.
+    /// Returns the options of a bind mount from the stored spec. Only standalone containers have one. For the others,
+    /// only the propagation is known, from the record.
     pub(crate) fn bind_options(&self, record: &ContainerRecord, point: &MountPoint) -> BindOptions {
         let requested = self
             .containers
@@ -520,6 +522,10 @@ impl Mounts {
             ..BindOptions::default()
         }
     }
+}
+
+fn is_anonymous(mount: &Mount) -> bool {
+    matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty())
 }
 
 /// Whether the container may have a volume other than the plain local ones of its image.

@@ -38,7 +38,9 @@ pub(super) enum Scope {
 
 #[derive(Debug)]
 pub(super) struct View {
+    /// The root file system alone, unless `mappings` is set.
     pub(super) root: Root,
+    /// The root file system with everything that is mounted in it, if that was opened separately.
     pub(super) with_mounts: Option<Root>,
     /// If set, `root` is the whole tree of a remapped process.
     pub(super) mappings: Option<IdMappings>,
@@ -97,7 +99,8 @@ impl ViewOpener {
             RunState::Created { pid: pid @ 1.. } | RunState::Running { pid, .. } => Some(pid),
             _ => None,
         };
-        let uses_process_view = scope == Scope::WithMounts || record.options.id_mappings.is_none();
+        let is_remapped = record.options.id_mappings.is_some();
+        let uses_process_view = scope == Scope::WithMounts || !is_remapped;
         if let Some(pid) = pid
             && uses_process_view
         {
@@ -109,7 +112,8 @@ impl ViewOpener {
         let opened = match scope {
             // A remapped process has the writable layer mounted, so use it as the top layer of a read-only overlay.
             Scope::RootOnly if pid.is_some() => {
-                overlay::mount(&[vec![rootfs.upper], rootfs.lower].concat(), None).map(View::of_root)
+                let layers = [vec![rootfs.upper], rootfs.lower].concat();
+                overlay::mount(&layers, None).map(View::of_root)
             }
             Scope::RootOnly => mount_root(&rootfs).map(View::of_root),
             Scope::WithMounts => {
@@ -128,8 +132,8 @@ impl ViewOpener {
 
     fn of_process(&self, record: &ContainerRecord, pid: i32) -> Result<Option<View>, ContainerError> {
         let namespace = File::open(format!("/proc/{pid}/ns/mnt"));
-        // Ask the keeper after opening the file. If it still lists this PID, it has not reaped the process, so the
-        // namespace cannot be that of another process.
+        // Ask the keeper, the process's parent, after opening the file. If it still lists this PID, it has not reaped
+        // the process, so the namespace cannot be that of another process.
         let live = self
             .keeper
             .list()?
@@ -276,7 +280,7 @@ impl View {
 }
 
 impl ViewMount {
-    /// Returns a detached mount. `empty` is an empty directory.
+    /// Returns a detached mount. An image mount uses the directory `empty` as a layer and a temporary mount point.
     fn open(&self, empty: &Path) -> io::Result<OwnedFd> {
         let mount = match &self.source {
             Source::Host { path, submounts } => copy_mount_at(CWD, path, *submounts)?,

@@ -1,5 +1,6 @@
 //! Coordinates the other parts to start, restart, rename, wait for and remove a container. It has no state of its own.
-//! `create` prepares a run, `stop` ends it, and `restart` handles exits.
+//! The module `create` prepares a container's process, `stop` ends it, and `restart` handles exits. The processes
+//! belong to the keeper, a separate process that outlives the daemon.
 //!
 //! Each change takes the container's lock. Anything that can take long happens outside it: waiting for an exit, and
 //! acquiring resources from other hosts. A container that is slow to start can therefore still be removed. Methods that
@@ -147,10 +148,11 @@ impl Lifecycle {
             Ok(()) | Err(ContainerError::Unchanged(_)) => Ok(()),
             Err(error) => Err(error),
         };
-        let mut acquired = Ok(());
-        if stopped.is_ok() {
-            acquired = self.creator.acquire_remote_resources(id).await;
-        }
+        let acquired = if stopped.is_ok() {
+            self.creator.acquire_remote_resources(id).await
+        } else {
+            Ok(())
+        };
         let _lock = self.containers.lock(id).await;
         self.containers.with_restart(id, |restart| restart.requests -= 1);
         // A failed stop is returned only now, so that the request does not stay counted.
@@ -211,7 +213,7 @@ impl Lifecycle {
             return Ok(false);
         };
         let _lock = self.containers.lock(&id).await;
-        let deleted = self.threads.run(self, move |this| {
+        let standalone_id = self.threads.run(self, move |this| {
             delete_process(&this.keeper, &id)?;
             this.keeper_events.refresh_unreadable()?;
             this.rootfs.delete_files(&id)?;
@@ -219,7 +221,7 @@ impl Lifecycle {
             Ok(was_standalone.then_some(id))
         });
         // An owner removes the endpoint itself.
-        if let Some(id) = deleted.await? {
+        if let Some(id) = standalone_id.await? {
             self.networking.leave_networks(&id).await?;
         }
         Ok(true)
@@ -310,23 +312,33 @@ impl Lifecycle {
             Err(error) => Err(error),
         };
         if let Err(error) = started {
-            let will_retry = match starter {
-                Starter::Policy => self.schedule_retry(id, &error).await,
-                Starter::Request => false,
-            };
-            if will_retry {
-                self.volumes.release(id);
-                self.networking.release_endpoint(id).await?;
-            } else {
-                self.record_failed_start(id, &error).await;
-                self.abandon_start(id).await?;
-            }
+            self.handle_failed_start(id, &error, starter).await?;
             return Err(error);
         }
         self.containers
             .await_state(id, START_WAIT, |state| !matches!(state, RunState::Created { .. }))
             .await;
         Ok(())
+    }
+
+    /// Records a failed start and releases its resources. Only a start by the restart policy may be tried again.
+    async fn handle_failed_start(
+        self: &Arc<Self>,
+        id: &str,
+        error: &ContainerError,
+        starter: Starter,
+    ) -> Result<(), ContainerError> {
+        let will_retry = match starter {
+            Starter::Policy => self.schedule_retry(id, error).await,
+            Starter::Request => false,
+        };
+        if will_retry {
+            self.volumes.release(id);
+            self.networking.release_endpoint(id).await
+        } else {
+            self.record_failed_start(id, error).await;
+            self.abandon_start(id).await
+        }
     }
 
     /// Performs the steps of a start. The caller cleans up after a failure.
@@ -446,7 +458,8 @@ impl Lifecycle {
         self.containers.cancel_restart(id);
         self.volumes.release(id);
         self.containers.set_should_run(id, false).await?;
-        if self.containers.stored(id).is_some_and(|stored| stored.spec.auto_remove) && !self.fences.has_stopped(id) {
+        let auto_remove = self.containers.stored(id).is_some_and(|stored| stored.spec.auto_remove);
+        if auto_remove && !self.fences.has_stopped(id) {
             return self.remove_locked(id, Removal::WithVolumes).await;
         }
         let released = self.networking.release_endpoint(id).await;
@@ -456,10 +469,10 @@ impl Lifecycle {
 
     pub(crate) async fn remove_locked(self: &Arc<Self>, id: &str, removal: Removal) -> Result<(), ContainerError> {
         self.containers.set_removing(id, true);
-        // A copy that does not end must not keep the container from being removed.
+        // A stuck `docker cp` must not keep the container from being removed.
         let _stuck = self.files.close_files(id).await;
         // The network goes first, so that the ports are free when waiters learn of the removal.
-        let disconnected = if self.containers.stored(id).is_some() {
+        let disconnected = if self.is_standalone(id) {
             self.networking.leave_networks(id).await
         } else {
             Ok(())
@@ -506,6 +519,7 @@ impl Lifecycle {
         Err(error)
     }
 
+    /// The blocking part of a removal: deletes the container's process, and then everything that it holds.
     fn delete(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
         delete_process(&self.keeper, id)?;
         // Notify the owner of the exit here, because the keeper's event may arrive when the container is no longer in
@@ -530,6 +544,10 @@ impl Lifecycle {
         self.rootfs.delete_files(&aside).and(synced).and(released)
     }
 
+    fn is_standalone(&self, id: &str) -> bool {
+        self.containers.stored(id).is_some()
+    }
+
     fn sync_removal(&self, id: &str) -> Result<(), ContainerError> {
         let directory = self.containers.dir(id).data;
         shoal_fs::sync_parent(&directory).map_err(|error| ContainerError::file("sync", directory, error))
@@ -541,7 +559,7 @@ impl Lifecycle {
         self.volumes.release(id);
         // Sync, so that a standalone container does not return after a power failure. Other containers need no sync,
         // because their owner would remove them again.
-        if removal != Removal::AfterExit && self.containers.stored(id).is_some() {
+        if removal != Removal::AfterExit && self.is_standalone(id) {
             self.sync_removal(id)?;
         }
         if removal != Removal::KeepVolumes

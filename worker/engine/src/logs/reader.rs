@@ -1,4 +1,7 @@
 //! Streams the lines of a log that match a query.
+//!
+//! A log consists of the current file and the rotated ones. Each line in a file is a JSON *entry*, and a long line of
+//! the container's output spans several entries. A *gap* is where files were deleted before they could be read.
 
 use std::collections::VecDeque;
 use std::io::{self, SeekFrom};
@@ -288,17 +291,8 @@ impl LogReader {
     /// Moves on from the end of a file. Returns false if there is no newer file.
     async fn advance_to_next_file(&mut self) -> io::Result<bool> {
         if self.files.len() <= 1 {
-            let is_following = self.changes.is_some();
-            if !is_following {
-                return Ok(false);
-            }
-            let known_files = self.files.len();
-            match self.files.front().map(|current| current.inode) {
-                Some(inode) => self.files.extend(opened_after(&self.path, inode).await?),
-                None => self.files.extend(open_all(&self.path).await?),
-            }
             // Stay on the current file for one more read: it may have grown just before its rotation.
-            return Ok(self.files.len() > known_files);
+            return self.open_newer_files().await;
         }
         let finished = self.files.pop_front();
         self.has_gap = finished.is_some_and(|file| file.has_gap_before(self.files.front()));
@@ -308,6 +302,21 @@ impl LogReader {
         Ok(true)
     }
 
+    /// If the log is followed, opens the files that are newer than the current one. Returns whether there were any.
+    async fn open_newer_files(&mut self) -> io::Result<bool> {
+        let is_following = self.changes.is_some();
+        if !is_following {
+            return Ok(false);
+        }
+        let known_files = self.files.len();
+        match self.files.front().map(|current| current.inode) {
+            Some(inode) => self.files.extend(opened_after(&self.path, inode).await?),
+            None => self.files.extend(open_all(&self.path).await?),
+        }
+        Ok(self.files.len() > known_files)
+    }
+
+    /// Waits until the log's files change or the container exits.
     async fn wait(&mut self) -> io::Result<()> {
         let Some(changes) = &mut self.changes else {
             return Ok(());

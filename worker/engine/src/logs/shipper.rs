@@ -124,7 +124,7 @@ impl Shippers {
         sink.start(&plugin).await.map_err(|error| chain(&error))
     }
 
-    /// Gives up the shippers that send to a plugin, so that the caller can wait for them.
+    /// Removes and returns the tasks of the shippers that send to a plugin, so that the caller can wait for them.
     pub(crate) fn take_plugin_shippers(&self) -> Vec<JoinHandle<()>> {
         // Leave out the shippers whose plugin is missing, disabled or dead, because they would never finish.
         let available = self.plugins.drivers().borrow().clone();
@@ -267,6 +267,7 @@ impl Shipper {
         let mut lines = reader.stream();
         // The log is read from its beginning, and the lines up to this position are skipped as already sent.
         let resume_at = Cursor::load(&self.log.with_file_name(CURSOR)).await?;
+        // The positions after the last line that was read, that was sent, and that the cursor file records.
         let mut read = Cursor::default();
         let mut sent = resume_at;
         let mut saved = resume_at;
@@ -276,7 +277,8 @@ impl Shipper {
             let line = tokio::select! {
                 line = lines.next() => line,
                 _ = saving.tick(), if sent != saved => {
-                    saved = self.save(sent).await;
+                    self.save(sent).await;
+                    saved = sent;
                     continue;
                 }
             };
@@ -294,7 +296,8 @@ impl Shipper {
             };
             read = read.after_line_at(record.time);
             // Once a line has been sent, all later ones are too, whatever their time: the clock may have been set back.
-            let has_caught_up = sent != resume_at || read > resume_at;
+            let has_sent_any = sent != resume_at;
+            let has_caught_up = has_sent_any || read > resume_at;
             if has_caught_up {
                 match &mut self.sink {
                     Sink::Collector(collector) => collector.deliver(&record, &self.state).await?,
@@ -307,19 +310,23 @@ impl Shipper {
         Ok(())
     }
 
-    /// Saves the cursor and returns it. A failure is only logged: at worst, lines are sent twice.
-    async fn save(&self, cursor: Cursor) -> Cursor {
+    /// Saves the cursor. A failure is only logged: at worst, lines are sent twice.
+    async fn save(&self, cursor: Cursor) {
         let path = self.log.with_file_name(CURSOR);
         let write = move || state_file::replace(&path, &serde_json::to_vec(&cursor)?, Durability::Unsynced);
         let written = async { spawn_blocking(write).await? };
         if let Err(error) = written.await {
             tracing::debug!(container = self.container, %error, "failed to save the log cursor");
         }
-        cursor
     }
 }
 
 impl Collector {
+    fn address(&self) -> &LogAddress {
+        let (_, address) = &self.sink;
+        address
+    }
+
     /// Retries until the line is sent or the container is removed.
     async fn deliver(&mut self, record: &LogRecord, state: &watch::Receiver<RunState>) -> io::Result<()> {
         let packets = Message {
@@ -338,7 +345,7 @@ impl Collector {
                 return Err(error);
             }
             if attempt == 0 {
-                tracing::warn!(container = self.origin.name, to = ?self.sink.1, %error, "failed to send a log line to the collector");
+                tracing::warn!(container = self.origin.name, to = ?self.address(), %error, "failed to send a log line to the collector");
             }
             // A message that is too large for the socket would fail again, so it is dropped.
             if error.raw_os_error() == Some(libc::EMSGSIZE) {
@@ -352,7 +359,7 @@ impl Collector {
     async fn send(&mut self, packets: &[Vec<u8>]) -> io::Result<()> {
         let mut connection = match self.connection.take().filter(Connection::is_open) {
             Some(connection) => connection,
-            None => Connection::open(&self.sink.1).await?,
+            None => Connection::open(self.address()).await?,
         };
         for packet in packets {
             connection.send(packet).await?;

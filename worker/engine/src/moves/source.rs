@@ -117,10 +117,9 @@ impl Moves {
         if let Some(user) = users.find(|view| view.state.is_running()) {
             return Err(refusal(format!("container {} is still running", user.record.name)));
         }
-        let Some(stored) = manifest
-            .container_id()
-            .and_then(|container| self.containers.stored(&container))
-        else {
+        let container = manifest.container_id();
+        let Some(stored) = container.and_then(|container| self.containers.stored(&container)) else {
+            // Only volumes move.
             return Ok(FinalState::default());
         };
         let exit = match self.containers.inspect(&container_id(stored.key))?.state {
@@ -230,7 +229,7 @@ impl Moves {
         let manifest = self.describe(content)?;
         let was_running = manifest
             .container_id()
-            .is_some_and(|id| self.containers.is_running_or_restarting(&id));
+            .is_some_and(|container| self.containers.is_running_or_restarting(&container));
         let record = MoveRecord {
             subject,
             manifest,
@@ -299,12 +298,11 @@ impl Moves {
     /// Fails if another container uses a volume that is copied. A task's finished container does not count, because it
     /// never runs again.
     fn check_users(&self, content: &MoveContent, manifest: &MoveManifest) -> Result<(), ContainerError> {
-        let others = self
-            .containers
-            .all()
-            .into_iter()
-            .filter(|view| !content.users().contains(&view.record.id));
-        for other in others.filter(|view| !is_finished_task(&view.record, &view.state)) {
+        for other in self.containers.all() {
+            let is_part_of_move = content.users().contains(&other.record.id);
+            if is_part_of_move || is_finished_task(&other.record, &other.state) {
+                continue;
+            }
             let mut used = other.record.mounts.iter().filter_map(MountPoint::volume);
             if let Some(volume) = used.find(|name| manifest.copied_volumes().any(|copied| copied == *name)) {
                 let name = &other.record.name;
@@ -323,7 +321,7 @@ impl Moves {
     }
 }
 
-/// Returns whether the container belongs to a task and has finished. The engine's client owns the containers of tasks.
+/// Returns whether the container belongs to a task and has finished. `Owner::Client` is the agent that runs tasks.
 fn is_finished_task(record: &ContainerRecord, state: &RunState) -> bool {
     record.owner == Owner::Client && state.is_finished()
 }
@@ -346,10 +344,12 @@ fn link_log(container: &str, directory: &Path, links: &Path) -> io::Result<()> {
     reserve::create_directory(links)?;
     let wanted = log_inodes(container, directory)?;
     let linked = log_inodes(container, links)?;
-    for (name, _) in linked.iter().filter(|(name, inode)| wanted.get(*name) != Some(inode)) {
+    let stale = linked.iter().filter(|(name, inode)| wanted.get(*name) != Some(inode));
+    for (name, _) in stale {
         fs::remove_file(links.join(name))?;
     }
-    for (name, _) in wanted.iter().filter(|(name, inode)| linked.get(*name) != Some(inode)) {
+    let missing = wanted.iter().filter(|(name, inode)| linked.get(*name) != Some(inode));
+    for (name, _) in missing {
         match reserve::retry(|| fs::hard_link(directory.join(name), links.join(name))) {
             // The log was rotated. The next pass finds the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -1,5 +1,5 @@
-//! Legacy links between containers on the default bridge: entries in `/etc/hosts`, environment variables, and access
-//! to the exposed ports despite `--icc=false`.
+//! Legacy links (`--link`) between containers on the default bridge: entries in `/etc/hosts`, environment variables,
+//! and access to the exposed ports despite `--icc=false`.
 //!
 //! The variables are fixed when the linking container starts. The hosts entry follows the linked container's address.
 //! A link to a container that has been removed is ignored. On other networks, links are DNS aliases in `shoal-network`.
@@ -27,11 +27,10 @@ impl Networking {
         let id = self.containers.resolve(reference)?;
         let _lock = self.containers.lock(&id).await;
         let has_alias = |link: &String| link.split_once(':').is_some_and(|(_, link_alias)| link_alias == alias);
-        let spec = self
-            .containers
-            .spec(&id)
-            .filter(|spec| spec.links.iter().any(has_alias));
-        let mut spec = spec.ok_or_else(|| ContainerError::NotFound(format!("{reference}/{alias}")))?;
+        let mut spec = match self.containers.spec(&id) {
+            Some(spec) if spec.links.iter().any(has_alias) => spec,
+            _ => return Err(ContainerError::NotFound(format!("{reference}/{alias}"))),
+        };
         spec.links.retain(|link| !has_alias(link));
         self.containers
             .update_stored(&id, |stored| stored.spec.links.clone_from(&spec.links))
@@ -108,7 +107,7 @@ impl Networking {
         Ok(self.networks.set_bridge_links(id, links).await?)
     }
 
-    /// The container whose endpoint a container uses, which is usually itself.
+    /// Returns the container that `record` has joined with `--network container:`, or else `record` itself.
     fn network_holder(&self, record: &Arc<ContainerRecord>) -> Arc<ContainerRecord> {
         if let Some(stored) = self.containers.stored(&record.id)
             && let Some(joined) = stored.spec.network_container()
@@ -152,7 +151,7 @@ impl Link {
         hosts_entry(&self.alias, self.address, &self.target)
     }
 
-    /// The variables that describe the link to the container named `own_name`.
+    /// The variables that the linking container gets. `own_name` is that container's name.
     pub(crate) fn variables(&self, own_name: &str) -> Vec<String> {
         let config = &self.target.config;
         variables(
@@ -265,12 +264,13 @@ fn variables(own_name: &str, alias: &str, address: IpAddr, ports: &[PortRange], 
         }
     }
     variables.push(format!("NAME=/{own_name}/{alias}"));
-    let is_shared = |entry: &&String| {
-        entry
-            .split_once('=')
-            .is_some_and(|(name, _)| !matches!(name, "HOME" | "PATH"))
-    };
-    variables.extend(env.iter().filter(is_shared).map(|entry| format!("ENV_{entry}")));
+    for entry in env {
+        if let Some((name, _)) = entry.split_once('=')
+            && !matches!(name, "HOME" | "PATH")
+        {
+            variables.push(format!("ENV_{entry}"));
+        }
+    }
     let prefix = alias.to_uppercase().replace('-', "_");
     variables
         .into_iter()

@@ -1,8 +1,9 @@
 //! Attaches standalone containers to networks. It owns their endpoints, their legacy links and their `/etc/hosts`. A
 //! client that supervises its own containers, such as the agent, sets up their networks itself.
 //!
-//! An endpoint is created, changed and released under its container's lock. Overlay addresses come from other hosts, so
-//! they are allocated before the lock is taken.
+//! An endpoint is a container's network namespace with its interfaces and host ports; a [`Sandbox`] describes it. It is
+//! created, changed and released under its container's lock. Overlay addresses come from other hosts, so they
+//! are allocated before the lock is taken.
 
 mod hosts_file;
 mod links;
@@ -19,7 +20,7 @@ use crate::etc_files::{entries, own_addresses, own_names};
 use crate::fences::Fences;
 use crate::stored::{SPEC_FILE, StoredSpec};
 use crate::threads::Threads;
-use crate::{ContainerError, ContainerSpec, Sandbox};
+use crate::{ContainerError, ContainerRecord, ContainerSpec, Sandbox};
 
 #[derive(Debug)]
 pub(crate) struct Networking {
@@ -39,6 +40,8 @@ impl Networking {
         }
     }
 
+    /// Adds a network to the stored spec, and attaches it at once if the container has a process. If a container
+    /// without a process already has the network, its settings are replaced.
     pub(crate) async fn connect(
         self: &Arc<Self>,
         reference: &str,
@@ -192,21 +195,7 @@ impl Networking {
         self.threads
             .run(self, move |this| {
                 let id = &old_record.id;
-                let container_names = own_names(&old_record.hostname, domain.as_deref());
-                let bridge_is_gateway = false;
-                let old_addresses = own_addresses(&old_record.network.interfaces, bridge_is_gateway);
-                let is_old = |address: &str, names: &str| {
-                    names == container_names && address.parse().is_ok_and(|address| old_addresses.contains(&address))
-                };
-                let new_entries = entries(&container_names, &own_addresses(&interfaces, bridge_is_gateway));
-                if let Err(error) = this.edit_hosts(id, is_old, &new_entries) {
-                    let error = &error as &dyn std::error::Error;
-                    tracing::warn!(
-                        container = id,
-                        error,
-                        "failed to update the container's addresses in /etc/hosts"
-                    );
-                }
+                this.replace_own_hosts_entries(&old_record, domain.as_deref(), &interfaces);
                 this.containers
                     .update_record(id, |record| record.network.interfaces = interfaces)?;
                 if let Some(view) = this.containers.get(id) {
@@ -215,6 +204,32 @@ impl Networking {
                 Ok(())
             })
             .await
+    }
+
+    /// In the container's own `/etc/hosts`, replaces the addresses in `old_record` with those of `interfaces`. A
+    /// failure is only logged.
+    fn replace_own_hosts_entries(
+        &self,
+        old_record: &ContainerRecord,
+        domain: Option<&str>,
+        interfaces: &[ContainerInterface],
+    ) {
+        let id = &old_record.id;
+        let container_names = own_names(&old_record.hostname, domain);
+        let bridge_is_gateway = false;
+        let old_addresses = own_addresses(&old_record.network.interfaces, bridge_is_gateway);
+        let is_old = |address: &str, names: &str| {
+            names == container_names && address.parse().is_ok_and(|address| old_addresses.contains(&address))
+        };
+        let new_entries = entries(&container_names, &own_addresses(interfaces, bridge_is_gateway));
+        if let Err(error) = self.edit_hosts(id, is_old, &new_entries) {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(
+                container = id,
+                error,
+                "failed to update the container's addresses in /etc/hosts"
+            );
+        }
     }
 
     /// Returns the stored spec if the container may be connected to this network.
@@ -254,7 +269,7 @@ impl Networking {
         }
     }
 
-    /// The ID, name and networks of each live unreadable container whose endpoint the engine created. If its spec cannot
+    /// The ID, name and networks of each live standalone container whose record cannot be read. If its spec cannot
     /// be read either, it keeps its interfaces and ports but has no DNS names.
     pub(crate) fn unreadable_endpoints(&self) -> Vec<(String, String, Vec<EndpointConfig>)> {
         let mut found = Vec::new();

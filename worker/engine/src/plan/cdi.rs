@@ -269,7 +269,8 @@ impl Edits {
         if self.intel_rdt.is_some() || !self.net_devices.is_empty() {
             return Err("intelRdt and netDevices are not supported".to_owned());
         }
-        if let Some(entry) = self.env.iter().find(|entry| entry.find('=').is_none_or(|at| at == 0)) {
+        let is_malformed = |entry: &str| !entry.contains('=') || entry.starts_with('=');
+        if let Some(entry) = self.env.iter().find(|entry| is_malformed(entry)) {
             return Err(format!("invalid environment variable {entry:?}: use NAME=value"));
         }
         all.env.extend_from_slice(&self.env);
@@ -318,12 +319,18 @@ impl Node {
             .or(on_host.as_ref().ok().map(|node| node.mode))
             .unwrap_or(0o666);
         let has_number = self.major != 0;
-        let (kind, major, minor) = match (kind, on_host) {
-            (Some(kind), _) if has_number => (kind, self.major, self.minor),
-            (_, Err(problem)) => return Err(format!("failed to stat CDI host device {source:?}: {problem}")),
-            (Some(kind), Ok(node)) if kind != node.kind => return Err(format!("{source:?} is not of the given type")),
-            (_, Ok(node)) if has_number => (node.kind, self.major, self.minor),
-            (_, Ok(node)) => (node.kind, node.major, node.minor),
+        let (kind, major, minor) = if has_number && let Some(kind) = kind {
+            (kind, self.major, self.minor)
+        } else {
+            let node = on_host.map_err(|problem| format!("failed to stat CDI host device {source:?}: {problem}"))?;
+            if kind.is_some_and(|kind| kind != node.kind) {
+                return Err(format!("{source:?} is not of the given type"));
+            }
+            if has_number {
+                (node.kind, self.major, self.minor)
+            } else {
+                (node.kind, node.major, node.minor)
+            }
         };
         Ok(runtime::DeviceNode {
             path,
@@ -355,8 +362,10 @@ impl Mount {
         bind.recursive = false;
         for option in &self.options {
             match option.as_str() {
-                "bind" | "rbind" => bind.recursive |= option == "rbind",
-                "ro" | "rro" | "rw" => bind.read_only = option != "rw",
+                "bind" => {}
+                "rbind" => bind.recursive = true,
+                "ro" | "rro" => bind.read_only = true,
+                "rw" => bind.read_only = false,
                 "nosuid" | "suid" => bind.flags.nosuid = option == "nosuid",
                 "nodev" | "dev" => bind.flags.nodev = option == "nodev",
                 "noexec" | "exec" => bind.flags.noexec = option == "noexec",

@@ -64,21 +64,24 @@ fn merge_health(mut image: Healthcheck, requested: &HealthCheck) -> Healthcheck 
     if !requested.test.is_empty() {
         image.test.clone_from(&requested.test);
     }
-    let set = |known: &mut i64, requested: Duration| {
-        if !requested.is_zero() {
-            *known = i64::try_from(requested.as_nanos()).unwrap_or(i64::MAX);
-        }
-    };
-    set(&mut image.interval, requested.interval);
-    set(&mut image.timeout, requested.timeout);
-    set(&mut image.start_period, requested.start_period);
-    set(&mut image.start_interval, requested.start_interval);
+    override_nanos(&mut image.interval, requested.interval);
+    override_nanos(&mut image.timeout, requested.timeout);
+    override_nanos(&mut image.start_period, requested.start_period);
+    override_nanos(&mut image.start_interval, requested.start_interval);
     if requested.retries > 0 {
         image.retries = i64::from(requested.retries);
     }
     image
 }
 
+/// A `requested` duration of zero keeps the image's value.
+fn override_nanos(nanos: &mut i64, requested: Duration) {
+    if !requested.is_zero() {
+        *nanos = i64::try_from(requested.as_nanos()).unwrap_or(i64::MAX);
+    }
+}
+
+/// Describes the main process for the runtime. `merged` is the result of [`merge`].
 pub(crate) fn process(
     merged: &ContainerConfig,
     spec: &ContainerSpec,
@@ -87,6 +90,7 @@ pub(crate) fn process(
 ) -> Result<ProcessSpec, ContainerError> {
     let words = merged.entrypoint.iter().flatten().chain(merged.cmd.iter().flatten());
     let args: Vec<String> = words.cloned().collect();
+    // The spec's entrypoint is `[""]`, which `merge` has turned into none.
     if args.is_empty() && !spec.entrypoint.is_empty() {
         let remedy = "no command specified: setting the entrypoint also discards the image's command, so specify one";
         return Err(ContainerError::invalid("entrypoint", "", remedy));
@@ -179,6 +183,7 @@ fn capabilities(spec: &ContainerSpec) -> Result<Capabilities, ContainerError> {
     if spec.capability_add.iter().any(|name| name.eq_ignore_ascii_case("ALL")) {
         dropped.extend(CapabilitySet::ALL.without(all_capabilities().permitted).names());
     }
+    // The names are validated even for a privileged container, which gets all capabilities anyway.
     let adjusted = Capabilities::adjusted(&spec.capability_add, &dropped).map_err(|error| {
         ContainerError::invalid("capability", &error.value, "use a name such as CAP_NET_ADMIN, or ALL")
     })?;

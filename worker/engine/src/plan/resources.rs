@@ -99,15 +99,6 @@ fn by_device_number<T: Copy + Into<u64>>(
 
 /// Converts the limits that services and standalone containers have in common: memory, swap, CPUs and PIDs.
 fn common_limits(requested: &Resources) -> Result<runtime::Resources, ContainerError> {
-    let positive = |field: &str, value: i64| match u64::try_from(value) {
-        Ok(0) => Ok(None),
-        Ok(value) => Ok(Some(value)),
-        Err(_) => Err(ContainerError::invalid(
-            field,
-            value.to_string(),
-            "use a positive number, or zero for no limit",
-        )),
-    };
     let memory = positive("memory limit", requested.limits.memory_bytes)?;
     // The runtime takes the sum of memory and swap. Docker's default is as much swap as memory.
     let memory_swap = memory.map(|memory| match requested.swap_bytes {
@@ -133,6 +124,19 @@ fn common_limits(requested: &Resources) -> Result<runtime::Resources, ContainerE
     })
 }
 
+/// Returns `None` for zero, which means no limit. Fails if the value is negative.
+fn positive(field: &str, value: i64) -> Result<Option<u64>, ContainerError> {
+    match u64::try_from(value) {
+        Ok(0) => Ok(None),
+        Ok(value) => Ok(Some(value)),
+        Err(_) => Err(ContainerError::invalid(
+            field,
+            value.to_string(),
+            "use a positive number, or zero for no limit",
+        )),
+    }
+}
+
 fn check_memory(resources: &runtime::Resources) -> Result<(), ContainerError> {
     match resources.memory {
         Some(bytes @ ..MEMORY_BYTES_MIN) => refuse(format!(
@@ -143,10 +147,8 @@ fn check_memory(resources: &runtime::Resources) -> Result<(), ContainerError> {
     }
 }
 
-/// Validates the CPU limits. The ranges are those of the kernel's scheduler. A negative quota or real-time runtime
-/// means no limit.
+/// Validates the CPU limits. The ranges are those of the kernel's scheduler. A negative quota means no limit.
 fn check_cpu(resources: &runtime::Resources, host: HostSupport) -> Result<(), ContainerError> {
-    let realtime = &resources.realtime;
     let outside = |value: Option<u64>, range: RangeInclusive<u64>| value.filter(|value| !range.contains(value));
     if resources.nano_cpus.is_some() && resources.cpu_period.is_some() {
         refuse("Conflicting options: Nano CPUs and CPU Period cannot both be set".to_owned())
@@ -162,7 +164,14 @@ fn check_cpu(resources: &runtime::Resources, host: HostSupport) -> Result<(), Co
         ))
     } else if let Some(shares) = outside(resources.cpu_shares, 2..=262_144) {
         refuse(format!("invalid CPU shares ({shares}): use a number from 2 to 262144"))
-    } else if !host.cpu_realtime && (realtime.period.is_some() || realtime.runtime.is_some()) {
+    } else {
+        check_realtime(&resources.realtime, host)
+    }
+}
+
+/// Validates the limits of the real-time scheduler. A negative runtime means no limit.
+fn check_realtime(realtime: &runtime::Realtime, host: HostSupport) -> Result<(), ContainerError> {
+    if !host.cpu_realtime && (realtime.period.is_some() || realtime.runtime.is_some()) {
         refuse(
             "kernel does not support CPU real-time scheduler: it needs cgroup v1 and CONFIG_RT_GROUP_SCHED".to_owned(),
         )
@@ -191,7 +200,7 @@ fn check_blkio(blkio: &runtime::Blkio) -> Result<(), ContainerError> {
     }
 }
 
-/// Returns the absolute path of the container's parent cgroup, or `None` for the keeper's default.
+/// Returns the absolute path of the container's parent cgroup, or `None` for the runtime's default.
 pub(super) fn cgroup_parent(requested: Option<&str>, default: Option<&str>) -> Result<Option<String>, ContainerError> {
     let Some(parent) = requested else {
         return Ok(default.map(str::to_owned));
