@@ -1,4 +1,5 @@
-//! The actions that the core requests. They are complete, printable data, so the executor makes no decisions.
+//! The actions that the core requests. They are complete, printable data, so the *shell*, the I/O code that performs
+//! them, makes no decisions. A *session* is one connection to the leader.
 //!
 //! There are two ordering rules, which [`WriteQueue`](crate::WriteQueue) implements. The data of `PersistAssignments`
 //! and `PersistEnded` is recorded before any later action starts, and terminal task states are on disk before any later
@@ -154,7 +155,7 @@ pub enum Action {
     /// Send the leader the result of the verification that it requested.
     #[serde(rename = "TellVerified")]
     ReportVerification(Verification),
-    /// Perform a step of a move. Result: `Move`.
+    /// Perform a step of moving a container or volumes between hosts. Result: `Move`.
     Move { id: MoveId, step: crate::MoveStep },
     /// Send the leader the state of all moves that it has assigned in this session.
     ReportMoves(MoveReports),
@@ -442,11 +443,8 @@ impl Action {
             }
             Self::RemoveEndpoint { task } => write!(out, "remove endpoint of {task}"),
             Self::RemoveContainer { task, last, .. } => {
-                write!(
-                    out,
-                    "remove container of {task}{}",
-                    if *last { "" } else { " to recreate it" }
-                )
+                let purpose = if *last { "" } else { " to recreate it" };
+                write!(out, "remove container of {task}{purpose}")
             }
             _ => Ok(()),
         }

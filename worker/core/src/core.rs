@@ -6,8 +6,8 @@
 //!
 //! Invariant: in the result of `handle`, persist actions come before reports.
 //!
-//! Two terms recur. A task is "touched" when an input may have given it a next step. To "step" a part is to let it
-//! choose its next actions.
+//! A task is *touched* when an input may have given it a next step. To *step* a part is to let it choose its next
+//! actions. A *session* is one connection to the leader. To *adopt* is to take over what was found at startup.
 
 mod data_jobs;
 mod handover;
@@ -72,13 +72,16 @@ pub struct WorkerCore {
     successors: BTreeSet<TaskId>,
     images: Images,
     datapath: DataPath,
+    /// The floating IP addresses, which move between hosts.
     floating: Floating,
     peer_health: PeerHealth,
+    /// The attachments of standalone containers to overlay networks.
     attachments: Attachments,
     lease: Lease,
     moves: Moves,
     data_jobs: DataJobs,
     verifier: Verifier,
+    /// The task reports that are still to be sent or acknowledged.
     outbox: Outbox,
     /// The time of the last timer that was requested.
     armed: Option<Timestamp>,
@@ -239,7 +242,7 @@ impl WorkerCore {
                 out.touched.extend(self.tasks.keys());
                 out.services_changed = true;
             }
-            task_input => self.observe(task_input, out),
+            task_input => self.handle_task_input(task_input, out),
         }
     }
 
@@ -279,12 +282,12 @@ impl WorkerCore {
 
     /// Handles an input that concerns a single task. In the guards, `finish` ends the operation in progress, and
     /// returns false for a result that the task is not waiting for, which is then ignored.
-    fn observe(&mut self, input: Input, out: &mut Outputs) {
+    fn handle_task_input(&mut self, input: Input, out: &mut Outputs) {
         let Some(id) = input.task() else { return };
         let Some(machine) = self.tasks.get_mut(&id) else { return };
         out.touched.insert(id);
-        let traffic = machine.traffic();
-        let reported = machine.reported_details();
+        let traffic_before = machine.traffic();
+        let details_before = machine.reported_details();
         match input {
             Input::EndpointReady { endpoint, .. } if machine.finish(Operation::CreateEndpoint) => {
                 machine.set_endpoint(endpoint);
@@ -318,8 +321,8 @@ impl WorkerCore {
             Input::Unhealthy { reason, .. } => machine.became_unhealthy(reason),
             _ => {}
         }
-        out.services_changed |= traffic != machine.traffic();
-        if reported != machine.reported_details() && !machine.withdrawn {
+        out.services_changed |= traffic_before != machine.traffic();
+        if details_before != machine.reported_details() && !machine.withdrawn {
             self.outbox.changed(id);
         }
     }
@@ -392,7 +395,8 @@ impl WorkerCore {
         }
         self.joiners.clear();
         for (id, machine) in &mut self.tasks {
-            if machine.namespaces().services().next().is_some() {
+            let joins_namespaces = machine.namespaces().services().next().is_some();
+            if joins_namespaces {
                 self.joiners.insert(*id);
             }
             machine.drained = self.assignments.drained.contains_key(id);
@@ -482,8 +486,8 @@ impl WorkerCore {
             }
         }
         if let Some((sequence, tasks)) = self.outbox.take(out.now) {
-            let statuses = tasks.iter().filter_map(|task| self.tasks.get(task));
-            let reports = statuses
+            let machines = tasks.iter().filter_map(|task| self.tasks.get(task));
+            let reports = machines
                 .map(|machine| TaskReport {
                     task: machine.id,
                     status: machine.reported_status(),

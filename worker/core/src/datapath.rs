@@ -1,6 +1,8 @@
 //! Reconciles networks, peers and published services: tracks the desired and the applied state, and chooses the next
 //! step.
 //!
+//! A network's *peers* are the other hosts on it, with their containers' addresses.
+//!
 //! The task machines own the endpoints. They query this module for whether their networks exist and whether they still
 //! receive new connections. Invariant: at most one operation per network, and one service update, is in progress.
 
@@ -111,7 +113,7 @@ impl DataPath {
         are_networks_settled && services.in_progress.is_none() && services.applied.as_ref() == Some(&services.wanted)
     }
 
-    /// Returns whether this process has applied a service set with the leader's routes, or is waiting to retry a
+    /// Returns whether this process has applied a service set with the leader's HTTP routes, or is waiting to retry a
     /// service set that failed. The host takes no new floating address before that.
     pub(crate) fn has_tried_routes(&self, now: Timestamp) -> bool {
         let services = &self.services;
@@ -214,9 +216,14 @@ pub(crate) enum NetworkOutcome {
 
 impl NetworkMachine {
     fn is_applied(&self) -> bool {
-        let peers_applied = || !self.has_stale_peers && self.wanted_peers == self.applied_peers;
-        let is_network_applied = self.wanted == self.applied && !self.found;
-        is_network_applied && (self.applied.is_none() || peers_applied())
+        if self.wanted != self.applied || self.found {
+            return false;
+        }
+        if self.applied.is_none() {
+            // The network does not exist, so it has no peers to set.
+            return true;
+        }
+        !self.has_stale_peers && self.wanted_peers == self.applied_peers
     }
 
     fn is_gone(&self) -> bool {

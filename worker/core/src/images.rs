@@ -5,7 +5,8 @@
 //! result.
 //!
 //! A spare copy is an image that the leader asks this host to keep although no task waits for it. A grant allows
-//! another node to fetch an image from this host.
+//! another node to fetch an image from this host. A session is one connection to a leader, and the shell is the I/O
+//! code that performs this crate's actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,6 +61,7 @@ pub(crate) enum PullNews {
 pub(crate) struct ImageContext<'a> {
     pub(crate) config: &'a CoreConfig,
     pub(crate) assignments: &'a AssignmentSet,
+    /// `None` while there is no leader.
     pub(crate) leader_version: Option<FormatVersion>,
     pub(crate) is_shutting_down: bool,
 }
@@ -109,7 +111,9 @@ impl Images {
         let is_missing = |digest| self.holdings.as_ref().is_some_and(|held| !held.has(digest, platform));
         match ImageDigest::of_reference(image) {
             Some(digest) if is_missing(digest) => {
-                pull.search = Some(self.new_search(digest, project_files::is_reference(image), out.now));
+                // An image that holds a project's files is in no registry.
+                let skips_registry = project_files::is_reference(image);
+                pull.search = Some(self.new_search(digest, skips_registry, out.now));
             }
             Some(_) | None => out.actions.push(pull.action(id)),
         }
@@ -331,7 +335,7 @@ impl Images {
             }
         }
         self.wake = wakes.into_iter().filter(|at| *at > now).min();
-        if context.leader_version >= Some(FormatVersion::V5) {
+        if has_leader && !is_leader_old {
             out.actions.extend(self.report(context.assignments, now));
         }
         news
@@ -356,9 +360,11 @@ impl Images {
             }
         }
         self.pulls.retain(|id, pull| {
-            // A task's pull always stays. A spare's pull stays if its image is still lacking, and the image is then
-            // taken off the list, so that the loop below starts no second pull for it.
-            let is_wanted = !pull.is_spare() || lacking.remove(&pull.image).is_some();
+            if !pull.is_spare() {
+                return true;
+            }
+            // Take the image off the list, so that the loop below starts no second pull for it.
+            let is_wanted = lacking.remove(&pull.image).is_some();
             if !is_wanted {
                 out.actions.extend(pull.cancel(*id));
             }
@@ -381,8 +387,8 @@ impl Images {
         }
     }
 
-    /// Returns a report if the leader's copy is outdated. Of several searches for one digest, only one is reported at a
-    /// time: the one that is downloading, or else a task's.
+    /// Returns a report if the held images or the requests have changed. Of several searches for one digest, only one
+    /// is reported at a time: the one that is downloading, or else a task's.
     fn report(&mut self, assignments: &AssignmentSet, now: Timestamp) -> Option<Action> {
         let held = self.holdings.as_mut()?.take_report(assignments);
         let searches = self

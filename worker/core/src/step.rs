@@ -2,6 +2,10 @@
 //!
 //! [`decide`] is a pure function. It is called again after every step that needs no external result, so a lost wake-up
 //! only causes a delay. The core applies the steps.
+//!
+//! Task states are compared in life cycle order, so `state < Starting` means "has not begun to start". A task is
+//! *wanted* while it should start or keep running, *withdrawn* once it is no longer assigned to this host, and
+//! *interrupted* if its container was stopped for a host shutdown and will be replaced afterwards.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -101,7 +105,7 @@ impl StepContext<'_> {
     }
 
     /// Returns whether the task needs no lease or the lease is valid.
-    fn may_start(&self, machine: &TaskMachine) -> bool {
+    fn lease_allows(&self, machine: &TaskMachine) -> bool {
         !machine.is_leased() || self.lease.is_valid(self.now, self.limits)
     }
 }
@@ -115,7 +119,7 @@ pub(crate) fn decide(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     } else if context.is_shutting_down {
         decide_host_shutdown(machine, context)
     } else if machine.interrupted && machine.container != ContainerPhase::Unusable {
-        // The task was interrupted by a host shutdown, and the container from that time is no longer in the way.
+        // A container that was stopped for the shutdown is adopted as `Unusable`, and `decide_up` removes it first.
         Step::Resume
     } else {
         decide_up(machine, context)
@@ -146,15 +150,7 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let state = machine.status.state;
     match &machine.container {
         ContainerPhase::Exited(exit) => return Step::End(machine.ending_by_exit(exit.as_ref())),
-        ContainerPhase::Running { .. } if state < TaskState::Starting => {
-            return Step::Advance(TaskState::Starting, "starting".into());
-        }
-        ContainerPhase::Running { .. } if machine.post_start == PostStart::Due => return Step::RunPostStart,
-        ContainerPhase::Running { .. } if machine.post_start == PostStart::InProgress => return Step::Wait,
-        ContainerPhase::Running { healthy: true } if state < TaskState::Running => {
-            return decide_ready(machine, context);
-        }
-        ContainerPhase::Running { .. } => return decide_listeners(machine, context),
+        ContainerPhase::Running { .. } => return decide_running(machine, context),
         ContainerPhase::Unusable if machine.was_cut_short && machine.task().is_some_and(must_not_repeat) => {
             let error = "its host went down, and a job with the restart condition none is not repeated".to_owned();
             return Step::End(Ending {
@@ -181,6 +177,24 @@ fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
             decide_creation(machine, context, lacks_endpoint)
         }
     }
+}
+
+/// Takes a task whose container is running through its post-start commands and its readiness checks.
+fn decide_running(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
+    let state = machine.status.state;
+    if state < TaskState::Starting {
+        return Step::Advance(TaskState::Starting, "starting".into());
+    }
+    if machine.post_start == PostStart::Due {
+        return Step::RunPostStart;
+    }
+    if machine.post_start == PostStart::InProgress {
+        return Step::Wait;
+    }
+    if machine.is_healthy() && state < TaskState::Running {
+        return decide_ready(machine, context);
+    }
+    decide_listeners(machine, context)
 }
 
 /// Gets what the container needs, which is its image, its secrets and its endpoint, and then creates it.
@@ -219,7 +233,7 @@ fn decide_start(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if state < TaskState::Ready {
         return Step::Advance(TaskState::Ready, "prepared".into());
     }
-    if desired < TaskState::Running || !context.may_start(machine) {
+    if desired < TaskState::Running || !context.lease_allows(machine) {
         return Step::Wait;
     }
     if state < TaskState::Starting {
@@ -275,7 +289,7 @@ fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
         return Step::BeginStop;
     };
     let mut deadline = since + context.limits.drain_max;
-    if machine.had_open_requests && machine.fail_reason.is_none() && context.may_start(machine) {
+    if machine.had_open_requests && machine.fail_reason.is_none() && context.lease_allows(machine) {
         deadline = deadline.max(since + machine.stop_grace(context.limits));
     }
     // When to send the stop signal.
@@ -305,7 +319,8 @@ fn decide_stop(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     }
 }
 
-/// Returns the terminal state of a task that is no longer wanted, from the reason why it was stopped.
+/// Returns the terminal state of a task that is no longer wanted, from the reason why it was stopped. For a failure,
+/// `message` names the phase that the task had reached, and `error` gives the cause.
 fn ending_after_stop(machine: &TaskMachine) -> Ending {
     match &machine.fail_reason {
         None => Ending {

@@ -1,7 +1,10 @@
 //! The known state of one task and its resources on this host, and the transitions that inputs cause.
 //!
-//! The `step` module decides what to do next, and the shell does it. Invariants: at most one operation is in progress;
-//! the reported state only advances; a finished task never starts again.
+//! The `step` module decides what to do next, and the shell (the I/O code around this crate) does it. An *adopted*
+//! container is one that was found at startup. A *routed* port is one that the HTTP proxy forwards requests to.
+//!
+//! Invariants: at most one operation is in progress; the reported state only advances; a finished task never starts
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -216,19 +219,10 @@ impl TaskMachine {
     /// serve to fill a new volume, so it is skipped if this host is known to have that volume already.
     pub(crate) fn next_image(&self, assignments: &AssignmentSet) -> Option<&String> {
         let container = &self.task()?.spec.container;
-        let is_filled = |mount: &Mount| {
-            let MountKind::Volume { source, .. } = &mount.kind else {
-                return false;
-            };
-            assignments
-                .local_volumes
-                .get(source)
-                .is_some_and(|volume| volume.identity.is_some())
-        };
         let mut needed = container
             .mounts
             .iter()
-            .filter(|mount| !is_filled(mount))
+            .filter(|mount| !is_existing_volume(mount, assignments))
             .filter_map(Mount::image);
         let missing = needed.find(|image| **image != container.image && !self.mount_images.contains(image));
         Some(missing.unwrap_or(&container.image))
@@ -290,6 +284,7 @@ impl TaskMachine {
     /// Stops the task immediately, without draining, because the lease is about to expire.
     pub(crate) fn lose_lease(&mut self, now: Timestamp) {
         let text = "task: no manager renewed its lease; a replacement may start on another node";
+        // A task that is stopping for a host shutdown must not end, because it starts again afterwards.
         if !self.interrupted {
             self.fail_reason = Some(text.to_owned());
         }
@@ -354,7 +349,7 @@ impl TaskMachine {
         self.status.error = ending.error;
         self.status.exit = exit.map(|exit| exit.exit);
         self.status.pid = None;
-        // The closed ports of its routes stay in the status.
+        // Clear the port status, except for the routed ports that were found closed.
         self.status.ports.routed.retain(|_, is_open| !*is_open);
         self.status.ports = PortStatus {
             routed: self.status.ports.routed.clone(),
@@ -462,11 +457,14 @@ impl TaskMachine {
         }
         self.retry.failed(now, limits);
         let give_up = failure.kind == FailureKind::Fatal || self.retry.is_exhausted(limits);
-        if self.is_wanted() && give_up {
+        if !self.is_wanted() {
+            return;
+        }
+        if give_up {
             self.fail_reason = Some(failure.message.clone());
             // Reset the backoff, so that the cleanup begins at once.
             self.retry.succeeded();
-        } else if self.is_wanted() {
+        } else {
             // Show the error in the status while retrying.
             self.status.error.clone_from(&failure.message);
         }
@@ -607,6 +605,15 @@ pub(crate) struct Ending {
     pub(crate) state: TaskState,
     pub(crate) message: &'static str,
     pub(crate) error: String,
+}
+
+/// Returns whether the mount names a volume that this host is known to have.
+fn is_existing_volume(mount: &Mount, assignments: &AssignmentSet) -> bool {
+    let MountKind::Volume { source, .. } = &mount.kind else {
+        return false;
+    };
+    let volume = assignments.local_volumes.get(source);
+    volume.is_some_and(|volume| volume.identity.is_some())
 }
 
 fn initial_status(now: Timestamp) -> TaskStatus {
