@@ -40,6 +40,7 @@ pub(super) struct Export {
     manifest: Option<StoredManifest>,
     /// Why this is a copy of the requested image, if it is.
     pub(super) copy_reason: Option<String>,
+    /// Holds the lease.
     _chain: LayerChain,
 }
 
@@ -87,6 +88,23 @@ impl ExportLayer {
     }
 }
 
+impl SentLayer {
+    /// Returns the layer's entry in a Docker manifest if `is_docker`, and otherwise in an OCI manifest.
+    fn descriptor(&self, is_docker: bool) -> Descriptor {
+        let media_type = match self.compression {
+            Compression::Gzip if is_docker => DOCKER_LAYER,
+            Compression::Gzip => "application/vnd.oci.image.layer.v1.tar+gzip",
+            Compression::Zstd => "application/vnd.oci.image.layer.v1.tar+zstd",
+            _ => "application/vnd.oci.image.layer.v1.tar",
+        };
+        Descriptor {
+            media_type: media_type.into(),
+            digest: self.digest.clone(),
+            size: self.size,
+        }
+    }
+}
+
 impl StoredManifest {
     /// Returns whether the manifest has a standard format, and lists exactly this configuration and these layers.
     fn describes(&self, id: &ImageId, layers: &[SentLayer]) -> bool {
@@ -111,25 +129,12 @@ impl Export {
         } else {
             (OCI_MANIFEST, "application/vnd.oci.image.config.v1+json")
         };
-        let layers = layers.iter().map(|layer| {
-            let media_type = match layer.compression {
-                Compression::Gzip if is_docker => DOCKER_LAYER,
-                Compression::Gzip => "application/vnd.oci.image.layer.v1.tar+gzip",
-                Compression::Zstd => "application/vnd.oci.image.layer.v1.tar+zstd",
-                _ => "application/vnd.oci.image.layer.v1.tar",
-            };
-            Descriptor {
-                media_type: media_type.into(),
-                digest: layer.digest.clone(),
-                size: layer.size,
-            }
-        });
+        let layers: Vec<Descriptor> = layers.iter().map(|layer| layer.descriptor(is_docker)).collect();
         let config = Descriptor {
             media_type: config_type.into(),
             digest: self.id.0.clone(),
             size: self.config_size,
         };
-        let layers: Vec<Descriptor> = layers.collect();
         let document = json!({"schemaVersion": 2, "mediaType": media_type, "config": config, "layers": layers});
         let bytes = document.to_string().into_bytes();
         let descriptor = Descriptor {
@@ -175,6 +180,7 @@ impl ImageStore {
         let fetched = self
             .run_job(move |installer| restore_archives(installer, wanted, credentials))
             .await;
+        // The explanation for the user, in case some archives turn out to be missing still.
         let cause = match fetched {
             Err(error) if matches!(error.kind(), ErrorKind::Storage | ErrorKind::Cancelled) => return Err(error),
             Err(error) => format!("fetching them again failed: {}", shoal_fs::chain(&error)),
@@ -300,7 +306,8 @@ pub(super) async fn restore_archives(
     if leases.is_empty() {
         return outcome;
     }
-    let record = installer.blocking(move |inner| {
+    // Save the archives that were found, even if a later one has failed.
+    let save = installer.blocking(move |inner| {
         let _leases = leases;
         files::sync_filesystem(&inner.paths.layers())?;
         let mut writer = inner.index.write();
@@ -313,7 +320,8 @@ pub(super) async fn restore_archives(
         };
         writer.add(Image::new(stored, image.document.clone()), &[])
     });
-    record.await.and(outcome)
+    save.await?;
+    outcome
 }
 
 /// Returns an archive of a layer from the store, or else from a repository that an image with the layer was pulled from.

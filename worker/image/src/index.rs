@@ -34,7 +34,8 @@ pub(super) struct StoredImage {
     pub(super) id: ImageId,
     /// The manifest that the image was pulled with, if any. Its content is stored as a blob.
     pub(super) manifest: Option<Descriptor>,
-    /// The indexes and the other manifests that lead to the image, oldest first. They prove its digests to other hosts.
+    /// The OCI image indexes and the other manifests that refer to the image, oldest first. Another host that fetches
+    /// the image by one of their digests needs them to verify it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) other_manifests: Vec<Descriptor>,
     /// Bottom layer first.
@@ -60,7 +61,7 @@ pub(super) struct StoredLayer {
 }
 
 impl StoredImage {
-    /// Returns the digests of the configuration, the manifests and the indexes.
+    /// Returns the digests of the configuration, the manifests and the OCI image indexes.
     pub(super) fn documents(&self) -> impl Iterator<Item = Digest> {
         self.manifests()
             .map(|manifest| manifest.digest.clone())
@@ -82,7 +83,7 @@ impl StoredImage {
 }
 
 impl StoredLayer {
-    /// Returns the digests that a lease on the layer covers.
+    /// Returns the digests that must be leased to protect the layer from garbage collection.
     pub(super) fn digests(&self) -> impl Iterator<Item = Digest> {
         self.blob
             .iter()
@@ -138,14 +139,15 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// Returns the image that a reference points to.
     pub(super) fn lookup(&self, reference: &Reference) -> Option<&ImageId> {
-        match reference.digest() {
-            Some(digest) => self
-                .names
-                .get(&reference.at_digest(digest.clone()))
-                // As in Docker, an image ID is accepted in place of a registry digest.
-                .or_else(|| self.images.get_key_value(&ImageId(digest.clone())).map(|(id, _)| id)),
-            None => self.names.get(reference),
+        let Some(digest) = reference.digest() else {
+            return self.names.get(reference);
+        };
+        if let Some(id) = self.names.get(&reference.at_digest(digest.clone())) {
+            return Some(id);
         }
+        // As in Docker, an image ID is accepted in place of a registry digest.
+        let (id, _) = self.images.get_key_value(&ImageId(digest.clone()))?;
+        Some(id)
     }
 
     /// Finds a usable image by name, ID or ID prefix. Also returns the name, if the text is one.
@@ -221,6 +223,7 @@ impl Snapshot {
         tags.map(|(name, id)| (name.clone(), id.clone())).collect()
     }
 
+    /// Builds the public description of a readable image, including its names and its parent.
     pub(super) fn record(&self, id: &ImageId) -> Option<ImageRecord> {
         let image = self.images.get(id)?;
         let (tagged, digested): (Vec<_>, Vec<_>) = self.names_of(id).partition(|name| name.digest().is_none());
@@ -430,7 +433,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Records that a user wants the image, if it exists.
+    /// Keeps the image from being deleted when it is unused. Does nothing if the image does not exist.
     pub(super) fn exempt_from_collection(&mut self, id: &ImageId) -> Result<(), ImageError> {
         let Some(image) = self.next.images.get(id).filter(|image| image.stored.collectible) else {
             return Ok(());
@@ -445,7 +448,7 @@ impl Writer<'_> {
         self.add(image, &[])
     }
 
-    /// Gives the image a name that a user has chosen, and records the time. The image is then kept like any user's.
+    /// Gives the image a name that a user has chosen, and records the time. The image stops being collectible.
     pub(super) fn tag(&mut self, id: &ImageId, name: &Reference) -> Result<(), ImageError> {
         let Some(image) = self.next.images.get(id) else {
             return self.add_names(id, std::slice::from_ref(name));
@@ -468,7 +471,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Removes an image, which needs no free space. Any names stay on disk until [`Self::write_names`].
+    /// Removes an image without writing a file, so that this works on a full disk. Its names therefore stay in
+    /// `repositories.json` until [`Self::write_names`].
     pub(super) fn remove(&mut self, id: &ImageId) -> Result<(), ImageError> {
         let path = self.image_path(id);
         files::remove_file(&path)?;

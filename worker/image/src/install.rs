@@ -230,21 +230,16 @@ impl Installer {
         let diff_id = diff_id.clone();
         self.blocking(move |_| {
             let stream = File::open(&path).map_err(|error| ImageError::storage("open", &path, error))?;
-            let reader = ProgressReader {
-                stream,
-                read: 0,
-                reported: 0,
-                report: Arc::new(|_| ()),
-                cancel,
-            };
+            let no_progress: ProgressFn = Arc::new(|_| ());
+            let reader = ProgressReader::new(stream, no_progress, cancel);
             content::verify(reader, &diff_id)
         })
         .await
     }
 
     /// Keeps a whole, verified file as a layer's archive. The caller holds a lease on its digest.
-    pub(super) async fn commit_blob(&self, blob: LayerBlob, file: Blob) -> Result<LayerBlob, ImageError> {
-        self.blocking(move |inner| blob.commit(&inner.paths, file.file.path()).map(|()| blob))
+    pub(super) async fn commit_blob(&self, blob: LayerBlob, source: Blob) -> Result<LayerBlob, ImageError> {
+        self.blocking(move |inner| blob.commit(&inner.paths, source.file.path()).map(|()| blob))
             .await
     }
 
@@ -260,13 +255,7 @@ impl Installer {
             let directory = TempPath::new(inner.paths.temp_path("layer"));
             let target = directory.path().join("diff");
             fs::create_dir_all(&target).map_err(|error| ImageError::storage("create", &target, error))?;
-            let source = ProgressReader {
-                stream: open(&blob)?,
-                read: 0,
-                reported: 0,
-                report,
-                cancel: cancel.clone(),
-            };
+            let source = ProgressReader::new(open(&blob)?, report, cancel.clone());
             let algorithm = diff_id.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
             let stream = archive::decoder(source).map_err(malformed_layer);
             let outcome = stream.and_then(|stream| unpack::unpack(stream, &target, algorithm));
@@ -327,10 +316,9 @@ impl Installer {
             let documents: Vec<_> = manifests.chain([(&id.0, &image.config)]).collect();
             // This thread takes its own lease. It runs to its end even if the job is cancelled, which ends the
             // caller's lease.
-            let layers = image.layers.iter().flat_map(StoredLayer::digests);
-            let _lease = inner
-                .leases
-                .take(documents.iter().map(|(digest, _)| Digest::clone(digest)).chain(layers));
+            let document_digests = documents.iter().map(|(digest, _)| Digest::clone(digest));
+            let layer_digests = image.layers.iter().flat_map(StoredLayer::digests);
+            let _lease = inner.leases.take(document_digests.chain(layer_digests));
             for layer in &image.layers {
                 layers::check(&inner.paths, &layer.chain_id)?;
             }
@@ -413,14 +401,15 @@ impl Inner {
         stored.parent = stored.parent.or(parent.clone()).filter(|parent| parent != id);
         let Some(known) = known else { return stored };
         stored.manifest = known.manifest.clone().or(stored.manifest);
-        for (layer, known) in stored.layers.iter_mut().zip(&known.layers) {
-            if let Some(blob) = &known.blob
+        for (layer, known_layer) in stored.layers.iter_mut().zip(&known.layers) {
+            if let Some(blob) = &known_layer.blob
                 && blob.is_present(&self.paths)
             {
                 layer.blob = Some(blob.clone());
             }
         }
-        if image.names.iter().all(|name| snapshot.names.get(name) == Some(id)) {
+        let has_all_names = image.names.iter().all(|name| snapshot.names.get(name) == Some(id));
+        if has_all_names {
             // An unchanged record is not written, so a fully cached build syncs nothing.
             stored.last_tag_time = known.last_tag_time;
         }
@@ -462,6 +451,18 @@ struct ProgressReader<R> {
     reported: u64,
     report: ProgressFn,
     cancel: CancellationToken,
+}
+
+impl<R> ProgressReader<R> {
+    fn new(stream: R, report: ProgressFn, cancel: CancellationToken) -> Self {
+        Self {
+            stream,
+            read: 0,
+            reported: 0,
+            report,
+            cancel,
+        }
+    }
 }
 
 impl<R: Read> Read for ProgressReader<R> {

@@ -110,20 +110,26 @@ fn docker_images(archive: &Archive) -> Result<Vec<ArchiveImage>, ImageError> {
     let bytes = archive.read("manifest.json", limits::MANIFEST_BYTES_MAX)?;
     let entries: Vec<DockerEntry> =
         serde_json::from_slice(&bytes).map_err(|error| ImageError::Archive(format!("manifest.json: {error}")))?;
-    let image = |entry: DockerEntry| {
-        let layers = entry.layers.unwrap_or_default();
-        let names = entry.repo_tags.unwrap_or_default();
-        Ok(ArchiveImage {
-            config: archive.read(&entry.config, limits::CONFIG_BYTES_MAX)?,
-            layers: layers.iter().map(|path| archive.blob(path)).collect::<Result<_, _>>()?,
-            manifest: None,
-            names: names
-                .iter()
-                .map(|name| parse_tagged_name(name))
-                .collect::<Result<_, ImageError>>()?,
-        })
-    };
-    entries.into_iter().map(image).collect()
+    entries.into_iter().map(|entry| docker_image(archive, entry)).collect()
+}
+
+/// Reads the image of one entry of manifest.json.
+fn docker_image(archive: &Archive, entry: DockerEntry) -> Result<ArchiveImage, ImageError> {
+    let config = archive.read(&entry.config, limits::CONFIG_BYTES_MAX)?;
+    let mut layers = Vec::new();
+    for path in entry.layers.unwrap_or_default() {
+        layers.push(archive.blob(&path)?);
+    }
+    let mut names = Vec::new();
+    for name in entry.repo_tags.unwrap_or_default() {
+        names.push(parse_tagged_name(&name)?);
+    }
+    Ok(ArchiveImage {
+        config,
+        layers,
+        manifest: None,
+        names,
+    })
 }
 
 /// Returns the images that index.json lists. Entries for the same image are merged into one with all their names.
@@ -133,19 +139,7 @@ fn oci_images(archive: &Archive, platform: &Platform) -> Result<Vec<ArchiveImage
         return Err(ImageError::Archive("index.json is not an index".into()));
     };
     let mut found: Vec<ArchiveImage> = Vec::new();
-    let images: Vec<&IndexEntry> = entries.iter().filter(|entry| entry.is_image()).collect();
-    // If any entries have names, exactly those are loaded. Otherwise the entries are treated as the platform variants
-    // of one image, and the best match is loaded.
-    let (named, nameless): (Vec<_>, Vec<_>) = images
-        .into_iter()
-        .partition(|entry| !names_from_annotations(&entry.annotations).is_empty());
-    let mut chosen: Vec<&IndexEntry> = named;
-    if chosen.is_empty() {
-        let nameless: Vec<IndexEntry> = nameless.into_iter().cloned().collect();
-        let best_digest = manifest::choose(&nameless, platform)?.descriptor.digest.clone();
-        chosen.extend(entries.iter().find(|entry| entry.descriptor.digest == best_digest));
-    }
-    for entry in chosen {
+    for entry in entries_to_load(&entries, platform)? {
         let image = oci_image(archive, entry, platform)?;
         match found.iter_mut().find(|known| known.config == image.config) {
             Some(known) => known.names.extend(image.names),
@@ -153,6 +147,21 @@ fn oci_images(archive: &Archive, platform: &Platform) -> Result<Vec<ArchiveImage
         }
     }
     Ok(found)
+}
+
+/// Returns the entries of index.json that have names. If none has one, they are treated as the platform variants of one
+/// image, and the best match is returned.
+fn entries_to_load<'a>(entries: &'a [IndexEntry], platform: &Platform) -> Result<Vec<&'a IndexEntry>, ImageError> {
+    let images = entries.iter().filter(|entry| entry.is_image());
+    let (nameless, named): (Vec<_>, Vec<_>) =
+        images.partition(|entry| names_from_annotations(&entry.annotations).is_empty());
+    if !named.is_empty() {
+        return Ok(named);
+    }
+    let variants: Vec<IndexEntry> = nameless.into_iter().cloned().collect();
+    let best_digest = manifest::choose(&variants, platform)?.descriptor.digest.clone();
+    let best = entries.iter().find(|entry| entry.descriptor.digest == best_digest);
+    Ok(best.into_iter().collect())
 }
 
 /// Reads the image of one entry of index.json. If the entry is itself an index, it selects the image for `platform`.

@@ -141,32 +141,7 @@ impl ImageStore {
             .for_push(None)
             .for_plugin("pull,push");
         let progress = ProgressSender::default();
-        let push = async {
-            let path = directory.join(MANIFEST);
-            let bytes = tokio::fs::read(&path)
-                .await
-                .map_err(|error| ImageError::storage("read", &path, error))?;
-            let Document::Manifest(Manifest { config, layers }) = Document::parse(&bytes, "")? else {
-                return Err(ImageError::malformed(
-                    "manifest",
-                    format!("{} is an index", path.display()),
-                ));
-            };
-            progress.overall(Status::PushingTo(reference.name()));
-            for layer in &layers {
-                push_blob(&session, directory.join(layer.digest.hex()), layer, &progress).await?;
-            }
-            push_blob(&session, directory.join(PLUGIN_CONFIG), &config, &progress).await?;
-            // Only the OCI format may omit `mediaType`, so a manifest without it is an OCI manifest.
-            let document: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
-            let media_type = document["mediaType"].as_str().unwrap_or(OCI_MANIFEST);
-            let tag = reference.tag().ok_or(ImageError::PushDigest)?.to_owned();
-            let digest = Digest::sha256(&bytes);
-            let size = bytes.len() as u64;
-            session.put_manifest(&tag, media_type, bytes.into()).await?;
-            progress.overall(Status::PushedTag { tag, digest, size });
-            Ok(())
-        };
+        let push = push_directory(&session, reference, directory, &progress);
         progress.forward(Some(out), push).await.map_err(|error| match error {
             ImageError::AccessDenied { name, detail } => ImageError::PushDenied { name, detail },
             error => error,
@@ -257,6 +232,7 @@ impl StagedPlugin {
     }
 }
 
+/// Creates a plugin's directory with an empty root file system.
 fn create_directory(path: PathBuf) -> Result<TempPath, ImageError> {
     DirBuilder::new()
         .mode(0o700)
@@ -264,11 +240,10 @@ fn create_directory(path: PathBuf) -> Result<TempPath, ImageError> {
         .map_err(|error| ImageError::storage("create", &path, error))?;
     let rootfs = path.join(PLUGIN_ROOTFS);
     let directory = TempPath::new(path);
-    let created =
-        fs::create_dir(&rootfs).and_then(|()| fs::set_permissions(&rootfs, fs::Permissions::from_mode(0o755)));
-    created
-        .map(|()| directory)
-        .map_err(|error| ImageError::storage("create", rootfs, error))
+    let failed = |error| ImageError::storage("create", &rootfs, error);
+    fs::create_dir(&rootfs).map_err(failed)?;
+    fs::set_permissions(&rootfs, fs::Permissions::from_mode(0o755)).map_err(failed)?;
+    Ok(directory)
 }
 
 fn write_documents(directory: TempPath, manifest: &[u8], config: &[u8]) -> Result<StagedPlugin, ImageError> {
@@ -401,6 +376,39 @@ fn invalid_entry(entry: &Entry, reason: &str) -> ImageError {
         entry: entry.display_path(),
         reason: reason.to_owned(),
     }
+}
+
+/// Pushes a plugin's layers, then its configuration, and then its manifest.
+async fn push_directory(
+    session: &Session,
+    reference: &Reference,
+    directory: &Path,
+    progress: &ProgressSender,
+) -> Result<(), ImageError> {
+    let path = directory.join(MANIFEST);
+    let bytes = tokio::fs::read(&path)
+        .await
+        .map_err(|error| ImageError::storage("read", &path, error))?;
+    let Document::Manifest(Manifest { config, layers }) = Document::parse(&bytes, "")? else {
+        return Err(ImageError::malformed(
+            "manifest",
+            format!("{} is an index", path.display()),
+        ));
+    };
+    progress.overall(Status::PushingTo(reference.name()));
+    for layer in &layers {
+        push_blob(session, directory.join(layer.digest.hex()), layer, progress).await?;
+    }
+    push_blob(session, directory.join(PLUGIN_CONFIG), &config, progress).await?;
+    // Only the OCI format may omit `mediaType`, so a manifest without it is an OCI manifest.
+    let document: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let media_type = document["mediaType"].as_str().unwrap_or(OCI_MANIFEST);
+    let tag = reference.tag().ok_or(ImageError::PushDigest)?.to_owned();
+    let digest = Digest::sha256(&bytes);
+    let size = bytes.len() as u64;
+    session.put_manifest(&tag, media_type, bytes.into()).await?;
+    progress.overall(Status::PushedTag { tag, digest, size });
+    Ok(())
 }
 
 async fn push_blob(

@@ -81,6 +81,7 @@ struct Push<'a> {
     reference: &'a Reference,
     options: PushOptions,
     session: Session,
+    /// Limits how many layers are pushed at once.
     slots: Semaphore,
     progress: ProgressSender,
 }
@@ -122,23 +123,8 @@ impl Push<'_> {
         self.session
             .put_manifest(&tag, &manifest.media_type, bytes.clone().into())
             .await?;
-        let id = export.id.clone();
-        let pinned = name.at_digest(manifest.digest.clone());
-        let pushed = manifest.clone();
-        // Store the manifest, and name the image by its digest, as a pull of it would have.
-        let record_manifest = self.store.blocking(move |inner| {
-            // Garbage collection needs this lock too, so the manifest needs no lease.
-            let mut writer = inner.index.write();
-            // The image may have been removed during the push.
-            let Some(image) = writer.snapshot().images.get(&id).cloned() else {
-                return Ok(());
-            };
-            inner.write_document(&pushed.digest, &bytes, Durability::Synced)?;
-            let mut stored = image.stored.clone();
-            stored.add_manifest(&pushed);
-            writer.add(Image::new(stored, image.document.clone()), &[pinned])
-        });
-        record_manifest.await?;
+        self.store_manifest(export.id.clone(), &name, manifest.clone(), bytes)
+            .await?;
         self.store.inner.emit_transfer("push", &export.id, &name);
         self.progress.overall(Status::PushedTag {
             tag,
@@ -146,6 +132,30 @@ impl Push<'_> {
             size: manifest.size,
         });
         Ok(())
+    }
+
+    /// Stores a pushed manifest, and names the image by its digest, as a pull of it would have.
+    async fn store_manifest(
+        &self,
+        id: ImageId,
+        name: &Reference,
+        manifest: Descriptor,
+        bytes: Vec<u8>,
+    ) -> Result<(), ImageError> {
+        let pinned = name.at_digest(manifest.digest.clone());
+        let write = self.store.blocking(move |inner| {
+            // Garbage collection needs this lock too, so the manifest needs no lease.
+            let mut writer = inner.index.write();
+            // The image may have been removed during the push.
+            let Some(image) = writer.snapshot().images.get(&id).cloned() else {
+                return Ok(());
+            };
+            inner.write_document(&manifest.digest, &bytes, Durability::Synced)?;
+            let mut stored = image.stored.clone();
+            stored.add_manifest(&manifest);
+            writer.add(Image::new(stored, image.document.clone()), &[pinned])
+        });
+        write.await
     }
 
     async fn push_config(&self, export: &Export) -> Result<(), ImageError> {
@@ -172,11 +182,11 @@ impl Push<'_> {
         }
         let sent = try_join_all(jobs).await?;
         let key = |layer: &ExportLayer| (layer.blob.digest.clone(), layer.blob.compress);
-        let sent: BTreeMap<_, _> = distinct.into_iter().map(key).zip(sent).collect();
+        let sent_by_blob: BTreeMap<_, _> = distinct.into_iter().map(key).zip(sent).collect();
         Ok(export
             .layers
             .iter()
-            .filter_map(|layer| sent.get(&key(layer)).cloned())
+            .filter_map(|layer| sent_by_blob.get(&key(layer)).cloned())
             .collect())
     }
 

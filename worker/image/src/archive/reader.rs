@@ -105,13 +105,11 @@ impl<R: Read> TarReader<R> {
     }
 
     fn begin_data(&mut self, size: u64) -> Result<(), TarError> {
-        // The data is padded to a whole number of blocks.
-        let padding = size.wrapping_neg() % BLOCK as u64;
         if size > limits::LAYER_BYTES_MAX {
             return Err(malformed(b"", "its size exceeds the limit"));
         }
         self.data = size;
-        self.padding = padding;
+        self.padding = size.next_multiple_of(BLOCK as u64) - size;
         Ok(())
     }
 
@@ -147,7 +145,8 @@ impl<R: Read> TarReader<R> {
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(block.iter().any(|&byte| byte != 0).then_some(block))
+        let is_end_marker = block.iter().all(|&byte| byte == 0);
+        Ok(if is_end_marker { None } else { Some(block) })
     }
 
     fn read_extension_data(&mut self, size: u64, header: &tar::Header) -> Result<Vec<u8>, TarError> {
@@ -177,22 +176,36 @@ impl<R: Read> Read for TarReader<R> {
     }
 }
 
+/// One record of a pax header: `length key=value\n`.
+struct PaxRecord<'a> {
+    key: &'a [u8],
+    value: &'a [u8],
+    /// Covers the whole record, so the value may contain any byte.
+    length: usize,
+}
+
+impl<'a> PaxRecord<'a> {
+    /// Parses the record at the start of `bytes`.
+    fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let space = bytes.iter().position(|&byte| byte == b' ')?;
+        let length = usize::try_from(number(&bytes[..space])?).ok()?;
+        let line = bytes.get(space + 1..length)?;
+        let pair = line.strip_suffix(b"\n")?;
+        let equals = pair.iter().position(|&byte| byte == b'=')?;
+        Some(Self {
+            key: &pair[..equals],
+            value: &pair[equals + 1..],
+            length,
+        })
+    }
+}
+
 impl Extension {
-    /// Parses pax records, `length key=value\n`. The length covers the whole record, so values may contain any byte.
+    /// Takes the overrides from the records of a pax header.
     fn read_pax(&mut self, mut bytes: &[u8]) -> Result<(), TarError> {
         let broken = || malformed(b"", "its pax header is malformed");
         while !bytes.is_empty() {
-            let space = bytes.iter().position(|&b| b == b' ').ok_or_else(broken)?;
-            let length: usize = number(&bytes[..space])
-                .and_then(|n| n.try_into().ok())
-                .ok_or_else(broken)?;
-            let record = bytes
-                .get(space + 1..length)
-                .and_then(|record| record.strip_suffix(b"\n"))
-                .ok_or_else(broken)?;
-            let equals = record.iter().position(|&b| b == b'=').ok_or_else(broken)?;
-            let key = &record[..equals];
-            let value = &record[equals + 1..];
+            let PaxRecord { key, value, length } = PaxRecord::parse(bytes).ok_or_else(broken)?;
             bytes = &bytes[length..];
             if key.starts_with(b"GNU.sparse.") {
                 return Err(malformed(

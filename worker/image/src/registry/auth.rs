@@ -149,17 +149,9 @@ impl Authenticator<'_> {
         }
         let body = errors::read_body(&host, "token", response.into_body(), limits::RESPONSE_BYTES_MAX).await;
         let body = body.map_err(RequestError::from)?;
-        let token: TokenResponse =
-            decode_reply(&body).map_err(|_| self.protocol_error("its token service returned no token".into()))?;
-        let text = if token.token.is_empty() {
-            token.access_token
-        } else {
-            token.token
-        };
-        match Authorization::bearer(&text) {
-            Some(authorization) if !text.is_empty() => Ok(Some(authorization)),
-            _ => Err(self.protocol_error("its token service returned no token".into())),
-        }
+        let authorization =
+            parse_token(&body).ok_or_else(|| self.protocol_error("its token service returned no token".into()))?;
+        Ok(Some(authorization))
     }
 
     /// Returns the session's scopes, followed by the other scopes of the challenge. If the challenge names none, the
@@ -264,6 +256,20 @@ fn refresh_request(service: &str, scopes: &[String], refresh_token: &str) -> Reg
 struct TokenResponse {
     token: String,
     access_token: String,
+}
+
+/// Returns `None` unless the token service's reply holds a usable token.
+fn parse_token(body: &[u8]) -> Option<Authorization> {
+    let reply: TokenResponse = decode_reply(body).ok()?;
+    let token = if reply.token.is_empty() {
+        reply.access_token
+    } else {
+        reply.token
+    };
+    if token.is_empty() {
+        return None;
+    }
+    Authorization::bearer(&token)
 }
 
 /// Parses `key="value", key=value`. Quoted values may contain commas.

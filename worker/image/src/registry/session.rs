@@ -178,7 +178,7 @@ impl Session {
         if let Some(failure) = self.rate_limit_failure(endpoint_index) {
             return Err(failure);
         }
-        let wanted = match (reference.digest(), reference.tag()) {
+        let tag_or_digest = match (reference.digest(), reference.tag()) {
             (Some(digest), _) => digest.as_str(),
             (None, Some(tag)) => tag,
             (None, None) => "latest",
@@ -187,11 +187,12 @@ impl Session {
         for media_type in super::super::manifest::MEDIA_TYPES {
             headers.append(ACCEPT, HeaderValue::from_static(media_type));
         }
-        let path = format!("/v2/{}/manifests/{wanted}", self.repository);
+        let path = format!("/v2/{}/manifests/{tag_or_digest}", self.repository);
         let familiar = reference.familiar();
         let outcome = self
             .request(endpoint_index, method, path, headers, Some(&familiar))
             .await;
+        // A 429 response has just paused the requests. Return the failure that also says when they resume.
         if let Err(failure) = &outcome
             && matches!(failure.error, ImageError::RateLimited { .. })
             && let Some(paused) = self.rate_limit_failure(endpoint_index)
@@ -224,6 +225,7 @@ impl Session {
         })
     }
 
+    /// Returns the key under which the endpoint's rate limit is tracked.
     fn account(&self, endpoint_index: usize) -> Account {
         let endpoint = self.endpoint(endpoint_index);
         // A mirror gets no credentials.
@@ -363,7 +365,7 @@ impl Session {
         self.send(endpoint_index, &path, request, wanted).await
     }
 
-    /// Like [`Self::request`], for any request. If that has a location, `path` is only used in messages.
+    /// Like [`Self::request`], for any request. If `request.location` is set, `path` is only used in messages.
     pub(super) async fn send(
         &self,
         endpoint_index: usize,
@@ -414,8 +416,9 @@ impl Session {
                 response,
                 redirected_to,
             } = self.transport.send(endpoint, path, &request).await?;
-            self.has_answered
-                .fetch_or(!response.status().is_server_error(), Ordering::Relaxed);
+            if !response.status().is_server_error() {
+                self.has_answered.store(true, Ordering::Relaxed);
+            }
             if response.status().is_success() {
                 return Ok(response);
             }
@@ -448,8 +451,8 @@ impl Session {
             {
                 return Err(transport::withheld_credentials(&endpoint.authority, &target).into());
             }
-            let request = format!("{} {path}", request.method);
-            return Err(self.response_failure(endpoint, &error_response, &request, wanted));
+            let request_line = format!("{} {path}", request.method);
+            return Err(self.response_failure(endpoint, &error_response, &request_line, wanted));
         }
     }
 
@@ -489,16 +492,10 @@ impl Session {
             // Another request has obtained a new grant meanwhile.
             return Ok(current.clone());
         }
-        // The whole registry has moved only if its root redirects to the same server.
-        if let Some(target) = &audience {
-            let root = self
-                .transport
-                .send(endpoint, "/v2/", &RegistryRequest::default())
-                .await?
-                .redirected_to;
-            if !root.is_some_and(|root| is_same_server(&root, target)) {
-                return Err(transport::withheld_credentials(&endpoint.authority, target).into());
-            }
+        if let Some(target) = &audience
+            && !self.has_moved_to(endpoint, target).await?
+        {
+            return Err(transport::withheld_credentials(&endpoint.authority, target).into());
         }
         let is_trusted = !endpoint.is_mirror && audience.as_ref().is_none_or(|url| shares_credentials(endpoint, url));
         let authenticator = Authenticator {
@@ -522,6 +519,15 @@ impl Session {
             audience,
         });
         Ok(current.clone())
+    }
+
+    /// Returns whether the whole registry has moved to the server of `target`: its `/v2/` root redirects there too.
+    async fn has_moved_to(&self, endpoint: &Endpoint, target: &Uri) -> Result<bool, Failure> {
+        let root = self
+            .transport
+            .send(endpoint, "/v2/", &RegistryRequest::default())
+            .await?;
+        Ok(root.redirected_to.is_some_and(|url| is_same_server(&url, target)))
     }
 
     fn response_failure(

@@ -151,15 +151,17 @@ impl Transport {
         }
         let authority = &endpoint.authority;
         let url = |scheme: &str| parse(&format!("{scheme}://{authority}{}{path}", endpoint.prefix), authority);
-        // Each arm either returns, or falls through to the plain HTTP attempt below.
         match endpoint.scheme {
             Scheme::Https => return self.follow(endpoint, url("https")?, request).await,
             Scheme::Http => return self.follow(endpoint, url("http")?, request).await,
-            Scheme::Either if self.is_known_plain(authority) => {}
-            Scheme::Either => match self.follow(endpoint, url("https")?, request).await {
-                Err(failure) if failure.try_plain => {}
-                outcome => return outcome,
-            },
+            Scheme::Either => {}
+        }
+        if !self.is_known_plain(authority) {
+            let outcome = self.follow(endpoint, url("https")?, request).await;
+            let should_try_plain = outcome.as_ref().is_err_and(|failure| failure.try_plain);
+            if !should_try_plain {
+                return outcome;
+            }
         }
         let outcome = self.follow(endpoint, url("http")?, request).await;
         // Plain HTTP is remembered only after a status that a registry would send. Any other status may come from a
@@ -182,13 +184,15 @@ impl Transport {
     ) -> Result<FinalResponse, RequestError> {
         let mut url = first.clone();
         let origin = request.location.as_ref().map_or(&first, |location| &location.origin);
+        let audience = request.audience.as_ref().unwrap_or(origin);
         for redirects in 0..=limits::REDIRECTS_MAX {
             // Credentials go only to the server that they are meant for. A form consists of credentials, so it cannot
             // follow a redirect elsewhere at all.
-            let is_audience = is_same_server(request.audience.as_ref().unwrap_or(origin), &url);
+            let is_audience = is_same_server(audience, &url);
             if request.form.is_some() && !is_audience {
                 return Err(withheld_credentials(authority_of(&first), &url));
             }
+            // `request` stands in for the body until `send_until_stalled` creates the real one from it.
             let mut outgoing = Request::new(request);
             *outgoing.method_mut() = request.method.clone();
             *outgoing.uri_mut() = url.clone();
@@ -202,18 +206,15 @@ impl Transport {
                 try_plain: failure.try_plain && redirects == 0,
                 ..failure
             })?;
-            let target = match response.headers().get(LOCATION) {
-                Some(target) if response.status().is_redirection() => target.to_str().unwrap_or_default(),
-                _ => {
-                    response.extensions_mut().insert(Route {
-                        origin: origin.clone(),
-                        url: url.clone(),
-                    });
-                    return Ok(FinalResponse {
-                        response,
-                        redirected_to: (!is_same_server(&first, &url)).then_some(url),
-                    });
-                }
+            let Some(target) = redirect_target(&response) else {
+                response.extensions_mut().insert(Route {
+                    origin: origin.clone(),
+                    url: url.clone(),
+                });
+                return Ok(FinalResponse {
+                    response,
+                    redirected_to: (!is_same_server(&first, &url)).then_some(url),
+                });
             };
             let next = parse(&resolve(&url, target), authority_of(&url))?;
             let is_downgrade = is_https(&url) && !is_https(&next);
@@ -396,6 +397,15 @@ impl Endpoint {
     }
 }
 
+/// Returns the `Location` header, if the response is a redirect.
+fn redirect_target(response: &Response<Incoming>) -> Option<&str> {
+    if !response.status().is_redirection() {
+        return None;
+    }
+    let location = response.headers().get(LOCATION)?;
+    Some(location.to_str().unwrap_or_default())
+}
+
 /// Why a request got no response.
 enum SendError {
     Client(hyper_util::client::legacy::Error),
@@ -431,6 +441,7 @@ async fn send_until_stalled(
     loop {
         tokio::select! {
             outcome = &mut response => return outcome.map_err(SendError::Client),
+            // The server took another block, so the timeout starts again.
             () = activity.notified() => {}
             () = tokio::time::sleep(limit) => return Err(SendError::Stalled(limit)),
         }

@@ -1,7 +1,7 @@
 //! Creates a layer's files from its tar entries and converts Docker whiteouts to the overlayfs format.
 //!
 //! The directory starts empty, so everything in it comes from the same layer. A whiteout hides only lower layers and
-//! never removes an entry of its own layer, whichever comes first.
+//! never removes an entry of its own layer, in whichever order the two appear.
 
 use std::collections::BTreeSet;
 use std::{io::Read, path::Path};
@@ -36,7 +36,7 @@ pub(crate) struct Unpacked {
     pub(crate) size: u64,
     pub(crate) entries: u64,
     /// Parent directories that have no tar entry of their own. Parents come before children.
-    pub(crate) implicit_directories: Vec<Vec<Vec<u8>>>,
+    pub(crate) implicit_directories: Vec<PathComponents>,
 }
 
 /// Unpacks an uncompressed tar stream into the empty directory `target`.
@@ -275,32 +275,26 @@ impl Layer<'_> {
         let mut directory = self.root.open(&[])?;
         for (depth, name) in parts.iter().enumerate() {
             let existing = directory.lstat(name)?;
-            let next = match &existing {
+            directory = match &existing {
                 Some(stat) if is_directory(stat) => directory.open(std::slice::from_ref(name))?,
-                Some(stat) if !is_whiteout(stat) => {
+                Some(stat) if is_whiteout(stat) => {
+                    directory.remove(name)?;
+                    let created = create_default_directory(&directory, name)?;
+                    // The directory must still hide the lower layers, as the whiteout did.
+                    created.set_opaque()?;
+                    created
+                }
+                Some(_) => {
                     return Err(EntryError::Invalid(
                         "a directory on its path is a file of the same layer".into(),
                     ));
                 }
-                _ => {
-                    // Either nothing has this name, or a whiteout does. A directory that replaces a whiteout must be
-                    // opaque, so that it still hides the lower layers.
-                    let replaces_whiteout = existing.is_some();
-                    if replaces_whiteout {
-                        directory.remove(name)?;
-                    }
-                    directory.create_directory(name)?;
-                    let next = directory.open(std::slice::from_ref(name))?;
-                    rustix::fs::fchmod(&next, Mode::from_raw_mode(0o755))?;
-                    if replaces_whiteout {
-                        next.set_opaque()?;
-                    } else {
-                        self.implicit_directories.insert(parts[..=depth].to_vec());
-                    }
-                    next
+                None => {
+                    let created = create_default_directory(&directory, name)?;
+                    self.implicit_directories.insert(parts[..=depth].to_vec());
+                    created
                 }
             };
-            directory = next;
         }
         Ok(directory)
     }
@@ -326,7 +320,15 @@ impl Layer<'_> {
     }
 }
 
-/// Creates a whiteout that hides `name` in the lower layers.
+/// Creates and opens a directory that has no tar entry to take its mode from.
+fn create_default_directory(parent: &DirFd, name: &[u8]) -> Result<DirFd, EntryError> {
+    parent.create_directory(name)?;
+    let directory = parent.open(&[name.to_vec()])?;
+    rustix::fs::fchmod(&directory, Mode::from_raw_mode(0o755))?;
+    Ok(directory)
+}
+
+/// Creates a whiteout that hides `name` in the lower layers. In overlayfs, that is a character device numbered 0:0.
 fn create_whiteout(parent: &DirFd, name: &[u8]) -> Result<(), EntryError> {
     if name.is_empty() || name == b"." || name == b".." {
         return Err(EntryError::Invalid(
