@@ -1,6 +1,6 @@
 //! Selects the entries that a source of `COPY`, `ADD` or a bind mount refers to, and computes their digest.
 //!
-//! The same code serves contexts and the file systems of stages, through [`Tree`].
+//! The same code serves build contexts and the file systems of stages, through [`Tree`].
 
 use std::collections::HashSet;
 use std::io::{self, Read};
@@ -58,7 +58,8 @@ pub(crate) fn select(tree: &dyn Tree, query: &Query) -> Result<Vec<Selection>, B
     let include = query.include.as_deref().map(Pattern::for_paths).transpose()?;
     let mut selections = Vec::new();
     for path in expand_wildcards(tree, &query.path)? {
-        let name = split(&path).1.to_vec();
+        let (_, name) = split(&path);
+        let name = name.to_vec();
         let is_excluded = excludes.excludes(&String::from_utf8_lossy(&name));
         let top = match resolve(tree, &path)? {
             Some(top) => top,
@@ -155,7 +156,7 @@ pub(crate) fn resolve(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, Bui
     while let Some(name) = pending.pop() {
         let next = match name.as_slice() {
             b"" | b"." => continue,
-            b".." => split(&resolved).0.to_vec(),
+            b".." => parent_of(&resolved).to_vec(),
             name => join(&resolved, name),
         };
         let Some(entry) = lookup(tree, &next)? else {
@@ -181,6 +182,11 @@ pub(crate) fn resolve(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, Bui
         path: resolved,
         ..entry
     }))
+}
+
+fn parent_of(path: &[u8]) -> &[u8] {
+    let (parent, _) = split(path);
+    parent
 }
 
 fn lookup(tree: &dyn Tree, path: &[u8]) -> Result<Option<Entry>, BuildError> {
@@ -233,13 +239,8 @@ fn expand_wildcards(tree: &dyn Tree, path: &str) -> Result<Vec<Vec<u8>>, BuildEr
 
 /// Returns the selected entries below the directory `top`, parents first, with paths relative to it.
 fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Pattern>) -> Result<Vec<Entry>, BuildError> {
-    let children = |path: &[u8]| {
-        let directory = join(top, path);
-        let names = tree.names(&directory).map_err(unreadable(&directory))?;
-        Ok::<_, BuildError>(names.iter().rev().map(|name| join(path, name)).collect::<Vec<_>>())
-    };
     // A stack of the paths to visit. Children are pushed in reverse, so that they are visited in sorted order.
-    let mut pending = children(&[])?;
+    let mut pending = reversed_children(tree, top, &[])?;
     let mut entries = Vec::new();
     // The directories that are not selected themselves, but may contain something that is. Those that are still in this
     // set at the end are dropped from the result.
@@ -255,13 +256,13 @@ fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Patter
         let may_keep_below = || !is_excluded || excludes.has_exceptions_below(&text);
         let descends = entry.kind == EntryKind::Directory && may_include_below() && may_keep_below();
         if descends {
-            pending.extend(children(&path)?);
+            pending.extend(reversed_children(tree, top, &path)?);
         }
         if is_included && !is_excluded {
             // The entry is selected, so the directories that lead to it are kept too.
-            let mut parent = split(&path).0;
+            let mut parent = parent_of(&path);
             while unconfirmed.remove(parent) {
-                parent = split(parent).0;
+                parent = parent_of(parent);
             }
         } else if descends {
             unconfirmed.insert(path.clone());
@@ -272,6 +273,13 @@ fn walk(tree: &dyn Tree, top: &[u8], excludes: &Matcher, include: Option<&Patter
     }
     entries.retain(|entry| !unconfirmed.contains(&entry.path));
     Ok(entries)
+}
+
+/// Lists the directory `path` in reverse order. `path` and the results are relative to `top`.
+fn reversed_children(tree: &dyn Tree, top: &[u8], path: &[u8]) -> Result<Vec<Vec<u8>>, BuildError> {
+    let directory = join(top, path);
+    let names = tree.names(&directory).map_err(unreadable(&directory))?;
+    Ok(names.iter().rev().map(|name| join(path, name)).collect())
 }
 
 /// Returns a function for `map_err` that reports a failure to read `path`.

@@ -1,5 +1,8 @@
 //! Parses what a client asks for into a [`BuildRequest`] and its sources and outputs. An option is applied, or refused
 //! by name. Cache hints that Shoal cannot use produce a warning, because they do not change the result.
+//!
+//! The terms are BuildKit's. A *solve* is a build, *LLB* is its low-level build graph, and a *session* is the
+//! connection over which the client offers its directories and receives the outputs.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -123,22 +126,7 @@ impl Options {
     /// Applies an option whose key is `PREFIX:NAME`.
     fn set_prefixed(&mut self, prefix: &str, name: &str, value: String) -> Result<(), BuildError> {
         let table = match (prefix, name) {
-            ("build-arg", "BUILDKIT_CACHE_MOUNT_NS") if !value.is_empty() => {
-                return Err(unsupported(name, "give the cache mounts distinct IDs instead"));
-            }
-            ("build-arg", "BUILDKIT_SANDBOX_HOSTNAME") if !value.is_empty() => {
-                self.request.container.hostname = Some(value.clone());
-                &mut self.request.args
-            }
-            // This only warns: buildx copies the argument from the environment, so refusing it would break builds that
-            // do not depend on it.
-            ("build-arg", "SOURCE_DATE_EPOCH") => {
-                self.warnings.push(format!(
-                    "{name} is only a build argument in Shoal: it changes no timestamps"
-                ));
-                &mut self.request.args
-            }
-            ("build-arg", _) => &mut self.request.args,
+            ("build-arg", _) => return self.set_build_arg(name, value),
             ("label", _) => &mut self.request.labels,
             ("local-sessionid", _) => &mut self.sources.session_ids,
             ("sharedkey", _) => &mut self.sources.shared_keys,
@@ -163,13 +151,31 @@ impl Options {
         Ok(())
     }
 
+    /// Adds a build argument. A few names also have a meaning for the builder itself.
+    fn set_build_arg(&mut self, name: &str, value: String) -> Result<(), BuildError> {
+        match name {
+            "BUILDKIT_CACHE_MOUNT_NS" if !value.is_empty() => {
+                return Err(unsupported(name, "give the cache mounts distinct IDs instead"));
+            }
+            "BUILDKIT_SANDBOX_HOSTNAME" if !value.is_empty() => self.request.container.hostname = Some(value.clone()),
+            // This only warns: buildx copies the argument from the environment, so refusing it would break builds that
+            // do not depend on it.
+            "SOURCE_DATE_EPOCH" => self.warnings.push(format!(
+                "{name} is only a build argument in Shoal: it changes no timestamps"
+            )),
+            _ => {}
+        }
+        self.request.args.insert(name.to_owned(), value);
+        Ok(())
+    }
+
     /// Applies an option whose key has no prefix.
     fn set(&mut self, key: &str, value: String) -> Result<(), BuildError> {
         let request = &mut self.request;
         match (key, value.as_str()) {
             ("no-cache", "") => request.cache = CacheMode::Ignore,
             ("no-cache", stages) => request.no_cache_stages = stages.split(',').map(str::to_owned).collect(),
-            // An empty value means that the option is not set.
+            // For all other options, an empty value means that the option is not set.
             (_, "") => {}
             // These repeat the request's cache imports, which `set_caches` applies.
             ("cache-from" | "cache-imports", _) => {}
@@ -311,6 +317,7 @@ fn named_context(name: &str, source: &str) -> Result<NamedContext, BuildError> {
     Ok(NamedContext::Session(directory.to_owned()))
 }
 
+/// Converts one of the request's exporters, and refuses the options that Shoal cannot apply.
 pub(super) fn output(Plugin { kind, options }: &Plugin) -> Result<Output, BuildError> {
     let output = match kind.as_str() {
         "moby" | "image" => {

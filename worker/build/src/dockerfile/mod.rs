@@ -219,6 +219,7 @@ impl Dockerfile {
     }
 }
 
+/// Prefixes the message with "dockerfile parse error" and the line number.
 fn parse_error(error: BuildError) -> BuildError {
     let place = error.line.map(|line| format!(" on line {line}")).unwrap_or_default();
     BuildError {
@@ -355,7 +356,7 @@ fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind>
         syntax::Command::Shell(text) => Some(Command::Shell(unmask(text.value, line))),
         _ => None,
     };
-    Some(Kind::Config(match parsed {
+    let setting = match parsed {
         Parsed::From(from) => {
             return Some(Kind::From {
                 base: string(&from.image),
@@ -385,18 +386,27 @@ fn convert(parsed: &syntax::Instruction<'_>, line: &LogicalLine) -> Option<Kind>
         }),
         Parsed::Workdir(workdir) => Setting::Workdir(string(&workdir.arguments)),
         _ => return None,
-    }))
+    };
+    Some(Kind::Config(setting))
 }
 
 /// Returns an instruction's flags and the arguments that follow them. This is not left to the parser, which would end a
 /// flag at a quoted space.
 fn split_flags<'a>(keyword: &str, arguments: &'a str, escape: char) -> Result<(Flags, &'a str), BuildError> {
-    let known = match keyword {
-        "FROM" => "platform",
-        "RUN" => "mount network security device",
-        "COPY" => "from chown chmod link parents exclude",
-        "ADD" => "chown chmod link exclude checksum unpack keep-git-dir",
-        "HEALTHCHECK" => "interval timeout start-period start-interval retries",
+    let allowed: &[&str] = match keyword {
+        "FROM" => &["platform"],
+        "RUN" => &["mount", "network", "security", "device"],
+        "COPY" => &["from", "chown", "chmod", "link", "parents", "exclude"],
+        "ADD" => &[
+            "chown",
+            "chmod",
+            "link",
+            "exclude",
+            "checksum",
+            "unpack",
+            "keep-git-dir",
+        ],
+        "HEALTHCHECK" => &["interval", "timeout", "start-period", "start-interval", "retries"],
         _ => return Ok((Vec::new(), arguments)),
     };
     let mut flags = Flags::new();
@@ -408,7 +418,7 @@ fn split_flags<'a>(keyword: &str, arguments: &'a str, escape: char) -> Result<(F
             Some((name, value)) => (name, Some(value)),
             None => (flag, None),
         };
-        if !known.split(' ').any(|known| known == name) {
+        if !allowed.contains(&name) {
             return Err(BuildError::invalid(format!("unknown flag: --{name}")));
         }
         let is_repeatable = matches!(name, "mount" | "device" | "exclude");
@@ -462,6 +472,7 @@ fn unmask(text: &str, line: &LogicalLine) -> String {
     text
 }
 
+/// Converts an error of the parser.
 fn syntax_error(error: &syntax::Error) -> BuildError {
     let message = format!("{error:#}");
     match message.strip_prefix("unknown instruction ") {

@@ -110,15 +110,15 @@ enum Escapes {
 
 impl Expander<'_> {
     fn run(mut self) -> Result<String, BuildError> {
-        let start: String = self.chars.clone().take(80).collect();
+        let excerpt: String = self.chars.clone().take(80).collect();
         let expanded = self.until(None, Escapes::Remove);
         let expanded =
-            expanded.map_err(|reason| BuildError::invalid(format!("failed to process {start:?}: {reason}")))?;
+            expanded.map_err(|reason| BuildError::invalid(format!("failed to process {excerpt:?}: {reason}")))?;
         self.scope.budget.charge(expanded.len())?;
         Ok(expanded)
     }
 
-    /// Expands up to and including `end`, or to the end of the text.
+    /// Expands the text before the delimiter `end`, and consumes the delimiter. With `None`, expands all that is left.
     fn until(&mut self, end: Option<char>, escapes: Escapes) -> Result<String, String> {
         let mut output = String::new();
         loop {
@@ -199,19 +199,7 @@ impl Expander<'_> {
             return Ok(trim(&value.unwrap_or_default(), &pattern, operator).to_owned());
         }
         let word = self.until(Some('}'), Escapes::Remove)?;
-        let state = if value.is_some() { "empty" } else { "unset" };
-        // With a colon, as in `${name:-word}`, an empty value counts as unset.
-        let is_empty_unset = operator.starts_with(':');
-        let value = value.filter(|value| !(is_empty_unset && value.is_empty()));
-        match (operator.trim_start_matches(':'), value) {
-            ("+", Some(_)) => Ok(word),
-            ("+", None) => Ok(String::new()),
-            (_, Some(value)) => Ok(value),
-            ("-", None) => Ok(word),
-            // What remains is `${name?word}` without a value, which fails with `word` as its message.
-            _ if word.is_empty() => Err(format!("{name}: is not allowed to be {state}")),
-            _ => Err(format!("{name}: {word}")),
-        }
+        choose_value(&name, value, operator, word)
     }
 
     /// Reads the operator that follows the name in `${...}`, or the closing brace if there is none.
@@ -228,7 +216,7 @@ impl Expander<'_> {
         }
     }
 
-    /// Expands and compiles a pattern, up to and including `end`.
+    /// Expands and compiles the pattern before the delimiter `end`, and consumes the delimiter.
     fn pattern(&mut self, end: char) -> Result<Pattern, String> {
         let text = self.until(Some(end), Escapes::Keep)?;
         self.scope
@@ -258,6 +246,28 @@ impl Expander<'_> {
         };
         self.chars = rest.chars();
         true
+    }
+}
+
+/// Evaluates `${name-word}` (a default), `${name+word}` (an alternative) or `${name?word}` (an error message). With a
+/// colon, as in `${name:-word}`, an empty value counts as unset.
+fn choose_value(name: &str, mut value: Option<String>, operator: &str, word: String) -> Result<String, String> {
+    let is_empty = value.as_deref() == Some("");
+    if is_empty && operator.starts_with(':') {
+        value = None;
+    }
+    match operator {
+        "-" | ":-" => Ok(value.unwrap_or(word)),
+        "+" | ":+" => Ok(if value.is_some() { word } else { String::new() }),
+        // `?` or `:?`.
+        _ => match value {
+            Some(value) => Ok(value),
+            None if word.is_empty() => {
+                let state = if is_empty { "empty" } else { "unset" };
+                Err(format!("{name}: is not allowed to be {state}"))
+            }
+            None => Err(format!("{name}: {word}")),
+        },
     }
 }
 

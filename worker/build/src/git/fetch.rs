@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -49,7 +49,7 @@ pub(crate) async fn fetch(
         git.settings
             .push((format!("{section}.followRedirects"), "false".to_owned()));
     }
-    // A submodule may need the agent even if the repository does not.
+    // A submodule may need the SSH agent even if the repository does not.
     let agent = AgentSocket::open(resources, client, "default").await?;
     if let Some(agent) = &agent {
         git.environment
@@ -129,6 +129,7 @@ impl Git {
             .run(&["rev-parse", revision, &format!("{revision}^{{commit}}")])
             .await?;
         let commit = ids.lines().last().unwrap_or_default();
+        // An empty checksum matches any ID.
         if !ids.lines().any(|id| id.starts_with(&source.checksum)) {
             return Err(BuildError::invalid(format!(
                 "expected checksum to match {}, got {commit}",
@@ -197,14 +198,10 @@ impl Git {
             _ => BuildError::io("run git")(error),
         })?;
         let mut group = ProcessGroup(child);
-        let finished = async {
-            let texts = tokio::try_join!(read_start(group.0.stdout.take()), read_start(group.0.stderr.take()))?;
-            Ok((group.0.wait().await?, texts))
-        };
-        let finished = tokio::time::timeout(GIT_TIMEOUT, finished)
+        let finished = tokio::time::timeout(GIT_TIMEOUT, group.finish())
             .await
             .unwrap_or_else(|elapsed| Err(elapsed.into()));
-        let (status, (output, errors)) = finished.map_err(BuildError::io("run git"))?;
+        let Finished { status, output, errors } = finished.map_err(BuildError::io("run git"))?;
         if status.success() {
             return Ok(output);
         }
@@ -222,6 +219,22 @@ impl Git {
 
 /// Kills `git` and its helpers when it is dropped before `git` has been reaped.
 struct ProcessGroup(Child);
+
+/// The exit status of `git`, and the start of its standard output and standard error.
+struct Finished {
+    status: ExitStatus,
+    output: String,
+    errors: String,
+}
+
+impl ProcessGroup {
+    async fn finish(&mut self) -> io::Result<Finished> {
+        let Self(child) = self;
+        let (output, errors) = tokio::try_join!(read_start(child.stdout.take()), read_start(child.stderr.take()))?;
+        let status = child.wait().await?;
+        Ok(Finished { status, output, errors })
+    }
+}
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {

@@ -159,6 +159,7 @@ pub(super) fn plan_run(
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
+    // A build argument replaces the image's variable of the same name.
     let mut env = config.env.clone();
     env.retain(|entry| !stage.args().contains_key(entry.split('=').next().unwrap_or(entry)));
     env.extend_from_slice(&build_args);
@@ -250,6 +251,7 @@ fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> 
     let read_only = fields.boolean("readonly")?;
     let writable = read_write.or(read_only.map(|read_only| !read_only));
     let directory = target.clone().unwrap_or_else(|| run.working_dir.clone());
+    // Without a target, secrets and SSH sockets go below /run, and other mounts at the working directory.
     let has_default_target = matches!(kind.as_str(), "secret" | "ssh");
     let is_mounted_at_directory = target.is_some() || !has_default_target;
     if is_mounted_at_directory && directory == "/" {
@@ -257,40 +259,17 @@ fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> 
             "invalid mount target \"/\": give the mount another target",
         ));
     }
-    if kind == "secret" {
-        run.secrets.push(secret(&mut fields, target)?);
-    } else if kind == "ssh" {
-        run.ssh.push(SshMount {
-            id: fields.take("id").unwrap_or_else(|| "default".to_owned()),
-            is_required: fields.boolean("required")?.unwrap_or(false),
-            target: target.unwrap_or_else(|| format!("/run/buildkit/ssh_agent.{}", run.ssh.len())),
-            owner: fields.owner()?,
-            mode: fields.number("mode", 8)?.unwrap_or(0o600),
-        });
-    } else {
-        let mount = match kind.as_str() {
-            "bind" => {
-                let from = stage.source(fields.take("from").as_deref())?;
-                MountKind::Bind {
-                    from,
-                    source: relative(&fields.take("source").unwrap_or_default()),
-                }
-            }
-            "cache" => MountKind::Cache(cache(stage, &mut fields, &directory)?),
-            "tmpfs" => MountKind::Tmpfs {
-                size: fields.take("size").as_deref().map(parse_size).transpose()?,
-            },
-            _ => {
-                return Err(BuildError::invalid(format!(
-                    "unsupported mount type {kind:?}: use bind, cache, secret, ssh or tmpfs"
-                )));
-            }
-        };
-        run.mounts.push(Mount {
+    match kind.as_str() {
+        "secret" => run.secrets.push(secret(&mut fields, target)?),
+        "ssh" => {
+            let target = target.unwrap_or_else(|| format!("/run/buildkit/ssh_agent.{}", run.ssh.len()));
+            run.ssh.push(ssh_mount(&mut fields, target)?);
+        }
+        _ => run.mounts.push(Mount {
+            kind: mount_kind(stage, &mut fields, &kind, &directory)?,
             target: directory,
             writable: writable.unwrap_or(kind != "bind"),
-            kind: mount,
-        });
+        }),
     }
     // These fields are tolerated where they have no meaning, because BuildKit accepts them and published Dockerfiles
     // have them.
@@ -301,6 +280,40 @@ fn add_mount(stage: &mut StagePlanner<'_>, run: &mut RunCommand, text: &str) -> 
             "unexpected key '{key}' for mount type '{kind}'"
         ))),
         None => Ok(()),
+    }
+}
+
+fn ssh_mount(fields: &mut Fields, target: String) -> Result<SshMount, BuildError> {
+    Ok(SshMount {
+        id: fields.take("id").unwrap_or_else(|| "default".to_owned()),
+        is_required: fields.boolean("required")?.unwrap_or(false),
+        target,
+        owner: fields.owner()?,
+        mode: fields.mode()?.unwrap_or(0o600),
+    })
+}
+
+/// Reads the fields that are specific to a bind, cache or tmpfs mount.
+fn mount_kind(
+    stage: &mut StagePlanner<'_>,
+    fields: &mut Fields,
+    kind: &str,
+    target: &str,
+) -> Result<MountKind, BuildError> {
+    match kind {
+        "bind" => {
+            let from = stage.source(fields.take("from").as_deref())?;
+            let source = relative(&fields.take("source").unwrap_or_default());
+            Ok(MountKind::Bind { from, source })
+        }
+        "cache" => cache(stage, fields, target).map(MountKind::Cache),
+        "tmpfs" => {
+            let size = fields.take("size").as_deref().map(parse_size).transpose()?;
+            Ok(MountKind::Tmpfs { size })
+        }
+        _ => Err(BuildError::invalid(format!(
+            "unsupported mount type {kind:?}: use bind, cache, secret, ssh or tmpfs"
+        ))),
     }
 }
 
@@ -334,7 +347,7 @@ fn cache(stage: &mut StagePlanner<'_>, fields: &mut Fields, target: &str) -> Res
         is_exclusive,
         seed,
         owner: fields.owner()?,
-        mode: fields.number("mode", 8)?.unwrap_or(0o755),
+        mode: fields.mode()?.unwrap_or(0o755),
     })
 }
 
@@ -355,7 +368,7 @@ fn secret(fields: &mut Fields, target: Option<String>) -> Result<Secret, BuildEr
         is_required: fields.boolean("required")?.unwrap_or(false),
         target,
         owner: fields.owner()?,
-        mode: fields.number("mode", 8)?.unwrap_or(0o400),
+        mode: fields.mode()?.unwrap_or(0o400),
         id,
         variable,
     })
@@ -409,6 +422,12 @@ impl Fields {
         }
     }
 
+    /// Takes the file mode, which is octal.
+    fn mode(&mut self) -> Result<Option<u32>, BuildError> {
+        self.number("mode", 8)
+    }
+
+    /// Takes the UID and the GID, which default to root's.
     fn owner(&mut self) -> Result<(u32, u32), BuildError> {
         Ok((
             self.number("uid", 10)?.unwrap_or(0),
