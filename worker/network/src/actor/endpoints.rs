@@ -32,7 +32,7 @@ const ENDPOINT_NUMBER_MASK: u32 = 0xff_ffff;
 pub(super) struct Endpoints {
     records: BTreeMap<String, EndpointRecord>,
     held_ports: HashMap<String, Vec<HeldPort>>,
-    /// The number in the interface names of the most recent endpoint.
+    /// A counter. Its bits in [`ENDPOINT_NUMBER_MASK`] are the number in the most recent endpoint's interface names.
     last_number: u32,
 }
 
@@ -115,8 +115,8 @@ impl Endpoints {
     /// Returns whether a container is at either end of a legacy link.
     pub(super) fn is_linked(&self, container: &str) -> bool {
         self.records.iter().any(|(client, record)| {
-            let mut links = record.bridge_links.iter();
-            links.any(|link| client == container || link.container == container)
+            let is_client = client == container && !record.bridge_links.is_empty();
+            is_client || record.bridge_links.iter().any(|link| link.container == container)
         })
     }
 
@@ -177,8 +177,8 @@ impl Endpoints {
         loop {
             self.last_number = self.last_number.wrapping_add(1);
             let number = self.last_number & ENDPOINT_NUMBER_MASK;
-            // Until the counter wraps, it is above all numbers in use.
-            let has_wrapped = number != self.last_number;
+            // Until the masked number wraps, it is above all numbers in use.
+            let has_wrapped = self.last_number > ENDPOINT_NUMBER_MASK;
             let has_number = |interface: &Interface| tag.endpoint_number(&interface.link) == Some(number);
             if !has_wrapped || !self.interfaces().any(has_number) {
                 return number;
@@ -258,7 +258,7 @@ impl Endpoints {
         Ok(())
     }
 
-    /// Applies this run's `--icc` to the interfaces on a scope's bridge. Returns the steps that configure their ports.
+    /// Applies this run's `--icc` to the interfaces on a scope's bridge. Returns the steps for their bridge ports.
     pub(super) fn update_isolation(&mut self, scope: NetworkScope, settings: &BridgeSettings) -> Vec<Step> {
         let mut steps = Vec::new();
         for record in self.records.values_mut().filter(|record| record.scope == scope) {

@@ -2,8 +2,8 @@
 //! belongs to the local scope (standalone containers) or the swarm scope (tasks).
 //!
 //! [`LocalNetworks`] owns their records, checks new ones against them, and allocates their containers' addresses. A
-//! local network in the swarm scope is this host's *instance* of a swarm-scoped network, and exists only while a task
-//! uses it. `macvlan` handles the parent interfaces of macvlan and ipvlan networks.
+//! network that the swarm defines with one of these drivers has a separate *instance* on each host, for as long as a
+//! task there uses it. `macvlan` handles the parent interfaces of macvlan and ipvlan networks.
 
 mod macvlan;
 
@@ -212,7 +212,7 @@ impl LocalNetworks {
     }
 
     /// Builds a container's interface on network `id`, with one address in each IP family that the network has. `taken`
-    /// has the addresses of the network's other containers.
+    /// has the addresses of the network's other containers, and `link` is the interface's name on the host.
     pub(super) fn new_interface(
         &mut self,
         id: NetworkId,
@@ -247,8 +247,8 @@ impl LocalNetworks {
     ) -> Result<Vec<Cidr>, NetworkError> {
         taken.extend(spec.subnets().map(|part| part.gateway));
         let requested = requested_addresses(spec, attachment)?;
-        if let Some(held) = requested.iter().find(|cidr| taken.contains(&cidr.address)) {
-            return Err(NetworkError::AddressTaken(held.address));
+        if let Some(conflict) = requested.iter().find(|cidr| taken.contains(&cidr.address)) {
+            return Err(NetworkError::AddressTaken(conflict.address));
         }
         // A container may ask for these addresses, but they are never allocated automatically.
         taken.extend(spec.reserved.iter().chain(&attachment.options.avoided));

@@ -1,4 +1,5 @@
-//! Keeps track of this host's overlay networks, and of the peers on them. All have swarm scope.
+//! Keeps track of this host's overlay networks, and of the peers on them. They belong to the *swarm scope*, the part of
+//! the host's networking that serves tasks.
 //!
 //! [`Overlays`] owns the networks' records, their peer tables in the kernel, and the workarounds for faulty paths
 //! between hosts. A *peer table* maps each container address on another host to that host. `networks` creates and
@@ -38,6 +39,7 @@ pub(super) struct Overlays {
     peers: BTreeMap<NetworkId, PeerTable>,
     /// Addresses that belong to other daemons on this same host. They are reached without VXLAN.
     colocated: BTreeMap<NetworkId, BTreeSet<IpAddr>>,
+    /// The workarounds for faulty paths: software checksums, and another VXLAN port for some hosts.
     fallbacks: Fallbacks,
 }
 

@@ -1,5 +1,8 @@
 //! Derives the desired contents of a scope's nftables table from the networks, endpoints and services. It does no I/O.
 //!
+//! The swarm *scope* holds the tasks, and its `bridge` is the gateway bridge. The local scope holds the standalone
+//! containers, and its `bridge` is the default bridge.
+//!
 //! A task's *allocated address* is the one that the managers gave it. On a dual-stack network, its IPv6 address is
 //! derived from that one. A *legacy link* is Docker's `--link` on the default bridge.
 
@@ -166,7 +169,8 @@ impl DataPath<'_> {
         })
     }
 
-    /// Returns the DNAT targets of ports that individual containers publish, one for each IP family.
+    /// Returns the DNAT targets of ports that individual containers publish, one for each IP family. The key is the
+    /// host's address and the published port.
     fn host_port_targets(&self) -> BTreeMap<(Option<IpAddr>, FamilyPort), Target> {
         let mut dnat = BTreeMap::new();
         for record in self.endpoints() {
@@ -177,7 +181,8 @@ impl DataPath<'_> {
                 // `None` stands for all of the host's addresses, in both families.
                 let host_ip = port.host_ip.filter(|host_ip| !host_ip.is_unspecified());
                 for address in interface.addresses().map(|cidr| cidr.address) {
-                    if host_ip.is_none_or(|host_ip| host_ip.is_ipv4() == address.is_ipv4()) {
+                    let matches_family = host_ip.is_none_or(|host_ip| host_ip.is_ipv4() == address.is_ipv4());
+                    if matches_family {
                         let published = (IpFamily::of(address), (port.protocol, port.published));
                         dnat.insert((host_ip, published), (address, port.target));
                     }

@@ -10,7 +10,8 @@
 //! on the path (eBPF or nftables) on which it started.
 //!
 //! The *previous build* is the set of programs that another version of the daemon left attached. It keeps forwarding
-//! until this run's maps are filled.
+//! until this run's maps are filled. A *run* is one lifetime of the daemon. The swarm *scope* (tasks) and the local
+//! scope (standalone containers) each have their own programs.
 
 mod fast_path;
 mod published_ports;
@@ -48,7 +49,7 @@ pub(in crate::actor) struct MeshForwarding {
     attached: BTreeSet<String>,
     /// The bridges behind which tasks publish ports, by name.
     bridges: BTreeMap<String, FoundBridge>,
-    /// All other interfaces, with their indexes.
+    /// The indexes of the interfaces that have an address and do not belong to this scope, by name.
     external: BTreeMap<String, u32>,
     deny_rules: DenyRules,
     firewall: HostFirewall,
@@ -158,9 +159,9 @@ impl MeshForwarding {
         };
         let mut missing = Vec::new();
         for (link, attach_point) in links {
-            let was_attached = programs.attach(link, *attach_point)?;
+            let was_already_attached = programs.attach(link, *attach_point)?;
             let is_new_link = self.attached.insert(link.clone());
-            let has_gone_missing = !is_new_link && !was_attached;
+            let has_gone_missing = !is_new_link && !was_already_attached;
             if has_gone_missing {
                 missing.push(format!(
                     "interface {link}: the eBPF program for published ports was missing"
@@ -343,11 +344,11 @@ impl DataPath<'_> {
                 .set_bridges(&bridge_map, vxlan_ports)
                 .map_err(failed("update the eBPF bridge map"))?;
             // After an upgrade, the old programs serve published ports until the new maps can be filled.
-            if !self.rules.are_known()
+            let keeps_previous_build = !self.rules.are_known()
                 && programs
                     .has_previous_build()
-                    .map_err(failed("list pinned eBPF programs"))?
-            {
+                    .map_err(failed("list pinned eBPF programs"))?;
+            if keeps_previous_build {
                 return Ok(Vec::new());
             }
         }
@@ -416,19 +417,22 @@ impl DataPath<'_> {
         Ok(found)
     }
 
+    /// Returns the source ports with which eBPF masquerades the containers' outbound packets. It handles those packets
+    /// only if the host firewall would drop them.
+    fn masquerade_source_ports(&self) -> Option<PortHalf> {
+        if !self.mesh.firewall.drops_by_default {
+            return None;
+        }
+        // The programs of both scopes share the host's interfaces, so each masquerades with its own half of the ports.
+        match self.scope {
+            NetworkScope::Local => Some(PortHalf::Upper),
+            NetworkScope::Swarm => Some(PortHalf::Lower),
+        }
+    }
+
     /// Returns the bridges behind which this scope's containers can publish ports, with their names.
     fn desired_bridges(&self) -> Vec<(String, BridgeInfo)> {
-        // The programs of both scopes share the host's interfaces, so each masquerades with its own half of the ports.
-        let source_ports = match self.scope {
-            NetworkScope::Local => PortHalf::Upper,
-            NetworkScope::Swarm => PortHalf::Lower,
-        };
-        // If the host firewall would drop the containers' outbound packets, eBPF forwards and masquerades those too.
-        let masquerades = if self.mesh.firewall.drops_by_default {
-            Some(source_ports)
-        } else {
-            None
-        };
+        let masquerades = self.masquerade_source_ports();
         let mut bridges = Vec::new();
         for network in self.ingress_networks() {
             let Some(address) = network.spec.node_address else {

@@ -3,6 +3,9 @@
 //! `desired_rules` says what the table should contain. Published ports bypass the host firewall's input rules, so this
 //! module reads those too, and the table mirrors their decisions as *verdicts*.
 //!
+//! A second table, the *isolation table*, is in the bridge family and filters traffic between containers. The *previous
+//! run* is the daemon before its last restart; its tables stay in the kernel.
+//!
 //! The kernel increments the ruleset's *generation* with every transaction. If it has advanced by no more than this
 //! thread's own commits, no other process has changed anything, and a periodic verification need not read the table.
 
@@ -51,9 +54,9 @@ pub(super) struct KnownRules {
     generation: Option<u32>,
     /// The number of transactions that this thread has committed since then. Each increments the generation by one.
     commits: u32,
-    /// The exceptions in the bridge-family table.
+    /// The exceptions in the isolation table, which let linked containers reach each other.
     exceptions: Vec<LinkException>,
-    /// Whether the kernel rejected the bridge-family table.
+    /// Whether the kernel rejected the isolation table.
     pub(super) lacks_bridge_table: bool,
     /// The interface index of the bridge for which the probe reply rule was last installed.
     pub(super) probed_bridge: Option<u32>,
@@ -197,14 +200,13 @@ impl DataPath<'_> {
         addresses
     }
 
-    /// Returns the namespaces of the containers in `scope` that may have connections to addresses in `self.scope`. That
-    /// is all of them if the scopes are the same, and for the swarm's addresses also the standalone containers on
-    /// overlay networks.
-    fn reaching_namespaces(&self, scope: NetworkScope) -> Vec<PathBuf> {
+    /// Returns the namespaces of the containers in `client_scope` that may have connections to this scope's addresses.
+    /// A container reaches the addresses of its own scope and, if it is on an overlay network, those of the swarm.
+    fn reaching_namespaces(&self, client_scope: NetworkScope) -> Vec<PathBuf> {
         let mut namespaces = Vec::new();
-        for record in self.all_endpoints.in_scope(scope) {
+        for record in self.all_endpoints.in_scope(client_scope) {
             let reaches_swarm = self.scope == NetworkScope::Swarm && record.is_on_overlay();
-            if scope == self.scope || reaches_swarm {
+            if client_scope == self.scope || reaches_swarm {
                 namespaces.push(record.layout.namespace.clone());
             }
         }
@@ -231,27 +233,23 @@ impl DataPath<'_> {
             return Ok(Vec::new());
         }
         self.rules.commits = 0;
-        let found = self.rule_differences()?;
-        if !found.is_empty() {
+        let differences = self.rule_differences()?;
+        if !differences.is_empty() {
             self.rules.in_sync = false;
             self.commit_rules(self.rules.applied.clone())?;
         }
         self.update_loopback_nat()?;
         // This is the generation from before the read, so a change that another process made meanwhile is not missed.
         self.rules.generation = current_generation;
-        Ok(found)
+        Ok(differences)
     }
 
     pub(in crate::actor) fn remove_table(&mut self) -> Result<(), NetworkError> {
-        let mut transaction = HostRules::default().rebuild(&self.tag.table());
-        // The first two changes delete the table, whether or not it exists.
-        transaction.changes.truncate(2);
+        let transaction = deletion_only(HostRules::default().rebuild(&self.tag.table()));
         self.executor
             .perform(&NetworkPlan::on_host([Step::Firewall(transaction)]))?;
         self.remove_loopback_nat()?;
-        let mut isolation = isolation_rules(&self.tag.table(), &[]);
-        // Here too, the first two changes only delete the table.
-        isolation.changes.truncate(2);
+        let isolation = deletion_only(isolation_rules(&self.tag.table(), &[]));
         if let Err(failure) = self.executor.commit(&isolation) {
             tracing::debug!(error = %failure.error, "failed to remove the bridge-family table");
         }
@@ -355,6 +353,7 @@ impl DataPath<'_> {
         let firewall = self.executor.firewall();
         let mut found_services = BTreeMap::new();
         let mut found_host_ports = BTreeMap::new();
+        // Each constant has one name per IP family, in the order of `IpFamily::BOTH`.
         for (index, family) in IpFamily::BOTH.into_iter().enumerate() {
             let maps = (SERVICES[index], REFUSED_PORTS[index]);
             for (port, targets) in published(firewall, &table, maps, TARGET_PORTS[index])? {
@@ -446,6 +445,12 @@ impl DataPath<'_> {
         self.rules.in_sync = true;
         Ok(())
     }
+}
+
+/// Cuts a transaction that rebuilds a table down to its first two changes, which delete the table if it exists.
+fn deletion_only(mut rebuild: Transaction) -> Transaction {
+    rebuild.changes.truncate(2);
+    rebuild
 }
 
 /// Returns a group's protocol, and its map from published ports to target ports.

@@ -49,6 +49,15 @@ struct PortConflict {
     is_docker: bool,
 }
 
+/// What [`PortReservations::reconcile`] does with the ports that are not reserved yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// Look for conflicts on the ports that have not been checked before, and reserve nothing.
+    CheckNew,
+    /// Check all of them, and reserve those that have been free for at least `grace`.
+    Reserve { grace: Duration },
+}
+
 impl PortConflict {
     fn warn(&self, (protocol, port): PortKey) {
         let protocol = protocol_name(protocol);
@@ -143,19 +152,17 @@ impl PortReservations {
         self.free_since.entry(key).or_insert_with(Instant::now).elapsed()
     }
 
-    /// Reserves the desired ports that have been free for at least `grace`, and releases those no longer desired. If
-    /// `grace` is `None`, reserves nothing, and only looks for conflicts on ports that it has not seen before. Returns
-    /// whether the set of conflicts changed.
-    fn reconcile(&mut self, desired: &BTreeSet<PortKey>, grace: Option<Duration>) -> bool {
+    /// Checks or reserves the desired ports, and releases the others. Returns whether the set of conflicts changed.
+    fn reconcile(&mut self, desired: &BTreeSet<PortKey>, pass: Pass) -> bool {
         self.reserved.retain(|key, _| desired.contains(key));
         self.free_since.retain(|key, _| desired.contains(key));
         let mut taken = BTreeMap::new();
         for &key in desired.iter().filter(|(protocol, _)| *protocol != PortProtocol::Sctp) {
             let was_checked_before = self.free_since.contains_key(&key) || self.taken.contains_key(&key);
-            let is_due = grace.is_some() || !was_checked_before;
+            let is_due = matches!(pass, Pass::Reserve { .. }) || !was_checked_before;
             let needs_check = is_due && !self.reserved.contains_key(&key);
             let conflict = if needs_check {
-                self.try_reserve(key, grace)
+                self.try_reserve(key, pass)
             } else {
                 self.taken.get(&key).cloned()
             };
@@ -169,8 +176,8 @@ impl PortReservations {
         has_changed
     }
 
-    /// Binds a port, and keeps it if it has been free for at least `grace`. Returns the conflict that the port has now.
-    fn try_reserve(&mut self, key: PortKey, grace: Option<Duration>) -> Option<PortConflict> {
+    /// Binds a port, and keeps it if `pass` allows that. Returns the conflict that the port has now.
+    fn try_reserve(&mut self, key: PortKey, pass: Pass) -> Option<PortConflict> {
         let (protocol, published) = key;
         let mut port = HostPort {
             protocol,
@@ -181,7 +188,9 @@ impl PortReservations {
         match hold(&mut port) {
             Ok(held) => {
                 let free_for = self.free_for(key);
-                if grace.is_some_and(|grace| free_for >= grace) {
+                if let Pass::Reserve { grace } = pass
+                    && free_for >= grace
+                {
                     self.reserved.insert(key, held);
                     return None;
                 }
@@ -257,7 +266,7 @@ impl DataPath<'_> {
     /// Checks newly published ports for conflicts.
     pub(super) fn check_new_ports(&mut self) {
         let desired = self.ports_to_bind();
-        self.port_reservations.reconcile(&desired, None);
+        self.port_reservations.reconcile(&desired, Pass::CheckNew);
     }
 
     /// Forwards the ports that Docker has freed.
@@ -272,12 +281,11 @@ impl DataPath<'_> {
         Ok(())
     }
 
-    /// Reserves the ports that services publish, and updates the table if that changes the set of conflicts.
+    /// Reserves the ports that services publish, and updates the nftables rules if that changes the set of conflicts.
     pub(super) fn reserve_published_ports(&mut self) -> Result<(), NetworkError> {
         let desired = self.ports_to_bind();
-        let conflicts_changed = self
-            .port_reservations
-            .reconcile(&desired, Some(self.config.port_grace_period));
+        let grace = self.config.port_grace_period;
+        let conflicts_changed = self.port_reservations.reconcile(&desired, Pass::Reserve { grace });
         if conflicts_changed {
             self.update_rules()?;
         }
