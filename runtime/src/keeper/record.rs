@@ -280,7 +280,9 @@ pub(super) fn unreaped_exit(pid: u32, start_ticks: u64) -> Option<WaitStatus> {
 
 /// Returns the content of proc_pid_stat(5) from the third field on.
 fn stat(pid: u32) -> Option<String> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    // The kernel truncates the process's name, even in the middle of a character.
+    let stat = String::from_utf8_lossy(&bytes);
     // The second field is the name in parentheses. It may contain any character, so search for the last ')'.
     let name_end = stat.rfind(')')?;
     let fields = stat.get(name_end + ") ".len()..)?;
@@ -344,6 +346,17 @@ mod tests {
             rootfs,
             ProcessSpec::new(vec!["x".into()]),
         )
+    }
+
+    #[test]
+    fn a_process_is_found_even_if_its_name_is_not_utf_8() {
+        let reader = std::thread::spawn(|| {
+            fs::write("/proc/thread-self/comm", b"caf\xc3").unwrap();
+            let path = fs::read_link("/proc/thread-self").unwrap();
+            stat(path.file_name().unwrap().to_str().unwrap().parse().unwrap())
+        });
+        let fields = reader.join().unwrap().unwrap();
+        assert!(stat_field::<u64>(&fields, START_TIME_FIELD).is_some());
     }
 
     #[test]

@@ -181,7 +181,9 @@ impl Container {
 /// Returns whether SIGKILL is among the signals that are pending for the process as a whole.
 fn has_pending_kill(pid: u32) -> bool {
     const SIGKILL_BIT: u128 = 1 << (libc::SIGKILL - 1);
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let bytes = fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
+    // The process's name need not be UTF-8.
+    let status = String::from_utf8_lossy(&bytes);
     let Some(pending) = status.lines().find_map(|line| line.strip_prefix("ShdPnd:")) else {
         return false;
     };
