@@ -75,7 +75,8 @@ fn intervals(keys: &[(Vec<u8>, bool)], length: usize) -> Option<Vec<RangeInclusi
         let value = key.iter().fold(0_u128, |value, byte| value << 8 | u128::from(*byte));
         bounds.push((value, *is_end));
     }
-    bounds.sort();
+    // Where two ranges touch, the end of the first has the same value as the start of the second.
+    bounds.sort_by_key(|(value, is_end)| (*value, !is_end));
     let is_interval_set = bounds.iter().any(|(_, is_end)| *is_end);
     let highest = u128::MAX >> (128 - 8 * length);
     let mut ranges: Vec<RangeInclusive<u128>> = Vec::new();
@@ -137,14 +138,22 @@ mod tests {
         assert_eq!(subnets(&many(SUBNETS_IN_SET_MAX + 1), Some(IpFamily::V4)), None);
     }
 
+    #[test]
+    fn adjacent_ranges_stay_apart() {
+        let keys = [(80, false), (90, true), (90, false), (100, true)].map(|(port, is_end)| (vec![0, port], is_end));
+        assert_eq!(intervals(&keys, 2).unwrap(), [80..=89, 90..=99]);
+    }
+
     proptest::proptest! {
         #[test]
         fn subnets_cover_the_range(first: u32, last: u32) {
+            // The kernel has no empty ranges.
+            proptest::prop_assume!(first != last);
             let (first, last) = (first.min(last), first.max(last));
             let keys = [(first.to_be_bytes().to_vec(), false), (last.to_be_bytes().to_vec(), true)];
             let found = subnets(&keys, Some(IpFamily::V4)).unwrap();
             let sum: u128 = found.iter().map(|subnet| subnet.bounds().1 - subnet.bounds().0 + 1).sum();
-            proptest::prop_assert_eq!(sum, if first == last { 1 } else { u128::from(last - first) });
+            proptest::prop_assert_eq!(sum, u128::from(last - first));
             proptest::prop_assert!(found.iter().all(|subnet| subnet.network() == *subnet));
         }
     }
