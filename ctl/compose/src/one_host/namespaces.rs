@@ -2,7 +2,7 @@
 //!
 //! Each of these keys can name another service, the *owner*, whose namespace the service joins.
 //!
-//! The parent module has already taken these keys out of the services, along with `container_name` and `depends_on`.
+//! `convert` has already taken these keys out of the services, along with `container_name` and `depends_on`.
 //! The argument `late_keys` holds them, as `late_keys[SERVICE][KEY]`.
 
 use serde_json::{Map, Value};
