@@ -106,7 +106,8 @@ pub struct NodeDescription {
     /// key rotation, otherwise one.
     pub tunnel_keys: Vec<TunnelKey>,
     pub certificate: NodeCertificate,
-    /// The host's routes, excluding the default route and container networks.
+    /// The host's IPv4 routes, excluding the default route and container networks. Since format version 17, also its
+    /// IPv6 LANs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<HostRoute>,
     /// The node's CSI plugins, by name.
@@ -132,10 +133,11 @@ pub struct HostRoute {
 
 impl HostRoute {
     /// Returns whether containers on a network with this subnet would be unable to reach the route's destination. A
-    /// subnet that covers only part of a routed range may be intentional, so it does not count.
+    /// subnet that covers only part of a routed range may be intentional, so it does not count. Only IPv4 is checked.
     #[must_use]
     pub fn is_shadowed_by(&self, subnet: &Cidr) -> bool {
-        self.subnet.overlaps(subnet) && (self.is_direct || self.subnet.prefix >= subnet.prefix)
+        let is_hidden_by_overlap = self.is_direct || self.subnet.prefix >= subnet.prefix;
+        subnet.address.is_ipv4() && self.subnet.overlaps(subnet) && is_hidden_by_overlap
     }
 }
 

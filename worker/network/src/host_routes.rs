@@ -6,8 +6,8 @@ use shoal_spawn::spawn_blocking;
 use super::limits::{HOST_ROUTES_MAX, HOST_ROUTES_PERIOD};
 use super::netlink::RouteChannel;
 
-/// Returns up to [`HOST_ROUTES_MAX`] of this host's IPv4 routes, widest first, excluding the default route and
-/// container networks. Returns an empty list if the routes cannot be read. Blocks briefly.
+/// Returns up to [`HOST_ROUTES_MAX`] of this host's IPv4 routes and IPv6 LANs, widest first, excluding the default
+/// route and container networks. Returns an empty list if the routes cannot be read. Blocks briefly.
 #[must_use]
 pub fn host_routes() -> Vec<HostRoute> {
     let found = RouteChannel::open_without_retiring().and_then(|mut routes| routes.host_routes());

@@ -42,17 +42,21 @@ pub(super) fn hold_terms(
 }
 
 /// Returns whether an answer to a probe comes from the address's owner. In a cloud, and for an address of another
-/// subnet, a router may answer instead. Nodes report only their IPv4 subnets.
+/// subnet, a router may answer instead. Nodes before format version 17 report only their IPv4 subnets.
 pub(super) fn can_probe(tables: &Tables, address: IpAddr) -> bool {
     let may_be_on_link = address.is_ipv6() || tables.nodes().any(|node| is_on_link(node, address));
     may_be_on_link && settings(tables).command.is_none()
 }
 
-/// Warns of an IPv4 address that nothing is known to route to its holder.
+/// Warns of an address that nothing is known to route to its holder.
 pub(super) fn routing_warning(tables: &Tables, address: IpAddr) -> Option<String> {
     let knows_subnets = tables.nodes().any(|node| !node.description.routes.is_empty());
     let is_on_a_subnet = tables.nodes().any(|node| is_on_link(node, address));
-    if address.is_ipv6() || !knows_subnets || is_on_a_subnet || settings(tables).command.is_some() {
+    let has_earlier_node = tables
+        .nodes()
+        .any(|node| node.description.format_version < FormatVersion::V17);
+    let may_be_unreported = address.is_ipv6() && has_earlier_node;
+    if may_be_unreported || !knows_subnets || is_on_a_subnet || settings(tables).command.is_some() {
         return None;
     }
     Some("it is on no node's subnet, and no floating command routes it to its holder".to_owned())

@@ -156,29 +156,38 @@ impl RouteChannel {
         Ok(found.iter().filter_map(route_destination).collect())
     }
 
-    /// Lists the host's IPv4 unicast routes, except the default route and those on Shoal's interfaces.
+    /// Lists the host's IPv4 unicast routes and its IPv6 LANs, except the default routes and those on Shoal's interfaces.
     pub(crate) fn host_routes(&mut self) -> io::Result<Vec<HostRoute>> {
-        self.routes_via(|link| tag_of_link(link).is_none())
+        let is_host_link = |link: &str| tag_of_link(link).is_none();
+        let mut routes = self.routes_via(AddressFamily::Inet, is_host_link)?;
+        let ipv6_routes = self.routes_via(AddressFamily::Inet6, is_host_link)?;
+        routes.extend(ipv6_routes.into_iter().filter(|route| route.is_direct));
+        Ok(routes)
     }
 
     /// Lists the IPv4 subnets of ingress networks, the only overlay networks that the host has routes to.
     pub(crate) fn mesh_subnets(&mut self) -> io::Result<Vec<Cidr>> {
         // The names of overlay bridges start with `so`.
-        let routes = self.routes_via(|link| tag_of_link(link).is_some() && link.starts_with("so"))?;
+        let routes = self.routes_via(AddressFamily::Inet, |link| {
+            tag_of_link(link).is_some() && link.starts_with("so")
+        })?;
         Ok(routes.into_iter().map(|route| route.subnet).collect())
     }
 
     /// IPv4 subnets of the bridges that any Shoal daemon created, other than `except`.
     pub(crate) fn bridge_subnets(&mut self, except: &str) -> io::Result<Vec<Cidr>> {
-        let routes = self.routes_via(|link| tag_of_link(link).is_some() && link != except)?;
+        let routes = self.routes_via(AddressFamily::Inet, |link| {
+            tag_of_link(link).is_some() && link != except
+        })?;
         Ok(routes.into_iter().map(|route| route.subnet).collect())
     }
 
-    /// Lists the IPv4 unicast routes, except the default route, through the interfaces whose names `include` accepts.
-    fn routes_via(&mut self, include: impl Fn(&str) -> bool) -> io::Result<Vec<HostRoute>> {
+    /// Lists the unicast routes, except the default route, through the interfaces whose names `include` accepts.
+    fn routes_via(&mut self, family: AddressFamily, include: impl Fn(&str) -> bool) -> io::Result<Vec<HostRoute>> {
         let mut wanted = RouteMessage::default();
-        wanted.header.address_family = AddressFamily::Inet;
-        let found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
+        wanted.header.address_family = family;
+        let mut found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
+        found.retain(|message| !route_destination(message).is_some_and(is_automatic_ipv6));
         let routed: BTreeSet<u32> = found.iter().flat_map(route_links).collect();
         let mut links = BTreeSet::new();
         for index in routed {
@@ -304,6 +313,15 @@ fn host_route(message: &RouteNetlinkMessage, links: &BTreeSet<u32>) -> Option<Ho
         subnet,
         is_direct: !has_gateway,
     })
+}
+
+/// Returns whether the kernel adds a route to this IPv6 destination for each interface or address, whatever its subnet.
+fn is_automatic_ipv6(destination: Cidr) -> bool {
+    let IpAddr::V6(address) = destination.address else {
+        return false;
+    };
+    let is_one_address = destination == Cidr::host(destination.address);
+    is_one_address || address.is_unicast_link_local() || address.is_multicast()
 }
 
 fn found_tunnel(message: &RouteNetlinkMessage, link: u32) -> Option<FoundTunnel> {
