@@ -45,9 +45,7 @@ pub async fn check_added(client: &Client, added: &[IpAddr]) -> Result<(), Error>
                 ),
             });
         }
-        // If the swarm moves its addresses with a user's command, the holders do not probe, so there is no need to
-        // wait.
-        if status.command.is_some() || started.elapsed() >= FLOATING_PROBE_TIME {
+        if started.elapsed() >= FLOATING_PROBE_TIME {
             for entry in status.addresses.iter().filter(|entry| !entry.warning.is_empty()) {
                 note(&format!(
                     "WARNING: {} may be unreachable: {}",

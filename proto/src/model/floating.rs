@@ -21,6 +21,10 @@ pub struct FloatingAddress {
     pub previous: Option<NodeId>,
     #[serde(default, skip_serializing_if = "HoldTerms::is_default")]
     pub terms: HoldTerms,
+    /// The holder's probe has found another machine on the address. This is stored so that a new leader, which may never
+    /// hear from this holder, has the next one probe too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_other_owner: bool,
 }
 
 /// The precautions with which a node holds an address. A node from before format version 17 takes none.

@@ -233,6 +233,74 @@ fn the_last_node_that_can_serve_keeps_the_address_and_older_nodes_get_none() {
     assert_eq!(lan.settle(), [HostId(3)]);
 }
 
+/// Returns a LAN whose hosts all have the subnet of [`ADDRESS`], and its leader, which finds that address in use.
+fn in_use_at_the_leader() -> (Lan, HostId) {
+    let mut lan = Lan::new(0);
+    let route = HostRoute {
+        subnet: "198.51.100.0/24".parse().unwrap(),
+        is_direct: true,
+    };
+    for host in (0..HOSTS).map(HostId) {
+        lan.describe(host, |description| description.routes = vec![route]);
+    }
+    let leader = lan.leader();
+    pin(&mut lan, leader);
+    let report = HealthReport {
+        floating_conflicts: [(ADDRESS.parse().unwrap(), "a printer".to_owned())].into(),
+        ..HealthReport::default()
+    };
+    lan.report(leader, report);
+    lan.run_for(1);
+    (lan, leader)
+}
+
+#[test]
+fn an_address_in_use_is_probed_again_after_the_loss_of_its_holder_and_leader() {
+    let (mut lan, leader) = in_use_at_the_leader();
+    lan.fail(leader, Fault::Reboot);
+    lan.run_until(12, |lan| lan.server().is_some());
+    let role = lan.role(lan.server().unwrap());
+    assert!(matches!(role, Some(FloatingRole::Hold { terms, .. }) if terms.probes_first));
+}
+
+#[test]
+fn a_command_does_not_hide_another_machine_on_the_lan() {
+    let (mut lan, _) = in_use_at_the_leader();
+    lan.label(FLOATING_COMMAND, "true").unwrap();
+    let cause = lan.problem(Rule::FloatingAddressDown).unwrap();
+    assert!(cause.contains("a printer answers for it too"), "{cause}");
+}
+
+#[test]
+fn an_ipv6_address_outside_the_lans_causes_a_warning() {
+    let mut lan = Lan::new(0);
+    let route = HostRoute {
+        subnet: "fd00::/64".parse().unwrap(),
+        is_direct: true,
+    };
+    lan.describe(HostId(0), |description| description.routes = vec![route]);
+    lan.float("fd00::9");
+    assert_eq!(lan.status().addresses[0].warning, None);
+    lan.float("2001:db8::9");
+    assert!(lan.status().addresses[0].warning.is_some());
+}
+
+#[test]
+fn an_address_leaves_a_closed_firewall_only_for_an_open_one() {
+    let (mut lan, holder) = held(0);
+    let closed = HealthReport {
+        closed_route_ports: vec![80],
+        ..HealthReport::default()
+    };
+    for host in (0..HOSTS).map(HostId) {
+        lan.report(host, closed.clone());
+    }
+    assert_eq!(lan.settle(), [holder]);
+    let opened = lan.leader();
+    lan.report(opened, HealthReport::default());
+    assert_eq!(lan.settle(), [opened]);
+}
+
 #[test]
 fn an_address_of_a_lan_stays_on_that_lan() {
     let mut lan = Lan::new(0);

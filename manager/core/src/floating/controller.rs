@@ -52,9 +52,11 @@ pub(crate) struct Controller {
     /// The nodes whose proxy has failed. This and `errors` outlast a node's session, so that a restart of its daemon
     /// changes nothing.
     without_proxy: BTreeSet<NodeId>,
+    /// The nodes whose host firewall closes a port of the routes. They hold an address only if no other node can.
+    firewalled: BTreeSet<NodeId>,
     /// Why each of these nodes cannot hold an address.
     errors: BTreeMap<NodeId, String>,
-    /// The addresses for which each of these nodes has found another machine that uses them.
+    /// For each node that has reported to this leader, the other machines that it has found on its addresses.
     conflicts: BTreeMap<NodeId, BTreeMap<IpAddr, String>>,
     /// When each node last reported an error, for `FAILED_HOLDER_PAUSE`.
     failed_at: BTreeMap<NodeId, Timestamp>,
@@ -74,6 +76,7 @@ impl Controller {
             leaving: BTreeSet::new(),
             is_waiting: false,
             without_proxy: BTreeSet::new(),
+            firewalled: BTreeSet::new(),
             errors: BTreeMap::new(),
             conflicts: BTreeMap::new(),
             failed_at: BTreeMap::new(),
@@ -98,6 +101,7 @@ impl Controller {
             && let (Some(removed), None) = (&node.before, &node.after)
         {
             self.without_proxy.remove(&removed.id);
+            self.firewalled.remove(&removed.id);
             self.errors.remove(&removed.id);
             self.conflicts.remove(&removed.id);
         }
@@ -108,17 +112,20 @@ impl Controller {
             Some(_) => self.without_proxy.insert(node),
             None => self.without_proxy.remove(&node),
         };
+        let has_firewall_changed = if report.closed_route_ports.is_empty() {
+            self.firewalled.remove(&node)
+        } else {
+            self.firewalled.insert(node)
+        };
+        self.is_due |= has_firewall_changed;
         let last_error = self.errors.remove(&node);
         self.is_due |= has_proxy_changed || last_error != report.floating_error;
         if let Some(error) = &report.floating_error {
             self.errors.insert(node, error.clone());
             self.failed_at.insert(node, now);
         }
-        let last_conflicts = self.conflicts.remove(&node).unwrap_or_default();
-        self.is_due |= last_conflicts != report.floating_conflicts;
-        if !report.floating_conflicts.is_empty() {
-            self.conflicts.insert(node, report.floating_conflicts.clone());
-        }
+        let last_conflicts = self.conflicts.insert(node, report.floating_conflicts.clone());
+        self.is_due |= last_conflicts.as_ref() != Some(&report.floating_conflicts);
     }
 
     /// Describes the other machine that the holder has found on its address.
@@ -129,7 +136,12 @@ impl Controller {
     /// Returns whether no node has taken the address yet. Only then does the next holder probe for another machine that
     /// uses it, because a former holder would answer that probe too.
     fn is_untaken(&self, record: Option<&FloatingAddress>) -> bool {
-        record.is_none_or(|record| record.terms.probes_first && self.conflict(record).is_some())
+        let Some(record) = record else { return true };
+        let has_other_owner = match self.conflicts.get(&record.holder) {
+            Some(reported) => reported.contains_key(&record.address),
+            None => record.has_other_owner,
+        };
+        record.terms.probes_first && has_other_owner
     }
 
     /// Plans the changes of holders, and the ends of handovers.
@@ -192,18 +204,21 @@ impl Controller {
                     holder: next,
                     previous,
                     terms,
+                    has_other_owner: stored.is_some() && terms.probes_first,
                 })));
                 self.command.hurry(now);
             } else if let Some(record) = stored
                 && is_valid(record)
             {
-                // The holder stays. Only the terms on which it holds the address, or its handover, may change.
+                // The holder stays. Only its terms, the result of its probe, or its handover may change.
                 let terms = hold_terms(tables, address, record.holder, &candidates, record.terms.probes_first);
-                if record.previous.is_none() && terms != record.terms {
-                    steps.push(Step::SetFloatingAddress(Box::new(FloatingAddress {
-                        terms,
-                        ..record.clone()
-                    })));
+                let updated = FloatingAddress {
+                    terms,
+                    has_other_owner: terms.probes_first && self.is_untaken(stored),
+                    ..record.clone()
+                };
+                if record.previous.is_none() && updated != *record {
+                    steps.push(Step::SetFloatingAddress(Box::new(updated)));
                 }
                 steps.extend(self.end_handover(tables, contact, record, now));
             }
@@ -264,7 +279,12 @@ impl Controller {
     /// Returns the candidates that may take the address. There are none if the holder should keep it, which it does
     /// while it is a candidate itself and reports no error.
     fn successors(&self, candidates: &[&Node], holder: Option<NodeId>) -> Vec<NodeId> {
-        let candidate_ids: Vec<NodeId> = candidates.iter().map(|node| node.id).collect();
+        let mut candidate_ids: Vec<NodeId> = candidates.iter().map(|node| node.id).collect();
+        // A node that has not yet reported to this leader may have the same firewall.
+        let is_known_open = |node: &NodeId| self.conflicts.contains_key(node) && !self.firewalled.contains(node);
+        if candidate_ids.iter().any(is_known_open) {
+            candidate_ids.retain(|node| !self.firewalled.contains(node));
+        }
         let mut without_failures = candidate_ids.clone();
         without_failures.retain(|node| !self.errors.contains_key(node) && !self.failed_at.contains_key(node));
         if let Some(holder) = holder
@@ -359,7 +379,7 @@ impl Controller {
                 holder,
                 previous,
                 fault,
-                warning: routing_warning(tables, *address),
+                warning: routing_warning(tables, *address).or_else(|| self.doubtful_conflict(tables, record?)),
             }
         };
         FloatingStatus {
@@ -386,6 +406,18 @@ impl Controller {
             .map(|error| format!("{holder}: {error}"))
     }
 
+    /// Describes an answer to a probe that may come from the address's owner, or from a cloud's router.
+    fn doubtful_conflict(&self, tables: &Tables, record: &FloatingAddress) -> Option<String> {
+        let other = self.conflict(record)?;
+        let is_on_holders_lan = is_on_link(tables.node(record.holder)?, record.address);
+        if can_probe(tables, record.address) || !is_on_holders_lan {
+            return None;
+        }
+        Some(format!(
+            "{other} answers for it too; unless that is the provider's router, remove the address"
+        ))
+    }
+
     fn records_status(&self, tables: &Tables) -> Option<FloatingCommandStatus> {
         if published_hosts(tables).is_empty() {
             return None;
@@ -403,6 +435,10 @@ impl Controller {
 /// LAN has nodes but none of them serves, nodes elsewhere qualify only if a command can route the address to them.
 fn candidates_for<'a>(tables: &Tables, serving: &[&'a Node], address: IpAddr, has_command: bool) -> Vec<&'a Node> {
     let mut candidates = serving.to_vec();
+    // Earlier nodes do not report their IPv6 LANs.
+    if address.is_ipv6() {
+        return candidates;
+    }
     let is_lan_only = !has_command && tables.nodes().any(|node| is_on_link(node, address));
     if is_lan_only || candidates.iter().any(|node| is_on_link(node, address)) {
         candidates.retain(|node| is_on_link(node, address));

@@ -146,8 +146,8 @@ fn check_floating(check: &mut Check<'_>) {
     }
     if let Some(view) = status.addresses.iter().find(|view| view.warning.is_some()) {
         let cause = format!("{}: {}.", view.address, view.warning.as_deref().unwrap_or_default());
-        let fix = "Choose an address of the nodes' subnet, or run `shoal swarm update --floating-command COMMAND`. If \
-                   something else routes the address, set that command to `true`.";
+        let fix = "Choose a free address of the nodes' subnet, or run `shoal swarm update --floating-command COMMAND`. \
+                   If something else routes the address, set that command to `true`.";
         let finding = check.add(
             Rule::FloatingAddressDown,
             "A floating address may be unreachable",
