@@ -113,8 +113,17 @@ impl<'a> Call<'a> {
         })
     }
 
+    /// Like `fetch`, but returns `None` for status 404: the object is gone, or an older daemon lacks the endpoint.
+    pub async fn fetch_if_found<T: DeserializeOwned>(self) -> Result<Option<T>, Error> {
+        match self.fetch().await {
+            Ok(value) => Ok(Some(value)),
+            Err(Error::Api { status: 404, .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Like `fetch`, but returns `None` for an empty body.
-    pub async fn fetch_if_any<T: DeserializeOwned>(self) -> Result<Option<T>, Error> {
+    pub async fn fetch_unless_empty<T: DeserializeOwned>(self) -> Result<Option<T>, Error> {
         let action = self.action;
         let bytes = self.buffered().await?.into_body();
         if bytes.is_empty() {

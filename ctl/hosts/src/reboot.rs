@@ -147,7 +147,7 @@ async fn describe_standalone(daemon: &Client) -> Result<Vec<String>, Error> {
     let mut notes = Vec::new();
     for summary in containers.iter().filter(|container| !is_task(container)) {
         let call = daemon.get(format!("/containers/{}/json", summary.id), ACTION);
-        let Some(container) = call.fetch_if_any::<Value>().await? else {
+        let Some(container) = call.fetch_if_found::<Value>().await? else {
             continue;
         };
         let name = container["Name"].as_str().unwrap_or_default().trim_start_matches('/');

@@ -123,7 +123,7 @@ async fn remove(args: RemoveArgs, client: &Client) -> Result<u8, Error> {
     for service in &args.services {
         let removed = client
             .delete(format!("/services/{service}"), "remove the service")
-            .fetch_if_any()
+            .fetch_unless_empty()
             .await;
         match removed {
             Ok(response) => {

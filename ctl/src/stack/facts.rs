@@ -88,7 +88,7 @@ pub(super) async fn gather(
 /// Fetches the stack's claims. An older daemon has none.
 pub(super) async fn claims(client: &Client, stack: &str) -> Result<Vec<Claim>, Error> {
     let call = client.get(claims_path(stack), "find the project's directory");
-    Ok(call.fetch_if_any().await?.unwrap_or_default())
+    Ok(call.fetch_if_found().await?.unwrap_or_default())
 }
 
 pub(super) async fn store_claims(client: &Client, stack: &str, claims: &[Claim]) -> Result<(), Error> {

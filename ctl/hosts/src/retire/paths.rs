@@ -41,7 +41,7 @@ pub(super) type WrittenPaths = BTreeMap<String, String>;
 /// Lists the paths that services can write to on any node, and those that the managers remember on this one.
 pub(super) async fn candidates(client: &Client, node: &Node, services: &[Service]) -> Result<WrittenPaths, Error> {
     // A daemon from before format version 17 cannot list the homes of all stacks.
-    let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_any().await?;
+    let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
     Ok(written_paths(node, services, &homes.unwrap_or_default()))
 }
 
