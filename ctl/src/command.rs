@@ -257,6 +257,21 @@ fn exit_with(error: &clap::Error) -> ! {
 }
 
 impl Command {
+    /// Returns whether the command deletes or stops what belongs to one host and not to the swarm.
+    fn destroys_on_one_host(&self) -> bool {
+        match self {
+            Self::ContainerShortcut(command) | Self::Container(ContainerCommand::Shortcut(command)) => matches!(
+                command,
+                ContainerShortcut::Rm(_) | ContainerShortcut::Stop(_) | ContainerShortcut::Kill(_)
+            ),
+            Self::Container(command) => matches!(command, ContainerCommand::Prune(_)),
+            Self::Volume(command) => matches!(command, VolumeCommand::Rm { .. } | VolumeCommand::Prune { .. }),
+            Self::Image(command) => matches!(command, ImageCommand::Remove(_) | ImageCommand::Prune(_)),
+            Self::System(command) => matches!(command, SystemCommand::Prune(_) | SystemCommand::Shutdown),
+            other => matches!(other, Self::Rmi(_)),
+        }
+    }
+
     /// Connects, runs the command and returns the exit code.
     pub(crate) async fn run(self, endpoint: Endpoint) -> Result<u8, Error> {
         if let Self::System(SystemCommand::DialStdio) = self {
@@ -308,6 +323,9 @@ impl Command {
     /// Runs the command over an open connection. The match covers every command, including those that the callers
     /// handle before they connect.
     async fn run_with(self, client: &Client) -> Result<u8, Error> {
+        if self.destroys_on_one_host() {
+            client.require_own_host()?;
+        }
         match self {
             Self::Up(args) => up(args, client).await,
             Self::Down(args) => down(args, client).await,

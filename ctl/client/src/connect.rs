@@ -32,8 +32,10 @@ pub enum Target {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Relation {
     Manager,
-    /// It is locked, is starting, lacks a leader, or is in no swarm. A request cannot change another swarm through it.
+    /// It is starting, lacks a leader, or is in no swarm.
     Idle,
+    /// It does not tell which swarm it belongs to, but `swarm leave --force` would delete that swarm's state.
+    Locked,
     /// A worker does not tell which swarm it belongs to.
     Worker,
     OtherSwarm,
@@ -41,10 +43,15 @@ enum Relation {
 
 impl Relation {
     fn of(swarm: &SwarmInfo, context: &SwarmContext) -> Self {
+        // A manager without a leader cannot name its swarm, so its node's ID has to tell.
+        let known = &context.learned.nodes;
+        let is_unknown_node = !swarm.node_id.is_empty() && !known.is_empty() && !known.contains(&swarm.node_id);
         match swarm.cluster.as_ref().filter(|cluster| !cluster.id.is_empty()) {
             Some(cluster) if cluster.id == context.swarm => Self::Manager,
             Some(_) => Self::OtherSwarm,
             None if swarm.local_node_state == LocalNodeState::Active && !swarm.control_available => Self::Worker,
+            None if swarm.local_node_state == LocalNodeState::Locked => Self::Locked,
+            None if swarm.control_available && is_unknown_node => Self::OtherSwarm,
             None => Self::Idle,
         }
     }
@@ -54,6 +61,18 @@ impl Client {
     /// Connects to the endpoint. If its context names a swarm, the daemon may be any manager of that swarm.
     pub async fn connect(endpoint: Endpoint) -> Result<Self, Error> {
         Self::connect_for(endpoint, Target::Swarm).await
+    }
+
+    /// Fails if another manager stands in for the context's own host. A local volume, a container or `self` is a
+    /// different object there, so a command must not change it in place of the one that the user means.
+    pub fn require_own_host(&self) -> Result<(), Error> {
+        let Some(substitute) = self.endpoint().substitute() else {
+            return Ok(());
+        };
+        Err(Error::Task {
+            message: format!("this command acts on the context's own host, so it was not sent to {substitute}"),
+            hint: format!("wait until that host is back; if you mean {substitute}, select it with --host or a context"),
+        })
     }
 
     /// Like [`Self::connect`], for a command that may concern the context's own host. The managers are tried one at a
@@ -69,14 +88,11 @@ impl Client {
             identify_in_time(endpoint.clone()).await
         };
         let relation = first.as_ref().ok().map(|(_, swarm)| Relation::of(swarm, &context));
-        if let Ok((client, swarm)) = &first {
-            if relation == Some(Relation::Manager) {
-                learn_managers(client, swarm, &context).await;
-                return Ok(client.clone());
-            }
-            if target != Target::Swarm && relation == Some(Relation::Idle) {
-                return Ok(client.clone());
-            }
+        if let Ok((client, swarm)) = &first
+            && relation == Some(Relation::Manager)
+        {
+            learn_managers(client, swarm, &context).await;
+            return Ok(client.clone());
         }
         // A command for one host must not go to another because the first has changed its role.
         let may_fall_back = match target {
@@ -89,7 +105,8 @@ impl Client {
         }
         let (client, swarm) = first?;
         let found = match Relation::of(&swarm, &context) {
-            Relation::Manager | Relation::Idle => return Ok(client),
+            Relation::Locked if target == Target::Host => "is locked and cannot show which swarm it is in",
+            Relation::Manager | Relation::Idle | Relation::Locked => return Ok(client),
             Relation::Worker => "is no longer a manager",
             Relation::OtherSwarm => "now manages another swarm",
         };
@@ -112,9 +129,17 @@ async fn connect_to_fallback(endpoint: &Endpoint, context: &SwarmContext, hosts:
     for host in hosts {
         let fallback = Endpoint {
             host: host.clone(),
+            is_fallback: true,
             ..endpoint.clone()
         };
-        if let Ok((client, swarm)) = identify_in_time(fallback).await
+        let outcome = identify_in_time(fallback).await;
+        if outcome.as_ref().is_err_and(lacks_socket_access) {
+            note(&format!(
+                "WARNING: you may not use the daemon at {host}; `shoal context connect --name {} HOST` gives you access",
+                context.name
+            ));
+        }
+        if let Ok((client, swarm)) = outcome
             && Relation::of(&swarm, context) == Relation::Manager
         {
             note(&format!(
@@ -126,6 +151,14 @@ async fn connect_to_fallback(endpoint: &Endpoint, context: &SwarmContext, hosts:
         }
     }
     None
+}
+
+/// Returns whether the SSH login has worked, but the user may not open the daemon's socket, as on a promoted node.
+fn lacks_socket_access(error: &Error) -> bool {
+    let Error::Handshake { reason, .. } = error else {
+        return false;
+    };
+    reason.contains("failed to connect to unix://") && reason.to_lowercase().contains("permission denied")
 }
 
 /// Connects to a daemon, and asks which swarm it is in.

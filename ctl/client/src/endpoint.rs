@@ -22,6 +22,8 @@ pub struct Endpoint {
     pub(crate) managers: Option<Arc<Managers>>,
     /// The managers to fall back to over SSH. Set only for a context that `swarm create` has made.
     pub(crate) swarm: Option<Arc<SwarmContext>>,
+    /// Whether `host` is another manager of `swarm` than the context's own.
+    pub(crate) is_fallback: bool,
     pub config: ConfigDir,
 }
 
@@ -40,6 +42,7 @@ impl Endpoint {
             dialer,
             managers: None,
             swarm: None,
+            is_fallback: false,
             config,
         }
     }
@@ -57,6 +60,7 @@ impl Endpoint {
             dialer,
             managers: None,
             swarm: None,
+            is_fallback: false,
             config,
         }
     }
@@ -101,6 +105,14 @@ impl Endpoint {
     /// Returns the daemon's address, such as `unix:///var/run/shoal.sock`.
     pub fn address(&self) -> String {
         self.host.to_string()
+    }
+
+    /// Returns the manager that stands in for the context's own host, if that host is unavailable.
+    pub(crate) fn substitute(&self) -> Option<DaemonAddress> {
+        if self.is_fallback {
+            return Some(self.host.clone());
+        }
+        self.managers.as_ref()?.chosen().filter(|chosen| *chosen != self.host)
     }
 
     /// Opens a byte stream to the daemon. A user's context falls back to the swarm's other managers.

@@ -69,9 +69,14 @@ impl Managers {
         dialer.dial(&host).await
     }
 
+    /// Returns the manager in use, if one had to be chosen.
+    pub(crate) fn chosen(&self) -> Option<DaemonAddress> {
+        self.chosen.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Connects to the manager in use. Returns `None` if there is none yet, or if it is unavailable.
     async fn dial_chosen(&self, dialer: &Dialer) -> Option<Box<dyn Stream>> {
-        let host = self.chosen.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let host = self.chosen()?;
         let outcome = timeout(MANAGER_TIMEOUT, dialer.dial(&host)).await.ok()?;
         outcome.ok()
     }

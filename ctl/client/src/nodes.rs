@@ -22,6 +22,14 @@ pub async fn resolve(client: &Client, name: &str) -> Result<String, Error> {
     Ok(info.swarm.node_id)
 }
 
+/// Like [`resolve`], for a command that changes the node. `self` must then be the context's own host.
+pub async fn resolve_for_change(client: &Client, name: &str) -> Result<String, Error> {
+    if name == "self" {
+        client.require_own_host()?;
+    }
+    resolve(client, name).await
+}
+
 /// Lists all nodes of the swarm.
 pub async fn list_nodes(client: &Client) -> Result<Vec<Node>, Error> {
     client.get("/nodes", "list the nodes").fetch().await

@@ -89,6 +89,7 @@ impl SelectedDaemon {
             dialer,
             managers: self.managers,
             swarm: self.swarm,
+            is_fallback: false,
             config,
         })
     }

@@ -8,6 +8,7 @@ use shoal_client::host::DaemonAddress;
 use shoal_client::limits::CLIENT_FILE_BYTES_MAX;
 use shoal_console::error::Error;
 use shoal_console::input;
+use shoal_console::streams::note;
 
 /// Replaces the context's endpoint and TLS files. Each of the `options` is `KEY=VALUE`.
 pub(super) fn apply(options: &[String], context: &mut StoredContext) -> Result<(), Error> {
@@ -38,6 +39,13 @@ pub(super) fn apply(options: &[String], context: &mut StoredContext) -> Result<(
             "add host=ADDRESS, such as host=ssh://admin@host1",
         ));
     };
+    let metadata = &context.meta["Metadata"];
+    if metadata["ShoalSwarm"].is_string() && metadata["ShoalManagers"][0] != host {
+        note(
+            "WARNING: the context now names this one host, whichever swarm it is in; `shoal context connect` makes one \
+             that follows a swarm",
+        );
+    }
     context.meta["Endpoints"]["docker"] = json!({"Host": host, "SkipTLSVerify": skips_verification});
     Ok(())
 }

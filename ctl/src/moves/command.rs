@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use shoal_api::types::Move;
 use shoal_client::Client;
-use shoal_client::nodes::resolve;
+use shoal_client::nodes::resolve_for_change;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
 
@@ -80,7 +80,7 @@ pub(crate) async fn move_task(args: ServiceMoveArgs, client: &Client) -> Result<
 }
 
 async fn start(client: &Client, path: String, node: &str, wait: &WaitFlags) -> Result<u8, Error> {
-    let node = resolve(client, node).await?;
+    let node = resolve_for_change(client, node).await?;
     let created: Move = client.post(path, "start the move").query("node", node).fetch().await?;
     follow(client, vec![created], wait).await.map(|()| EXIT_SUCCESS)
 }

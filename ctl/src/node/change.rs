@@ -4,7 +4,7 @@ use clap::Args;
 use shoal_api::types::{Move, Node, NodeAvailability, NodeRole, NodeSpec};
 use shoal_client::Client;
 use shoal_client::drain::wait_for_drain;
-use shoal_client::nodes::resolve;
+use shoal_client::nodes::resolve_for_change;
 use shoal_client::volume_records::drain_warning;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
@@ -121,7 +121,7 @@ pub(crate) async fn change_roles(client: &Client, names: &[String], role: NodeRo
 }
 
 async fn fetch(client: &Client, name: &str) -> Result<Node, Error> {
-    let id = resolve(client, name).await?;
+    let id = resolve_for_change(client, name).await?;
     client.get(format!("/nodes/{id}"), "inspect the node").fetch().await
 }
 

@@ -6,7 +6,7 @@ use shoal_api::types::{
     ClusterVolumeSpec, NodeAvailability, Volume, VolumeForgetResponse, VolumeUpdateRequest, VolumesPruneResponse,
 };
 use shoal_client::Client;
-use shoal_client::nodes::resolve;
+use shoal_client::nodes::resolve_for_change;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::human;
 use shoal_console::streams::{confirmed, note, print_formatted, print_line};
@@ -104,7 +104,7 @@ impl VolumeCommand {
 /// Drops the managers' record of the volume `name` on a node. With `is_home`, `name` is a service, and this drops its
 /// *home* instead: the record that ties the service, and those that share its data, to that node.
 async fn forget(client: &Client, is_home: bool, name: &str, node: &str) -> Result<(), Error> {
-    let node = resolve(client, node).await?;
+    let node = resolve_for_change(client, node).await?;
     let call = if is_home {
         client.delete(format!("/shoal/services/{name}/home"), "forget the home")
     } else {

@@ -162,10 +162,24 @@ fn a_context_sends_nothing_to_a_host_that_now_manages_another_swarm() {
     remaining.take();
     sandbox.assert_fails("shoal -c prod swarm leave --force", "failed to connect");
     assert!(remaining.take().is_empty());
+    for command in [
+        "volume rm data",
+        "system prune -f",
+        "rm -f db",
+        "node update --availability drain self",
+    ] {
+        sandbox.assert_fails(&format!("shoal -c prod {command}"), "acts on the context's own host");
+        assert!(remaining.take().iter().all(|request| request.path() == "/info"));
+    }
     fs::rename(reused.socket().with_extension("off"), reused.socket()).unwrap();
 
     set_managers(&[address(&reused)]);
     sandbox.assert_fails("shoal -c prod volume rm data", "now manages another swarm");
     let requests = reused.take();
     assert!(requests.iter().all(|request| !request.path().starts_with("/volumes")));
+
+    let locked = FakeDaemon::start(|_| ok(json!({"Swarm": {"LocalNodeState": "locked"}})));
+    sandbox.stdout(&format!("shoal context update prod --docker host={}", address(&locked)));
+    set_managers(&[address(&locked)]);
+    sandbox.assert_fails("shoal -c prod swarm leave --force", "cannot show which swarm it is in");
 }
