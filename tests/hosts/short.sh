@@ -34,8 +34,20 @@ shoal service create --quiet --name web --publish 8080:80 --constraint node.host
     web /busybox httpd -f -h / >/dev/null
 eventually answers host1
 
-step "connect through the worker, and reboot it"
+step "connect through the worker, and try to cancel a reboot whose command still runs"
 colleague context connect admin@host2
+"$hosts" exec laptop timeout --signal INT 600 "$home/.local/bin/shoal" node reboot --yes host2 \
+    --run 'touch /root/began; until [ -e /root/go ]; do sleep 0.1; done' &
+abandoned=$!
+eventually on host2 test -e /root/began
+kill -ALRM $abandoned # timeout then interrupts the client.
+if wait $abandoned; then fail "the interrupted reboot has succeeded"; fi
+if refusal=$(colleague swarm maintenance --cancel 2>&1); then fail "the reboot was cancelled"; fi
+contains "$refusal" "command is still running on host2"
+on host2 touch /root/go
+eventually colleague swarm maintenance --cancel
+
+step "reboot the worker"
 manager_boot=$(boot_id host1)
 worker_boot=$(boot_id host2)
 colleague node reboot --yes --run 'touch /root/ran' host2

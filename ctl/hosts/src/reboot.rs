@@ -24,11 +24,12 @@ use tokio::time::timeout;
 
 use crate::connection::Connection;
 use crate::limits::REBALANCE_QUIET;
-use crate::locate::NodeLogin;
+use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
 use crate::nodes::{inspect_node, is_task, set_node};
 use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::spare::{Restart, absence, is_in_maintenance};
+use crate::ssh::Ssh;
 use crate::waiting::{Progress, wait_until_stable};
 use crate::{runner, script};
 
@@ -36,6 +37,7 @@ use crate::{runner, script};
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 const RUN_COMMAND: &str = include_str!("../scripts/run-command.sh");
+const FIND_COMMAND: &str = include_str!("../scripts/find-command.sh");
 const REBOOT: &str = include_str!("../scripts/reboot.sh");
 
 /// The reboots of one command.
@@ -131,6 +133,34 @@ impl Reboot {
         let outcome = steps.await;
         self.rollout.end(outcome).await
     }
+}
+
+/// Checks that an abandoned reboot may release its node. The user's command outlives the client, and may still stop
+/// the node's daemon, which the managers cannot know.
+///
+/// # Errors
+/// Fails if the command is still running on the host, or if the host cannot be asked.
+pub async fn check_command_has_ended(client: &Client, node: &Node) -> Result<(), Error> {
+    // The managers keep an absent node in maintenance anyway.
+    if !is_in_maintenance(node) || node.status.state != NodeState::Ready {
+        return Ok(());
+    }
+    let name = &node.description.hostname;
+    let ssh = Ssh::new(&client.endpoint().config)?;
+    let login = Locator::default().connect(&ssh, client, node).await;
+    let login = login.map_err(|error| Error::Task {
+        message: format!("cannot check whether the reboot's command is still running on {name}: {error}"),
+        hint: format!("if it has ended, first run `shoal node update --label-rm {MAINTENANCE} {name}`"),
+    })?;
+    let script = script::render(FIND_COMMAND, &[]);
+    let answer = login.connection.run("look for a running command", &script).await?;
+    if answer.trim().is_empty() {
+        return Ok(());
+    }
+    Err(Error::Task {
+        message: format!("the reboot's command is still running on {name}"),
+        hint: "wait until it has ended; its output is in /var/log/shoal-maintenance.log there".to_owned(),
+    })
 }
 
 fn describe_work(command: Option<&str>) -> String {

@@ -31,12 +31,15 @@ pub(super) async fn maintenance(args: MaintenanceArgs, client: &Client) -> Resul
     let Some(run) = run else {
         return print_line("No maintenance is in progress.");
     };
+    let nodes = list_nodes(client).await?;
+    let node = nodes.iter().find(|node| node.id == run.node_id);
     if args.cancel {
+        if let Some(node) = node {
+            shoal_hosts::check_command_has_ended(client, node).await?;
+        }
         change_run(client, "cancel the maintenance", &MaintenanceRequest::Cancel).await?;
         return print_line(&format!("Cancelled {}.", describe(&run)));
     }
-    let nodes = list_nodes(client).await?;
-    let node = nodes.iter().find(|node| node.id == run.node_id);
     print_line(&format!("Run:   {}", describe(&run)))?;
     print_line(&format!("State: {}", run.state))?;
     print_line(&format!(
