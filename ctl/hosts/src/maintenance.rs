@@ -82,6 +82,11 @@ impl Maintenance {
         self.resumed().is_some_and(|run| run.node_id == node.id)
     }
 
+    /// Returns whether the swarm has an unfinished run of another kind, such as a reboot before this upgrade.
+    pub(crate) fn replaces_other_kind(&self) -> bool {
+        self.earlier.as_ref().is_some_and(|run| run.purpose != self.purpose)
+    }
+
     /// Returns the plan's line about an earlier run.
     pub(crate) fn describe(&self) -> Option<String> {
         let earlier = describe(self.earlier.as_ref()?);

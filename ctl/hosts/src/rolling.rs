@@ -18,7 +18,7 @@ use shoal_api::types::{
 };
 use shoal_client::Client;
 use shoal_client::limits::STABLE_FOR;
-use shoal_client::nodes::{list_nodes, resolve};
+use shoal_client::nodes::{list_nodes, resolve_for_change};
 use shoal_client::swarm::fetch_unlock_key;
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
@@ -107,7 +107,12 @@ impl Rollout {
         spare::sort(&mut selected);
         // The node at which a resumed run has stopped comes first. The others keep their order.
         selected.sort_by_key(|node| !maintenance.has_stopped_at(node));
-        let mut problems = unfinished_maintenance(&all, &selected);
+        // An upgrade does not finish an abandoned reboot.
+        let mut problems = if restart == Restart::Daemon && maintenance.replaces_other_kind() {
+            unfinished_maintenance(&all, &[])
+        } else {
+            unfinished_maintenance(&all, &selected)
+        };
         let mut present = Vec::new();
         for node in selected {
             match spare::absence(&node) {
@@ -353,7 +358,9 @@ impl Turn<'_> {
     async fn await_services(&self) -> Result<(), Error> {
         let poll = async || {
             let services = list_services(self.manager()).await?;
-            Ok(Progress::unless(self.baseline.short_service(&services)))
+            Ok(Progress::unless(
+                self.baseline.short_service(&self.host().node, &services),
+            ))
         };
         self.rollout.wait("the services are as healthy as before", poll).await
     }
@@ -382,7 +389,7 @@ async fn rejoin(daemon: &Client, unlock_key: &str) -> Result<Option<String>, Err
 async fn named_nodes(client: &Client, names: &[String]) -> Result<Vec<Node>, Error> {
     let mut nodes: Vec<Node> = Vec::new();
     for name in names {
-        let node = inspect_node(client, &resolve(client, name).await?).await?;
+        let node = inspect_node(client, &resolve_for_change(client, name).await?).await?;
         if nodes.iter().all(|earlier| earlier.id != node.id) {
             nodes.push(node);
         }

@@ -217,20 +217,26 @@ impl Snapshot {
         descriptions
     }
 
-    /// Describes one of `services` that has not recovered. A service has recovered once it runs as many tasks as it did
-    /// in this snapshot, or as it now wants.
-    pub(crate) fn short_service(&self, services: &[Service]) -> Option<String> {
-        let running_before: BTreeMap<&str, u64> = self
+    /// Describes one of `services` that has not recovered from the restart of `node`. A service has recovered once it
+    /// runs as many tasks as it did in this snapshot, or as it now wants.
+    pub(crate) fn short_service(&self, node: &Node, services: &[Service]) -> Option<String> {
+        let by_id: BTreeMap<&str, &Service> = self
             .services
             .iter()
-            .map(|service| (service.id.as_str(), running_tasks(service)))
+            .map(|service| (service.id.as_str(), service))
             .collect();
         for service in services.iter().filter(|service| !is_job(service)) {
-            let Some(&before) = running_before.get(service.id.as_str()) else {
+            let Some(before) = by_id.get(service.id.as_str()) else {
                 continue;
             };
             let running = running_tasks(service);
-            let expected = desired_tasks(service).min(before);
+            // A global service's count of desired tasks omits those that have failed, so it says nothing here.
+            let is_same_global = service.spec.mode.global.is_some() && service.spec == before.spec;
+            let expected = if is_same_global && node.spec.availability == NodeAvailability::Active {
+                running_tasks(before)
+            } else {
+                desired_tasks(service).min(running_tasks(before))
+            };
             if running < expected {
                 return Some(format!(
                     "service {} has {running} of {expected} tasks",
@@ -451,9 +457,29 @@ mod tests {
             before.missing_node(&[manager("unreachable"), down]).unwrap(),
             "manager a is unreachable"
         );
-        let short = |running, desired| before.short_service(&[service(running, desired, json!({}))]);
+        let short = |running, desired| before.short_service(&worker("a"), &[service(running, desired, json!({}))]);
         assert_eq!(short(1, 3).unwrap(), "service app has 1 of 2 tasks");
         assert_eq!(short(2, 3), None);
         assert_eq!(short(1, 1), None, "it was scaled down");
+    }
+
+    #[test]
+    fn a_global_service_must_get_its_failed_task_back() {
+        let global = |count| {
+            let mut global = service(count, count, json!({}));
+            global.spec.mode = from_value(json!({"Global": {}})).unwrap();
+            vec![global]
+        };
+        let before = Snapshot {
+            nodes: Vec::new(),
+            services: global(2),
+        };
+        let mut node = worker("a");
+        assert_eq!(
+            before.short_service(&node, &global(1)).unwrap(),
+            "service app has 1 of 2 tasks"
+        );
+        node.spec.availability = NodeAvailability::Pause;
+        assert_eq!(before.short_service(&node, &global(1)), None);
     }
 }
