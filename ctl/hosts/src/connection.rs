@@ -63,10 +63,10 @@ impl Connection {
     }
 
     /// Returns whether the host is meant to run a daemon, which nobody has removed or disabled.
-    pub(crate) async fn has_shoal(&self) -> bool {
-        self.run("find the daemon", "systemctl --quiet is-enabled shoald.service")
-            .await
-            .is_ok()
+    pub(crate) async fn has_shoal(&self) -> Result<bool, Error> {
+        let script = "if systemctl --quiet is-enabled shoald.service; then echo yes; fi";
+        let answer = self.run("find the daemon", script).await?;
+        Ok(answer.trim() == "yes")
     }
 
     /// Connects to whatever serves Docker's socket on the host.

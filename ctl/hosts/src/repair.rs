@@ -85,7 +85,7 @@ impl Repair {
             // The upgrade itself reports the hosts that cannot be reached.
             let Ok(connection) = login else { continue };
             let daemon_answers = connection.ask_daemon().await.is_ok();
-            if daemon_answers || !connection.has_shoal().await {
+            if daemon_answers || !connection.has_shoal().await? {
                 continue;
             }
             let upload = Upload::send(&Packages::find(packages)?, &connection).await?;

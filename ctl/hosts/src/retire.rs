@@ -7,10 +7,10 @@ mod paths;
 
 use shoal_api::types::{
     ContainerSummary, DiskUsage, Forecast, Move, Node, NodeAvailability, NodeRole, NodeState, PlanRequest, Service,
-    SystemInfo, VolumeRecord,
+    SystemInfo,
 };
 use shoal_client::drain::wait_for_drain;
-use shoal_client::nodes::{list_nodes, resolve};
+use shoal_client::nodes::{list_nodes, resolve_for_change};
 use shoal_client::volume_records::fetch_records;
 use shoal_client::{Client, moves};
 use shoal_console::error::{Error, Operation};
@@ -33,7 +33,7 @@ const ACTION: &str = "retire the node";
 #[derive(Debug)]
 pub struct RetireOptions {
     pub moves_volumes: bool,
-    /// The paths of the host whose data may be left behind.
+    /// The paths and read-only volumes of the host whose data may be left behind.
     pub abandoned: Vec<String>,
     pub locator: Locator,
 }
@@ -50,6 +50,8 @@ pub struct Retirement<'a> {
     /// `None` if the node is down, and its host cannot be reached.
     login: Option<NodeLogin>,
     volumes: LocalVolumes,
+    /// The paths and read-only volumes that the user has given up.
+    abandoned: Vec<String>,
     /// The paths with data that stays on the host.
     left_paths: WrittenPaths,
     maintenance: Maintenance,
@@ -67,7 +69,7 @@ impl<'a> Retirement<'a> {
             locator,
         } = options;
         let nodes = list_nodes(client).await?;
-        let Some(node) = find_node(client, &resolve(client, name).await?).await? else {
+        let Some(node) = find_node(client, &resolve_for_change(client, name).await?).await? else {
             return Err(Error::NotFound {
                 kind: "node",
                 name: name.to_owned(),
@@ -80,15 +82,7 @@ impl<'a> Retirement<'a> {
         } else {
             LocalVolumes::Stay
         };
-        let records = fetch_records(client, ACTION).await?;
-        let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
-        let mut problems = Vec::new();
-        problems.extend(losses::quorum_problem(&node, &nodes));
-        problems.extend(losses::data_problems(&node, &records, volumes));
-        let tasks = list_tasks(client, &node).await?;
-        problems.extend(losses::bind_problems(&node, &tasks));
-        let forecast = forecast_drain(client, &node).await?;
-        problems.extend(losses::placement_problems(&node, &forecast, &services));
+        let mut problems = Vec::from_iter(losses::quorum_problem(&node, &nodes));
         let login = match log_in(ssh, client, &locator, &node).await {
             Ok(login) => login,
             Err(error) => {
@@ -96,15 +90,7 @@ impl<'a> Retirement<'a> {
                 None
             }
         };
-        let mut left_paths = WrittenPaths::new();
-        if let Some(login) = &login {
-            problems.extend(host_problems(&login.daemon, &node, &records).await?);
-            let candidates = paths::candidates(client, &node, &services).await?;
-            left_paths = paths::with_data(&login.connection, candidates).await?;
-            problems.extend(paths::problems(&node.description.hostname, &left_paths, &abandoned));
-        }
-        Error::all(problems)?;
-        Ok(Self {
+        let mut retirement = Self {
             ssh,
             client,
             locator,
@@ -112,9 +98,53 @@ impl<'a> Retirement<'a> {
             nodes,
             login,
             volumes,
-            left_paths,
+            abandoned,
+            left_paths: WrittenPaths::new(),
             maintenance,
-        })
+        };
+        problems.extend(retirement.find_lost_data(volumes).await?);
+        problems.extend(retirement.find_stranded_services().await?);
+        Error::all(problems)?;
+        Ok(retirement)
+    }
+
+    /// Returns an error for all data that only this host has, and updates `left_paths`.
+    async fn find_lost_data(&mut self, volumes: LocalVolumes) -> Result<Vec<Error>, Error> {
+        let client = self.client;
+        let node = &self.node;
+        let records = fetch_records(client, ACTION).await?;
+        let mut problems = losses::data_problems(node, &records, volumes);
+        let Some(NodeLogin { connection, daemon }) = &self.login else {
+            return Ok(problems);
+        };
+
+        // The managers know nothing of the rest, so the host's own daemon is asked.
+        let containers: Vec<ContainerSummary> =
+            daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
+        let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
+        let on_host = usage.volumes.unwrap_or_default();
+        let host = &node.description.hostname;
+        problems.extend(losses::standalone_problems(host, &containers));
+        problems.extend(losses::anonymous_problems(host, &containers, &on_host));
+        problems.extend(losses::unrecorded_problems(node, &on_host, &records));
+        problems.extend(losses::read_only_problems(node, &on_host, &records, &self.abandoned));
+
+        let candidates = paths::candidates(client, node).await?;
+        self.left_paths = paths::with_data(connection, candidates).await?;
+        problems.extend(paths::problems(host, &self.left_paths, &self.abandoned));
+        Ok(problems)
+    }
+
+    /// Returns an error for each task that cannot leave the node, and for routes that no other node would serve.
+    async fn find_stranded_services(&self) -> Result<Vec<Error>, Error> {
+        let Self { client, node, .. } = self;
+        let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
+        let mut problems = losses::bind_problems(node, &list_tasks(client, node).await?);
+        let forecast = forecast_drain(client, node).await?;
+        problems.extend(losses::placement_problems(node, &forecast, &services));
+        let floating = client.get("/shoal/swarm/addresses", ACTION).fetch_if_found().await?;
+        problems.extend(losses::proxy_problem(node, &floating.unwrap_or_default(), &services));
+        Ok(problems)
     }
 
     /// Returns the steps, for the user to confirm.
@@ -176,10 +206,15 @@ impl<'a> Retirement<'a> {
 
     /// If the steps have to log in to another manager, they leave that login in `successor`.
     async fn take_steps(&mut self, successor: &mut Option<NodeLogin>) -> Result<(), Error> {
+        // The user may have taken long to agree to the plan.
+        Error::all(self.find_lost_data(self.volumes).await?)?;
+        Error::all(self.find_stranded_services().await?)?;
         self.maintenance.ask_for(&self.node).await?;
         // The drain and the moves continue after Ctrl-C, and their waits have their own message for that. So they run
         // outside `runner::apply`, which would replace that message.
         self.drain().await?;
+        // A move may have been left out, or data may have arrived during the drain.
+        Error::all(self.find_lost_data(LocalVolumes::Stay).await?)?;
         let steps = async {
             // If the client is connected to the retiring node, the remaining requests must go to another manager.
             *successor = self.leave_context().await?;
@@ -191,7 +226,7 @@ impl<'a> Retirement<'a> {
         runner::apply(Operation::Steps, steps).await
     }
 
-    /// Moves the tasks away, and fails if the node still has the last copy of some data.
+    /// Moves the tasks away.
     async fn drain(&self) -> Result<(), Error> {
         let Self { client, node, .. } = self;
         match self.volumes {
@@ -206,10 +241,7 @@ impl<'a> Retirement<'a> {
                 set_node(client, &node.id, |spec| spec.availability = NodeAvailability::Drain).await?
             }
         }
-        wait_for_drain(client, node, self.name()).await?;
-        // A move may have been left out, or a task may have arrived since the check.
-        let records = fetch_records(client, ACTION).await?;
-        Error::all(losses::data_problems(node, &records, LocalVolumes::Stay))
+        wait_for_drain(client, node, self.name()).await
     }
 
     /// Takes the node out of the user's context. If the client is connected to that very node, this returns a login on
@@ -298,7 +330,7 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
     };
     let name = &node.description.hostname;
     let is_only_daemon_down = match locator.connect_by_name(ssh, client, node).await {
-        Ok(connection) => connection.ask_daemon().await.is_err() && connection.has_shoal().await,
+        Ok(connection) => connection.ask_daemon().await.is_err() && connection.has_shoal().await?,
         Err(_) => false,
     };
     if is_only_daemon_down {
@@ -327,16 +359,4 @@ async fn find_node(client: &Client, id: &str) -> Result<Option<Node>, Error> {
         Err(Error::Api { status: 404, .. }) => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-/// Asks the node's own daemon for the containers and volumes of which the managers know nothing.
-async fn host_problems(daemon: &Client, node: &Node, records: &[VolumeRecord]) -> Result<Vec<Error>, Error> {
-    let containers: Vec<ContainerSummary> = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
-    let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
-    let volumes = usage.volumes.unwrap_or_default();
-    let host = &node.description.hostname;
-    let mut problems = losses::standalone_problems(host, &containers);
-    problems.extend(losses::anonymous_problems(host, &containers, &volumes));
-    problems.extend(losses::unrecorded_problems(node, &volumes, records));
-    Ok(problems)
 }

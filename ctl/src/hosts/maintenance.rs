@@ -60,7 +60,7 @@ pub(crate) struct RetireArgs {
     /// Move tasks with their local volumes to other nodes
     #[arg(long)]
     move_volumes: bool,
-    /// A path of the host whose files may be left behind
+    /// A path or a read-only volume of the host whose files may be left behind
     #[arg(long, value_name = "path")]
     abandon: Vec<String>,
     #[command(flatten)]

@@ -6,9 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::{ContainerSummary, Forecast, Node, NodeState, Service, Task, Volume, VolumeRecord};
+use shoal_api::types::{
+    ContainerSummary, FloatingStatus, Forecast, Node, NodeState, Service, Task, Volume, VolumeRecord,
+};
 use shoal_client::volume_records::describe as describe_record;
 use shoal_console::error::Error;
+use shoal_syntax::label::ROUTE;
 
 use crate::nodes::{is_reachable_manager, is_task};
 use crate::spare::{has_local_data, writes_to_host};
@@ -67,7 +70,7 @@ pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: Loca
         }
         let name = &record.name;
         let is_copy = |other: &VolumeRecord| other.name == *name && other.node_id != node.id && !other.node_removed;
-        // If no task has written to this copy, another node's copy makes it dispensable.
+        // If no task has written to this copy, another node's may replace it. `read_only_problems` checks its files.
         let has_equal_copy = !record.written && records.iter().any(is_copy);
         // A move takes along the data that a replica currently uses, unless it is on a host's device or directory.
         let is_of_replica = record.slot != GLOBAL_SLOT;
@@ -104,20 +107,23 @@ pub(super) fn bind_problems(node: &Node, tasks: &[Task]) -> Vec<Error> {
     paths.into_iter().map(problem).collect()
 }
 
-/// Names the services whose tasks no other node could take. A drain would wait for those forever.
+/// Names the services whose tasks no other node could take. A drain would wait forever for a replica, and would end a
+/// global service.
 pub(super) fn placement_problems(node: &Node, drain: &Forecast, services: &[Service]) -> Vec<Error> {
     if node.status.state != NodeState::Ready {
         return Vec::new();
     }
     let mut problems = Vec::new();
     let host = &node.description.hostname;
-    for forecast in drain.services.iter().filter(|forecast| !forecast.waiting.is_empty()) {
-        // A task with local data waits for its move, and the other checks cover that data.
-        let is_stateless = services
-            .iter()
-            .any(|service| service.id == forecast.service_id && !has_local_data(service));
+    for forecast in &drain.services {
+        let Some(service) = services.iter().find(|service| service.id == forecast.service_id) else {
+            continue;
+        };
         let has_all_tasks_now = forecast.before >= forecast.wanted;
-        if is_stateless && has_all_tasks_now {
+        let would_wait = has_all_tasks_now && !forecast.waiting.is_empty();
+        let would_end = service.spec.mode.global.is_some() && forecast.before > 0 && forecast.after == 0;
+        // A task with local data waits for its move, and the other checks cover that data.
+        if (would_wait || would_end) && !has_local_data(service) {
             let name = &forecast.name;
             let message = format!("no other node can take the tasks of service {name} from {host}");
             let hint = format!("`shoal plan --drain {host}` shows why; change the service, or scale it down");
@@ -125,6 +131,23 @@ pub(super) fn placement_problems(node: &Node, drain: &Forecast, services: &[Serv
         }
     }
     problems
+}
+
+/// Returns an error if the swarm has routes or floating addresses, and only this node serves them.
+pub(super) fn proxy_problem(node: &Node, floating: &FloatingStatus, services: &[Service]) -> Option<Error> {
+    let is_only_proxy = matches!(floating.serving.as_slice(), [only] if only.id == node.id);
+    let mut labels = services.iter().flat_map(|service| service.spec.labels.keys());
+    let needs_proxy = !floating.addresses.is_empty() || labels.any(|key| key.starts_with(ROUTE));
+    if !is_only_proxy || !needs_proxy {
+        return None;
+    }
+    Some(Error::usage(
+        format!(
+            "only {} serves the routes and floating addresses",
+            node.description.hostname
+        ),
+        "first select another active node with `shoal swarm update --proxy-nodes CONSTRAINT`",
+    ))
 }
 
 /// Names the host's containers that belong to no task.
@@ -146,7 +169,6 @@ pub(super) fn standalone_problems(host: &str, containers: &[ContainerSummary]) -
 
 /// Names the anonymous volumes in which running tasks have data. Their replacements would start with empty ones.
 pub(super) fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Volume]) -> Vec<Error> {
-    let has_data = |volume: &Volume| volume.usage_data.as_ref().is_some_and(|usage| usage.size != 0);
     let with_data: BTreeSet<&String> = volumes
         .iter()
         .filter(|volume| is_anonymous(volume) && has_data(volume))
@@ -183,6 +205,37 @@ pub(super) fn unrecorded_problems(node: &Node, volumes: &[Volume], records: &[Vo
         }
     }
     problems
+}
+
+/// Names the volumes that have files although tasks only read them, unless the user has `abandoned` them. Someone may
+/// have filled one by hand, so a volume with the same name on another node need not have those files.
+pub(super) fn read_only_problems(
+    node: &Node,
+    volumes: &[Volume],
+    records: &[VolumeRecord],
+    abandoned: &[String],
+) -> Vec<Error> {
+    let host = &node.description.hostname;
+    let mut problems = Vec::new();
+    for volume in volumes.iter().filter(|volume| is_on_disk(volume) && has_data(volume)) {
+        let name = &volume.name;
+        let own_records: Vec<&VolumeRecord> = records
+            .iter()
+            .filter(|record| record.node_id == node.id && record.name == *name)
+            .collect();
+        let is_only_read = !own_records.is_empty() && own_records.iter().all(|record| !record.written);
+        if is_only_read && !abandoned.contains(name) {
+            problems.push(Error::usage(
+                format!("{host} has files in the read-only volume {name}, which other nodes may lack"),
+                format!("save what you need, and add --abandon {name}"),
+            ));
+        }
+    }
+    problems
+}
+
+fn has_data(volume: &Volume) -> bool {
+    volume.usage_data.as_ref().is_some_and(|usage| usage.size != 0)
 }
 
 fn is_anonymous(volume: &Volume) -> bool {
@@ -261,6 +314,34 @@ mod tests {
             .map(Error::to_string)
             .collect();
         assert_eq!(problems, ["a task keeps /data in the anonymous volume db on a"]);
+    }
+
+    #[test]
+    fn a_read_only_volume_with_files_must_be_named() {
+        let volume = |name, size| json!({"Name": name, "Driver": "local", "UsageData": {"Size": size}});
+        let volumes: Vec<Volume> = from_value(json!([volume("photos", 9), volume("empty", 0)])).unwrap();
+        let record = |name| json!({"Name": name, "NodeID": "a"});
+        let records: Vec<VolumeRecord> = from_value(json!([record("photos"), record("empty")])).unwrap();
+        let node = node("a", "reachable");
+        assert_eq!(read_only_problems(&node, &volumes, &records, &[]).len(), 1);
+        assert!(read_only_problems(&node, &volumes, &records, &["photos".to_owned()]).is_empty());
+    }
+
+    #[test]
+    fn the_last_node_of_a_global_service_or_of_the_routes_is_needed() {
+        let node = node("a", "reachable");
+        let spec = json!({"Mode": {"Global": {}}, "Labels": {ROUTE: "example.com"}});
+        let services: Vec<Service> = from_value(json!([{"ID": "s", "Spec": spec}])).unwrap();
+        for (after, expected) in [(0, 1), (1, 0)] {
+            let drain = json!({"Services": [{"ServiceID": "s", "Before": after + 1, "After": after}]});
+            assert_eq!(
+                placement_problems(&node, &from_value(drain).unwrap(), &services).len(),
+                expected
+            );
+        }
+        let floating = from_value(json!({"Serving": [{"ID": "a"}]})).unwrap();
+        assert!(proxy_problem(&node, &floating, &services).is_some());
+        assert!(proxy_problem(&node, &floating, &[]).is_none());
     }
 
     #[test]

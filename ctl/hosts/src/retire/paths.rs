@@ -39,10 +39,11 @@ const HOST_TREES: [&str; 6] = ["/dev", "/lib", "/proc", "/run", "/sys", "/var/ru
 pub(super) type WrittenPaths = BTreeMap<String, String>;
 
 /// Lists the paths that services can write to on any node, and those that the managers remember on this one.
-pub(super) async fn candidates(client: &Client, node: &Node, services: &[Service]) -> Result<WrittenPaths, Error> {
+pub(super) async fn candidates(client: &Client, node: &Node) -> Result<WrittenPaths, Error> {
+    let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
     // A daemon from before format version 17 cannot list the homes of all stacks.
     let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
-    Ok(written_paths(node, services, &homes.unwrap_or_default()))
+    Ok(written_paths(node, &services, &homes.unwrap_or_default()))
 }
 
 fn written_paths(node: &Node, services: &[Service], homes: &[Home]) -> WrittenPaths {
@@ -67,15 +68,20 @@ fn belongs_to_host(path: &Path) -> bool {
     HOST_PATHS.iter().any(|exact| path == Path::new(exact)) || HOST_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
-/// Keeps the paths that have files on the host.
-pub(super) async fn with_data(connection: &Connection, mut paths: WrittenPaths) -> Result<WrittenPaths, Error> {
-    let list: String = paths.keys().flat_map(|path| [path.as_str(), "\n"]).collect();
+/// Returns those of the paths that have files on the host. A path with a template stands for all that it may expand to.
+pub(super) async fn with_data(connection: &Connection, paths: WrittenPaths) -> Result<WrittenPaths, Error> {
+    let list: String = paths
+        .iter()
+        .flat_map(|(path, service)| [service.as_str(), ":", path, "\n"])
+        .collect();
     let script = script::render(FIND_DATA, &[]);
-    let found = connection
+    let output = connection
         .run_with("look for the services' data", &script, list.as_bytes())
         .await?;
-    paths.retain(|path, _| found.lines().any(|line| line == path));
-    Ok(paths)
+    let found = output.lines().filter_map(|line| line.split_once(':'));
+    Ok(found
+        .map(|(service, path)| (path.to_owned(), service.to_owned()))
+        .collect())
 }
 
 /// Returns an error for each path that the user has not named with `--abandon`.
@@ -98,6 +104,19 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn the_script_expands_templates_but_no_other_patterns() {
+        let script = format!(
+            r#"root=$(mktemp -d) && cd "$root" && mkdir 'db 1' 'db 2' '[a]' a && touch 'db 1/f' '[a]/f' a/f
+            stat() {{ echo ext4; }}
+            printf '%s\n' "$@" | ({FIND_DATA})
+            rm -r "$root""#
+        );
+        let arguments = ["-c", &script, "sh", "db:./db {{.Task.Slot}}", "web:./[a]"];
+        let output = std::process::Command::new("sh").args(arguments).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "db:./db 1\nweb:./[a]\n");
+    }
 
     #[test]
     fn the_paths_of_all_services_and_of_this_node_s_homes_count_until_they_are_named() {
