@@ -180,6 +180,12 @@ impl Ssh {
             "root" => connection.shell.sudo = Sudo::NotNeeded,
             "sudo" => {}
             "password" => self.find_password(&mut connection).await?,
+            "terminal" => {
+                return Err(not_root(
+                    destination,
+                    "sudo needs a terminal, because of `requiretty` in sudoers",
+                ));
+            }
             _ => return Err(not_root(destination, "sudo is not installed")),
         }
         Ok(connection)
