@@ -1,6 +1,6 @@
 //! `shoal swarm upgrade`: backs the swarm up, and installs a release on one host at a time.
 //!
-//! A host is current if its installed programs are those of the package, byte for byte, and its daemon runs them.
+//! A host is current if its installed programs and units are the package's, byte for byte, and its daemon runs them.
 //!
 //! A [`Rollout`] gives each host a [`Turn`]. For its turn, the host holds a *grant*: the leader's permission to be
 //! down.

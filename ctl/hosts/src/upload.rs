@@ -29,7 +29,7 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    /// Unpacks the package that fits the host in a temporary directory there, and checks that its daemon runs.
+    /// Unpacks the package that fits the host in a temporary directory there, and checks that its programs run.
     pub(crate) async fn send(packages: &Packages, connection: &Connection) -> Result<Self, Error> {
         match Self::try_send(packages, connection).await {
             Err(error) if packages.is_improvised() => Err(Error::Task {
@@ -78,7 +78,7 @@ impl Upload {
         format!("{}/bin/{name}", self.directory)
     }
 
-    /// Returns whether the installed programs are these, byte for byte. The running daemon may still be an older one.
+    /// Returns whether the installed programs and units are these, byte for byte. The running daemon may be older.
     pub(crate) async fn is_installed(&self, connection: &Connection) -> Result<bool, Error> {
         let inputs = [
             ("INSTALL_PREFIX", self.package.format.install_prefix()),
