@@ -94,7 +94,6 @@ broken_build() {
     package=$(echo "$1"/shoal_*_amd64.deb)
     mkdir "$2"
     dpkg-deb --raw-extract "$package" "$2/files"
-    echo >>"$2/files/usr/bin/shoald"
     sed -i 's|^ExecStart=.*|ExecStart=/bin/false|' "$2/files/usr/lib/systemd/system/shoald.service"
     dpkg-deb -Zzstd -z1 --build "$2/files" "$2/${package##*/}" >/dev/null
     (cd "$2" && sha256sum shoal_* >SHA256SUMS)

@@ -28,6 +28,7 @@ with_sudo() { shoal "$@" <<<sesame; }
 on_each() { for host in "${members[@]}"; do on "$host" "$@" </dev/null; done; }
 nodes() { shoal node ls --format '{{.Hostname}} {{.Status}} {{.Availability}}' | sort; }
 are_ready() { equal "$(nodes)" "$(printf '%s Ready Active\n' "${members[@]}")"; }
+is_away() { nodes | grep "^$1 " | grep -qv Ready; }
 managers() { shoal node ls --quiet --filter role=manager | wc -l; }
 containers() { on_each "shoal ps -q --filter name=shop_ | sort | xargs -r shoal inspect --format '{{.Name}} {{.State.Pid}}'"; }
 daemons() { on_each pgrep -fx /usr/bin/shoald; }
@@ -119,6 +120,12 @@ upgrade_old_swarm() {
 
     step "upgrade it"
     upgrade_to "$home/current"
+
+    step "survive that package again, of which only a unit is new, while a daemon is stopped"
+    on "$extra" systemctl stop shoald.socket shoald.service
+    eventually is_away "$extra"
+    refused "runs its earlier programs again" with_sudo swarm upgrade --yes --package "$home/broken"
+    eventually are_ready
     place_order "$extra"
     rm -r "$home/.docker"
 }

@@ -12,10 +12,12 @@ use shoal_client::nodes::list_nodes;
 use shoal_client::{Client, Endpoint};
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::print_line;
+use shoal_syntax::maintenance::MaintenancePurpose;
 use tokio::time::timeout;
 
 use crate::connection::Connection;
 use crate::locate::Locator;
+use crate::maintenance::Maintenance;
 use crate::package::Packages;
 use crate::ssh::Ssh;
 use crate::upgrade::check_is_newer;
@@ -88,6 +90,10 @@ impl Repair {
             if daemon_answers || !connection.has_shoal().await? {
                 continue;
             }
+            if let Some(client) = client {
+                // The daemon may be down for a colleague's run.
+                Maintenance::inspect(client, MaintenancePurpose::Upgrade, &[]).await?;
+            }
             let upload = Upload::send(&Packages::find(packages)?, &connection).await?;
             check_is_newer(&upload.package, &release, &connection.destination.to_string())?;
             if !upload.is_installed(&connection).await? {
@@ -102,14 +108,15 @@ impl Repair {
     pub fn plan(&self) -> Vec<String> {
         let describe = |(connection, upload): &(Connection, Upload)| {
             format!(
-                "{}: its daemon does not answer, so first install {}",
+                "{}: its daemon does not answer, so first start it, or else install {}",
                 connection.destination, upload.package.name
             )
         };
         self.hosts.iter().map(describe).collect()
     }
 
-    /// Installs the package on each host, and waits for at most `limit` until its daemon answers.
+    /// Brings each daemon back within `limit`. This installation has no way back, so a daemon that was merely stopped is
+    /// started instead, and left to the upgrade.
     ///
     /// # Errors
     /// Stops at the first host that fails.
@@ -117,13 +124,24 @@ impl Repair {
         let steps = async {
             for (connection, upload) in self.hosts {
                 let destination = &connection.destination;
+                let start = connection.run("start the daemon", "systemctl start shoald.service");
+                let has_started = matches!(timeout(limit / 2, start).await, Ok(Ok(_)));
+                if has_started && await_daemon(&connection, CONNECT_TIMEOUT).await.is_ok() {
+                    print_line(&format!("{destination}: started"))?;
+                    continue;
+                }
                 upload.install(&connection).await?;
-                let poll = async || connection.ask_daemon().await.map(|_| Progress::Reached);
-                wait_until_stable(&format!("the daemon on {destination} answers"), limit, STABLE_FOR, poll).await?;
+                await_daemon(&connection, limit).await?;
                 print_line(&format!("{destination}: repaired"))?;
             }
             Ok(())
         };
         runner::apply(Operation::Steps, steps).await
     }
+}
+
+async fn await_daemon(connection: &Connection, limit: Duration) -> Result<(), Error> {
+    let goal = format!("the daemon on {} answers", connection.destination);
+    let poll = async || connection.ask_daemon().await.map(|_| Progress::Reached);
+    wait_until_stable(&goal, limit, STABLE_FOR, poll).await
 }
