@@ -52,7 +52,6 @@ mod sent_paths;
 mod sent_record;
 mod spec;
 mod successors;
-mod template_name;
 mod transfers;
 mod uses;
 
@@ -75,7 +74,6 @@ pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
 pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, Reconciled, SentRecord, Version};
 pub use shoal_values::refusal::Refusal;
 pub use successors::{check_predecessors, may_have_predecessors};
-pub use template_name::may_be_template;
 pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, Transfers};
 
 #[cfg(test)]

@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use shoal_compose::{FILE_NAMES, Stack};
+use shoal_syntax::template_name::may_be_template;
 
 use crate::directory::{normalize, overlap, short_digest};
 use crate::disk::{Disk, Found};
 use crate::git::{self, GitPosition};
 use crate::limits::{MARKS_MAX, OUTER_DIRECTORIES_MAX};
-use crate::template_name::may_be_template;
 
 /// The features by which one project directory is recognized. Its JSON form is stored data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,13 +13,13 @@ use shoal_api::types::{
 };
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL, Stack, variable_name};
 use shoal_syntax::label::{DEPENDS_ON, HOME, STOPPED};
+use shoal_syntax::template_name;
 
 use self::mounts::stands_for_anonymous;
 use self::settings::Settings;
 use crate::facts::SwarmFacts;
 use crate::life_cycle::ContainerIdentity;
 use crate::spec::{container, mounts};
-use crate::template_name;
 
 pub(crate) use dependencies::check_dependencies;
 pub use dependencies::check_dependency_settings;

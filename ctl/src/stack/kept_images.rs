@@ -17,9 +17,9 @@ use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService, default_image_name};
 use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
-use shoal_plan::may_be_template;
 use shoal_plan::{Builds, ImageUpdates, Intent, Names, image_deployed_at};
 use shoal_syntax::label::{COMPOSE_CONTAINER, ONE_OFF_OF, STOPPED};
+use shoal_syntax::template_name::may_be_template;
 
 use super::images::{ImageFlags, Pin, Pins, digest, image};
 use super::manager_tags::{self, inspect, is_version};

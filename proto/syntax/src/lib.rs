@@ -22,5 +22,6 @@ pub mod project_files;
 pub mod reason;
 pub mod reference;
 pub mod size;
+pub mod template_name;
 pub mod text;
 pub mod wildcard;

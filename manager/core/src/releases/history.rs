@@ -10,13 +10,15 @@ use shoal_proto::model::{
     StackRevision,
 };
 
+use shoal_syntax::template_name::may_be_template;
+
 use super::{apply, one_off};
 use crate::ObjectKey;
 use crate::limits::REVISIONS_KEPT;
 use crate::objects::secrets::remove_unused_versions;
 use crate::objects::unused_id;
 use crate::random::Random;
-use crate::store::PendingState;
+use crate::store::{PendingState, Tables};
 
 /// Returns the stack's next revision, without storing it.
 pub(super) fn next_revision(pending: &PendingState, id: RevisionId, stack: &str) -> StackRevision {
@@ -135,6 +137,16 @@ pub(super) fn abandon(pending: &mut PendingState, entry: &RevisionEntry) {
     }
 }
 
+/// Returns whether the entry is of the temporary service from which `shoal compose run` starts its task.
+pub(super) fn is_of_template(entry: &RevisionEntry) -> bool {
+    may_be_template(&entry.name) && entry.specs().all(ServiceSpec::is_stopped)
+}
+
+fn has_only_templates(tables: &Tables, revision: &StackRevision) -> bool {
+    let entries = tables.entries_of(revision.id);
+    !entries.is_empty() && entries.iter().all(|entry| is_of_template(entry))
+}
+
 /// Drops the oldest revisions beyond the limit, or all of them if the stack has no service left.
 pub(crate) fn trim(pending: &mut PendingState, stack: &str) {
     let tables = pending.tables();
@@ -142,8 +154,15 @@ pub(crate) fn trim(pending: &mut PendingState, stack: &str) {
     let stack_exists = tables.active_revision(stack).is_some() || tables.stack_services(stack).next().is_some();
     let limit = if stack_exists { REVISIONS_KEPT } else { 0 };
     let excess = revisions.len().saturating_sub(limit);
-    let finished = revisions.iter().filter(|revision| !revision.state.is_active());
-    for revision in finished.take(excess) {
+    let mut finished: Vec<_> = revisions
+        .iter()
+        .filter(|revision| !revision.state.is_active())
+        .collect();
+    // Frequent one-off tasks must not displace the releases, so their revisions go first. The newer half keeps its
+    // order, because clients may still be following those revisions.
+    let older_half = finished.len() / 2;
+    finished[..older_half].sort_by_key(|revision| !has_only_templates(tables, revision));
+    for revision in finished.into_iter().take(excess) {
         for entry in pending.tables().entries_of(revision.id) {
             pending.remove(ObjectKey::RevisionEntry(entry.id));
         }

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    ControlError, ControlErrorKind, OneOff, Release, ReleaseTarget, RevisionOrigin, RevisionState, STACK_LABEL,
-    ServiceSpec, StackRevision, StackSpecs,
+    ControlError, ControlErrorKind, OneOff, Release, ReleaseTarget, RevisionEntry, RevisionOrigin, RevisionState,
+    STACK_LABEL, ServiceSpec, StackRevision, StackSpecs,
 };
 
 use shoal_syntax::label::STOPPED;
 
+use super::history::is_of_template;
 use super::services::{preserve_list_order, resolve_network_names};
 use super::{rerun, view};
 use crate::allowances::confine_for_author;
@@ -211,7 +212,8 @@ fn last_good_revision(tables: &Tables, revisions: &[Arc<StackRevision>]) -> Opti
     let newest_first = revisions
         .iter()
         .rev()
-        .filter(|revision| !is_fully_reverted(tables, revision));
+        .filter(|revision| !is_fully_reverted(tables, revision))
+        .skip_while(|revision| only_runs_containers(tables, revision));
     // The first of these is the current revision.
     for revision in newest_first.skip(1) {
         let was_interrupted = revision.policy.is_atomic && revision.state == RevisionState::Superseded;
@@ -220,6 +222,31 @@ fn last_good_revision(tables: &Tables, revisions: &[Arc<StackRevision>]) -> Opti
         }
     }
     None
+}
+
+/// Returns whether the revision has only run, stopped or started containers of `shoal compose`. It has changed no
+/// definition, so undoing it would leave the same release in place.
+fn only_runs_containers(tables: &Tables, revision: &StackRevision) -> bool {
+    let entries = tables.entries_of(revision.id);
+    let is_of_compose = |spec: &ServiceSpec| spec.compose_container().is_some();
+    let concerns_compose = entries
+        .iter()
+        .any(|entry| is_of_template(entry) || entry.specs().all(is_of_compose));
+    concerns_compose
+        && entries
+            .iter()
+            .all(|entry| is_of_template(entry) || keeps_definition(entry))
+}
+
+/// Returns whether the entry at most stops, starts or restarts its service.
+fn keeps_definition(entry: &RevisionEntry) -> bool {
+    let definition = |spec: &ServiceSpec| {
+        let mut spec = spec.clone();
+        spec.labels.remove(STOPPED);
+        spec.task.force_update = 0;
+        spec
+    };
+    entry.before.as_deref().map(definition) == entry.after.as_deref().map(definition)
 }
 
 fn is_fully_applied(tables: &Tables, revision: &StackRevision) -> bool {
@@ -242,6 +269,9 @@ fn specs_at(
     let mut services = BTreeMap::new();
     for revision in revisions.iter().filter(|revision| revision.number >= chosen.number) {
         for entry in tables.entries_of(revision.id) {
+            if is_of_template(&entry) {
+                continue;
+            }
             let spec = if revision.id == chosen.id {
                 &entry.after
             } else {

@@ -61,6 +61,23 @@ fn it_succeeds_once_every_container_has_started_whatever_becomes_of_it() {
 }
 
 #[test]
+fn a_rollback_looks_past_any_number_of_one_off_tasks() {
+    let mut swarm = Swarm::new();
+    let first = service("db", "run");
+    let mut second = first.clone();
+    second.task.container.image = "reg.example/app:2".to_owned();
+    up(&mut swarm, &[&first]);
+    up(&mut swarm, &[&second]);
+    for run in 0..25 {
+        let template = labelled(service(&format!("db-run-{run:08x}"), "run"), STOPPED, "true");
+        up(&mut swarm, &[&second, &template]);
+    }
+    swarm.release("s", atomic(), ReleaseTarget::Revision(None)).unwrap();
+    let restored = &swarm.service("db").unwrap().spec;
+    assert_eq!(restored.task.container.image, first.task.container.image);
+}
+
+#[test]
 fn it_fails_and_starts_no_dependent_if_a_post_start_command_fails() {
     let mut swarm = Swarm::new();
     assert_eq!(

@@ -3,7 +3,8 @@
 const INFIX: &str = "-run-";
 
 /// Returns what follows the service's name.
-pub(crate) fn ending(suffix: &str) -> String {
+#[must_use]
+pub fn ending(suffix: &str) -> String {
     format!("{INFIX}{suffix}")
 }
 
