@@ -17,6 +17,7 @@ use shoal_engine::{ContainerError, ContainerView, Owner, log_size};
 use shoal_image::{CacheEntry, CachePrune};
 use shoal_proto::model::Timestamp;
 use shoal_spawn::spawn_blocking;
+use shoal_syntax::label::FILL_FROM;
 use shoal_volume::{VolumeError, is_kept_copy};
 use shoal_worker::WorkerHandle;
 
@@ -171,6 +172,8 @@ impl UsageBackend for Usage {
             .into_iter()
             .filter(|volume| all || volume.anonymous)
             .filter(|volume| !used.contains(&volume.name) && !is_kept_copy(&volume.name))
+            // Such a volume stands for a project's bind mounts, which no prune deletes in Docker.
+            .filter(|volume| !volume.labels.contains_key(FILL_FROM))
             .filter(|volume| {
                 matches_prune_query(volume.created_at, volume.labels.clone().into_iter().collect(), &query)
             })
