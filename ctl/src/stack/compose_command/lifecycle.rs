@@ -3,7 +3,7 @@
 //! `stop` sets the label `shoal.stopped` on a service, and `start` removes it. A container that has exited by itself
 //! has no such label, so `start` raises its service's `ForceUpdate` counter, which makes the managers create new tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::Args;
 use shoal_api::types::{Service, ServiceSpec, TaskState};
@@ -182,12 +182,12 @@ async fn await_dependencies(
     dependents: &[Service],
     awaits: Awaits<'_>,
 ) -> Result<(), Error> {
-    let mut goals = BTreeMap::new();
+    let mut goals = BTreeSet::new();
     for service in dependents {
         for (name, condition) in conditions(stack, service) {
             if awaits(&service.spec.name, &name) {
                 require_dependency(stack, all, service, &name)?;
-                goals.insert(name, Goal::from(condition));
+                goals.insert((name, Goal::from(condition)));
             }
         }
     }
@@ -202,7 +202,9 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
     let mut replaced_tasks = BTreeSet::new();
     for service in stage {
         let containers = snapshot.containers(std::slice::from_ref(&service));
-        let has_exited = !is_cron_job(&service) && containers.iter().any(has_exited_by_itself);
+        let is_down =
+            |container: &Container<'_>| has_exited_by_itself(container) || fails_to_start(container, &snapshot);
+        let has_exited = !is_cron_job(&service) && containers.iter().any(is_down);
         // A service that should have tasks but has none was left waiting for its dependencies by a failed release.
         let is_held = readiness::expected_containers(&service) > 0 && snapshot.tasks_of(&service).next().is_none();
         if !has_exited && !is_held && !is_stopped(&service.spec) {
@@ -256,6 +258,19 @@ fn warn_of_other_nodes(before: &Snapshot, after: &Snapshot, started: &[Service])
 
 fn has_exited_by_itself(container: &Container<'_>) -> bool {
     container.state == State::Exited && container.task.status.state != TaskState::Shutdown
+}
+
+/// Returns whether the container waits for another attempt, because its program could not be started at the last one.
+fn fails_to_start(container: &Container<'_>, snapshot: &Snapshot) -> bool {
+    let attempts = snapshot
+        .tasks_of(container.service)
+        .filter(|task| task.slot == container.task.slot && has_ended(task));
+    let Some(last) = attempts.max_by_key(|task| task.created_at) else {
+        return false;
+    };
+    let is_waiting = matches!(container.state, State::Created | State::Restarting);
+    let has_failed = matches!(last.status.state, TaskState::Failed | TaskState::Rejected);
+    is_waiting && has_failed && !has_started(last)
 }
 
 fn unmark_stopped(spec: &mut ServiceSpec) {

@@ -1,7 +1,7 @@
 //! Waits until services have started, are healthy or have completed. A wait fails in the same cases as in Docker
 //! Compose, such as an unhealthy container.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use shoal_api::types::{ContainerInspect, Service, Task, TaskState};
 use shoal_client::Client;
@@ -22,7 +22,7 @@ use crate::stack::members::stack_services;
 use crate::stack::order::{self, Condition};
 
 /// What every container of a service must reach.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Goal {
     /// The container runs, and has passed its health check if it has one. An exit is a failure unless the container
     /// restarts.
@@ -80,7 +80,7 @@ pub(super) async fn until_ready(client: &Client, stack: &str, names: &Names, goa
 /// Waits for the `depends_on` conditions of the selected services. The managers check a condition only when they start
 /// the dependent service, but Compose also checks it if that service is already running.
 pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &Names) -> Result<(), Error> {
-    let mut goals = BTreeMap::new();
+    let mut goals = BTreeSet::new();
     for written in &stack.services {
         if !selected.contains(&written.spec.name) {
             continue;
@@ -91,7 +91,7 @@ pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &
         };
         for (name, condition) in order::conditions(&stack.name, &service) {
             if selected.contains(&name) && !written.optional_dependencies.contains(&name) {
-                goals.insert(name, Goal::from(condition));
+                goals.insert((name, Goal::from(condition)));
             }
         }
     }
@@ -102,7 +102,7 @@ pub(super) async fn await_conditions(client: &Client, stack: &Stack, selected: &
     let services = stack_services(client, &stack.name).await?;
     let mut containers = Snapshot::fetch(client, &stack.name).await?.containers(&services);
     containers.retain(|container| container.state != State::Unreachable && !is_asleep(container.service));
-    goals.retain(|name, _| containers.iter().any(|container| container.service.spec.name == *name));
+    goals.retain(|(name, _)| containers.iter().any(|container| container.service.spec.name == *name));
     until_reached(client, &stack.name, goals).await
 }
 
@@ -111,19 +111,18 @@ fn is_asleep(service: &Service) -> bool {
     service.spec.mode.replicated.is_some() && service.service_status.is_some_and(|status| status.desired_tasks == 0)
 }
 
-/// Waits until each service has reached its goal once.
+/// Waits until each service has reached its goals once. It has two if its dependents differ in their conditions.
 pub(super) async fn until_reached(
     client: &Client,
     stack: &str,
-    mut goals: BTreeMap<String, Goal>,
+    mut goals: BTreeSet<(String, Goal)>,
 ) -> Result<(), Error> {
     let mut follow = Follow::new(Operation::Project, Screen::on_stderr(false))?;
     while !goals.is_empty() {
         let services = follow.fetch(|| stack_services(client, stack)).await?;
         let snapshot = follow.fetch(|| Snapshot::fetch(client, stack)).await?;
-        goals.retain(|name, _| services.iter().any(|service| service.spec.name == *name));
-        for service in &services {
-            let Some(goal) = goals.get(&service.spec.name).copied() else {
+        for (name, goal) in std::mem::take(&mut goals) {
+            let Some(service) = services.iter().find(|service| service.spec.name == name) else {
                 continue;
             };
             let mut containers = snapshot.containers(std::slice::from_ref(service));
@@ -145,8 +144,8 @@ pub(super) async fn until_reached(
                     }
                 }
             }
-            if is_reached {
-                goals.remove(&service.spec.name);
+            if !is_reached {
+                goals.insert((name, goal));
             }
         }
         if !goals.is_empty() {

@@ -98,10 +98,20 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     assert_eq!(ok("compose exec web cat /data/rows"), "restored");
 
     // Only `db` mounts `./app.conf`, which is in the same volume as `./data`.
-    ok("compose exec db touch /data/last; compose down; compose down --project-files web; compose up -d");
+    ok("compose exec db touch /data/last; compose down; compose down --project-files web");
+    for host in &swarm.hosts {
+        host.shoal_line("volume prune --all --force").ok();
+    }
+    ok("compose up -d");
     assert_eq!(ok("compose exec web ls /data"), "last\nrows\nseed");
     ok("compose down --volumes --project-files; compose up -d");
     assert_eq!(ok("compose exec web ls /data"), "rows\nseed");
+
+    project.write("broken.yaml", "services: {web: {command: missing, init: false}}");
+    for command in ["up -d", "start web"] {
+        let failed = run(&laptop, &format!("compose -f compose.yaml -f broken.yaml {command}"));
+        assert_ne!(failed.code, 0, "{command}");
+    }
 }
 
 #[test]
