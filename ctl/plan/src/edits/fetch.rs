@@ -25,8 +25,8 @@ pub struct Fetch {
     pub deleted: Vec<String>,
     /// These have edits that the next `up` can send, so they stay as they are.
     pub unsent: Vec<String>,
-    /// These have changes from before a restore or a failover, which may exist nowhere else. They are moved to a
-    /// directory of their own first.
+    /// These have content that may exist nowhere else: an edit that was not sent, or a change from before a restore or
+    /// a failover. They are moved to a directory of their own first.
     pub set_aside: Vec<String>,
 }
 
@@ -55,6 +55,10 @@ impl Comparison<'_> {
             } else if self.must_keep_local(path, found, &undone, &fetch.unsent) {
                 fetch.unsent.push(path.clone());
                 continue;
+            } else if let Change::Edited(file) = self.change(path)
+                && file.state.kind != FileKind::Directory
+            {
+                fetch.set_aside.push(path.clone());
             }
             if found.is_some() {
                 fetch.taken.push(path.clone());

@@ -540,3 +540,12 @@ fn the_record_keeps_its_stored_form() {
     assert_eq!(serde_json::to_string(&record).unwrap(), stored);
     assert_eq!(RECORD_PATH, ".shoal-sent.json");
 }
+
+#[test]
+fn fetching_a_directory_sets_conflicting_edits_aside() {
+    let mut copy = Copy::filled_with("changed=1 deleted=1 unedited=1");
+    copy.files = files("changed=theirs unedited=theirs");
+    let checkout = local(&files("changed=ours deleted=ours unedited=1"));
+    let fetch = copy.compare(&checkout).fetch(&states(&copy.files));
+    assert_eq!(fetch.set_aside, ["files/data/changed", "files/data/deleted"]);
+}
