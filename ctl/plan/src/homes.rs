@@ -17,7 +17,7 @@ use crate::facts::{Input, SwarmFacts};
 use crate::held_binds::HeldBinds;
 use crate::host_paths::Location;
 use crate::ports::node_with_address;
-use crate::spec::{binds, found_paths, has_home, is_spread, most_tasks, mounts, refuses_home, source_path};
+use crate::spec::{found_paths, has_home, host_source, is_spread, most_tasks, mounts, refuses_home};
 
 /// Returns whether all of the service's tasks can see the client's files.
 pub(crate) fn can_run_on_client_node(spec: &ServiceSpec, swarm: &SwarmFacts) -> bool {
@@ -113,7 +113,7 @@ fn earlier_location(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<Location> 
     let deployed = swarm.deployed(&spec.name)?;
     let node = deployed.labels.get(HOME_PATHS_ON)?.clone();
     let mut paths = found_paths(deployed);
-    paths.retain(|path| binds(spec).any(|mount| source_path(mount) == *path));
+    paths.retain(|path| mounts(spec).filter_map(host_source).any(|source| source == *path));
     Some(Location { node, paths })
 }
 

@@ -1,4 +1,5 @@
-//! Finds the node that has a service's host paths, which are the sources of its bind mounts outside the project.
+//! Finds the node that has a service's host paths, which are the sources of its bind mounts outside the project, and
+//! the directories that its volumes bind.
 //!
 //! The client asks all nodes about each host path that is new to the stack. A *holder* is a node that has the path. If
 //! the answers leave it open which node has the service's data, the release is refused.
@@ -9,12 +10,13 @@ use std::path::PathBuf;
 use shoal_api::types::{NodeHostPaths, ServiceSpec};
 use shoal_values::refusal::Refusal;
 
+use crate::constraints;
 use crate::disk::Found;
 use crate::facts::Input;
 use crate::held_binds::{HeldBinds, refuse_vanished};
 use crate::intent::{Meaning, Names};
 use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};
-use crate::spec::{binds, is_spread, node_constraints, refuses_home, source_path};
+use crate::spec::{host_source, is_bind, is_spread, mounts, node_constraints, refuses_home};
 use crate::uses::Uses;
 
 /// The node that a service must run on, and the host paths that are the reason.
@@ -44,16 +46,17 @@ pub(crate) fn new_host_paths<'a>(input: Input<'a>, uses: &Uses<'_>, held: &HeldB
             .swarm
             .deployed(&spec.name)
             .into_iter()
-            .flat_map(binds)
-            .map(source_path)
+            .flat_map(mounts)
+            .filter_map(host_source)
             .collect();
-        for mount in binds(spec) {
-            let is_project_path = uses.path_of(mount).is_some();
-            let is_template = mount.source.contains("{{");
-            if is_project_path || is_template {
+        for mount in mounts(spec) {
+            let Some(path) = host_source(mount) else { continue };
+            let is_project_path = is_bind(mount) && uses.path_of(mount).is_some();
+            let is_template = mount.source.contains("{{") || path.to_string_lossy().contains("{{");
+            let is_known_volume = input.swarm.volumes.iter().any(|record| record.name == mount.source);
+            if is_project_path || is_template || is_known_volume {
                 continue;
             }
-            let path = source_path(mount);
             let is_recorded = held.iter().any(|bind| bind.is_writable && path.starts_with(&bind.path));
             let is_ordinary = !is_system_path(&path) && !is_socket_or_device(&path, input.disk);
             if is_ordinary && !is_recorded && !deployed.contains(&path) {
@@ -135,16 +138,16 @@ impl NewHostPath<'_> {
     /// Returns the node that the service must run on for this path, or `None` if the path does not limit the choice.
     /// `required_node` is the node that the service already needs for other data.
     fn find_node(&self, input: Input<'_>, required_node: Option<&str>) -> Result<Option<String>, Refusal> {
-        let answers = &input.swarm.host_paths;
+        let answers = &self.answers_of_allowed_nodes(input);
         // The user has said where the service runs.
-        if !node_constraints(self.spec).is_empty() {
+        if answers.len() <= 1 && !node_constraints(self.spec).is_empty() {
             return Ok(None);
         }
         let holders = self.holders(answers);
         // If no node has reported the path, any node may create it, unless the data may be on one that has not
         // answered.
         if holders.is_empty() {
-            self.check_silent_nodes(input, required_node)?;
+            self.check_silent_nodes(input, answers, required_node)?;
             self.check_is_not_local(input)?;
             return Ok(None);
         }
@@ -164,12 +167,28 @@ impl NewHostPath<'_> {
         }
         // Several nodes have the path, which is ambiguous except in two cases:
         // - The client's node is among them. Compose would use that path, and the service prefers that node anyway.
-        // - The service only reads. A node without the path rejects its task, which then tries another node.
+        // - A service of `shoal up` only reads. A node without the path rejects its task, which then tries another.
         let is_on_client_node = input.swarm.usable_client_node().is_some_and(is_holder);
-        if self.is_writable && !is_on_client_node {
+        let needs_one_directory = self.is_writable || input.intent.meaning == Meaning::Compose;
+        if needs_one_directory && !is_on_client_node {
             self.refuse_unless_empty(input, &holders, None)?;
         }
         Ok(None)
+    }
+
+    fn answers_of_allowed_nodes(&self, input: Input<'_>) -> Vec<NodeHostPaths> {
+        let allowed: BTreeSet<&String> = input
+            .swarm
+            .nodes
+            .iter()
+            .filter(|node| constraints::allow(self.spec, node))
+            .map(|node| &node.id)
+            .collect();
+        let answers = input.swarm.host_paths.iter();
+        answers
+            .filter(|answer| allowed.contains(&answer.node_id))
+            .cloned()
+            .collect()
     }
 
     /// Returns the nodes that have data at the path, or else those that have an empty directory.
@@ -204,8 +223,13 @@ impl NewHostPath<'_> {
 
     /// Fails if the path may have data on a *silent* node, one that has not answered. A new directory on another node
     /// would hide that data.
-    fn check_silent_nodes(&self, input: Input<'_>, required_node: Option<&str>) -> Result<(), Refusal> {
-        let Some(silent) = input.swarm.host_paths.iter().find(|node| !node.error.is_empty()) else {
+    fn check_silent_nodes(
+        &self,
+        input: Input<'_>,
+        answers: &[NodeHostPaths],
+        required_node: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let Some(silent) = answers.iter().find(|node| !node.error.is_empty()) else {
             return Ok(());
         };
         let is_node_known = required_node.is_some() || input.swarm.usable_client_node().is_some();
@@ -267,7 +291,7 @@ impl NewHostPath<'_> {
         }
         let fix = format!(
             "choose the node with a constraint such as node.hostname=={} under deploy.placement.constraints, and copy the \
-             data there if you need it",
+             data there if you need it; if any node's path will do, set the label shoal.home=false under deploy.labels",
             required_host.unwrap_or(hosts[0])
         );
         Err(Refusal::new(problem, fix))

@@ -16,6 +16,7 @@
 
 mod anonymous;
 mod claims;
+mod constraints;
 mod container_names;
 mod copies;
 mod directory;

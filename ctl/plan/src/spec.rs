@@ -77,6 +77,18 @@ pub(crate) fn volume_device(mount: &Mount) -> Option<&String> {
     driver.options.get("device")
 }
 
+/// Returns the path of the host that a mount shows, directly or as the `device` of a volume.
+pub(crate) fn host_source(mount: &Mount) -> Option<PathBuf> {
+    if is_bind(mount) {
+        return Some(source_path(mount));
+    }
+    let driver = mount.volume_options.as_ref()?.driver_config.as_ref()?;
+    let mut flags = driver.options.get("o")?.split(',');
+    let device = Path::new(volume_device(mount)?);
+    let binds_device = flags.any(|flag| matches!(flag, "bind" | "rbind"));
+    (binds_device && device.is_absolute()).then(|| normalize(device))
+}
+
 /// Returns whether the managers keep the service on one node, its home.
 pub(crate) fn has_home(spec: &ServiceSpec) -> bool {
     spec.labels.get(HOME).is_some_and(|value| value == "true")

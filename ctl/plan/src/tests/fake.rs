@@ -12,7 +12,8 @@ use crate::edits::{Comparison, LocalFile, LocalFiles, RemoteFiles};
 use crate::spec::{binds, container, has_home, mounts};
 use crate::*;
 
-const DECLARATIONS: &str = "volumes: {named: , scratch: }\nsecrets: {token: {file: ./app.conf}}";
+const DECLARATIONS: &str = "volumes: {named: , scratch: , bound: {driver_opts: {type: none, o: bind, device: /srv/db}}}
+secrets: {token: {file: ./app.conf}}";
 
 /// A directory called `big` cannot be sent, unless it is left out.
 #[derive(Default)]

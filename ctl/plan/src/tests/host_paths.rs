@@ -146,3 +146,27 @@ fn a_path_that_only_the_client_has_is_not_read_as_an_empty_directory() {
         "shop_db reads /srv/db, which is on this machine but on no node"
     );
 }
+
+#[test]
+fn a_constraint_that_allows_several_nodes_does_not_end_the_search() {
+    for (constraint, expected) in [("node.labels.db != no", "b"), ("node.hostname != host-b", "any")] {
+        let services = format!("db: {{volumes: [/srv/db:/d], deploy: {{placement: {{constraints: [{constraint}]}}}}}}");
+        assert_eq!(place(with_answers(World::elsewhere(), ["-", "1"]), &services), expected);
+    }
+}
+
+#[test]
+fn the_directory_that_a_volume_binds_is_looked_for_too() {
+    let mut world = with_answers(World::elsewhere(), ["empty", "1"]);
+    for _ in 0..2 {
+        world.up("db: {volumes: [bound:/d]}");
+        assert_eq!(world.spec("db").labels[HOME_PATHS_ON], "b");
+    }
+}
+
+#[test]
+fn a_reader_does_not_get_either_of_two_directories() {
+    let world = with_answers(World::elsewhere(), ["1", "2"]);
+    let refusal = place(world, "db: {volumes: [/srv/db:/d:ro]}");
+    assert!(refusal.ends_with("has data on host-a and on host-b"), "{refusal}");
+}
