@@ -83,7 +83,7 @@ impl Mounter<'_> {
             }
             Some(Storage::Copy(volume)) => container.mounts.push(self.volume_mount(volume, path, &bind)),
             Some(Storage::Immutable { .. }) => {
-                mounted.immutable.insert(bind.target.clone(), self.sent_path(path));
+                mounted.immutable.insert(bind.target.clone(), self.sent_path(&bind));
                 match self.transfers.inline_files.get(path) {
                     Some(file) => refer_to_file(container, file, &bind.target),
                     None => container.mounts.push(self.image_mount(path, bind.target)),
@@ -93,7 +93,9 @@ impl Mounter<'_> {
         }
     }
 
-    fn sent_path(&self, path: &Path) -> SentPath {
+    /// Records the path as the files spell it, so that a later command follows a symlink to its new target.
+    fn sent_path(&self, bind: &Mount) -> SentPath {
+        let path = &source_path(bind);
         let relative = Directory::of(self.input.stack).relative(path);
         SentPath::new(self.input, &relative, self.input.disk.fingerprint(path))
     }
