@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Mount, MountType, ServiceSpec, UpdateOrder};
 use shoal_compose::{STACK_LABEL, StackService};
-use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, SNAPSHOT_SKIP, WAIT_FOR_VOLUMES};
+use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, FILL_FROM, SNAPSHOT_SKIP, WAIT_FOR_VOLUMES};
 
 use crate::directory::{name_for, normalize};
 use crate::facts::Input;
@@ -53,6 +53,15 @@ pub(crate) fn name_volumes(
         if !is_nameable(mount) || skipped.contains(&target) {
             continue;
         }
+        if let Some(inherited) = inherited_volume(&service, &target, input) {
+            notes.push(format!(
+                "{service} keeps the volume {} at {}; --renew-anon-volumes gives it a new one",
+                inherited.source,
+                target.display()
+            ));
+            mount.clone_from(inherited);
+            continue;
+        }
         let deployed_volume = deployed_volumes.iter().find(|deployed| target_path(deployed) == target);
         let current_name = deployed_volume.map(|deployed| deployed.source.as_str());
         mount.source = volume_name(&service, &target, current_name, input, &mut notes);
@@ -68,6 +77,18 @@ pub(crate) fn name_volumes(
         stop_first(spec, written);
     }
     notes
+}
+
+/// Returns the named volume that the deployed service has where the files now leave an anonymous one. Compose hands
+/// any volume on to the next container.
+fn inherited_volume<'a>(service: &str, target: &Path, input: Input<'a>) -> Option<&'a Mount> {
+    if input.intent.meaning != Meaning::Compose || input.intent.renewed.contains(service) {
+        return None;
+    }
+    let mount = mounts(input.swarm.deployed(service)?).find(|mount| target_path(mount) == target)?;
+    let is_named = mount.kind == Some(MountType::Volume) && !mount.source.is_empty();
+    let is_generated = volume_label(mount, ANONYMOUS).is_some() || volume_label(mount, FILL_FROM).is_some();
+    (is_named && !is_generated).then_some(mount)
 }
 
 /// Returns the service's label for canaries or autoscaling, if it has one. The tasks of such a service come and go in
