@@ -9,6 +9,7 @@ mod describe;
 mod directories;
 mod new_claims;
 mod respelling;
+mod unshared;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

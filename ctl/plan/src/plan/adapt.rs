@@ -33,7 +33,7 @@ impl Plan<'_> {
             transfers: &self.transfers,
             images,
         };
-        let mut notes = Vec::new();
+        let mut notes = self.warn_of_unshared_writes();
         self.adapt_selected(request, &mounter, &mut notes);
         notes.extend(life_cycle::restart_dependents(request, input));
         self.add_refreshed(request, &mounter, &mut notes);

@@ -493,3 +493,41 @@ fn a_second_volume_that_an_old_client_has_made_for_a_path_is_refused() {
     world.add_volume(&old.name);
     assert!(world.up(services).ends_with("which an older client has made"));
 }
+
+#[test]
+fn a_write_that_a_reader_would_miss_causes_a_warning() {
+    for (services, warning) in [
+        (
+            "a: {volumes: [./app.conf:/c]}\nb: {secrets: [token]}",
+            "shop_b gets ./app.conf as a secret",
+        ),
+        ("a: {volumes: [../shared:/s]}", "other projects do not see"),
+        ("a: {volumes: [/srv/media:/m]}", "shop_a mounts /srv/media of its node"),
+    ] {
+        let mut world = World::elsewhere();
+        world.put("/srv/media", Found::Directory);
+        world.up(services);
+        assert!(world.says(warning), "{:?}", world.notes);
+    }
+}
+
+#[test]
+fn a_sent_symlink_is_recorded_by_its_own_name() {
+    let mut world = World::elsewhere();
+    world
+        .disk
+        .symlinks
+        .push(("/p/shop/current".into(), "/p/shop/conf".into()));
+    world.up("web: {volumes: ['./current:/site:ro']}");
+    let sent = sent_label::read_label(world.spec("web")).unwrap();
+    assert_eq!(sent["/site"].path.to_str(), Some("./current"));
+}
+
+#[test]
+fn a_named_volume_stays_where_the_files_now_have_an_anonymous_one() {
+    let mut world = World::elsewhere();
+    world.up("db: {volumes: [named:/d]}");
+    assert_eq!(world.up("db: {volumes: [/d]}"), "shop_named");
+    world.intent.renewed.insert("shop_db".to_owned());
+    assert_ne!(world.up("db: {volumes: [/d]}"), "shop_named");
+}
