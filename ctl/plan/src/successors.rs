@@ -3,6 +3,9 @@
 //! - If both have the same `container_name`, the release fails, as in Compose. Services of separate stacks with
 //!   separate data only get a warning, since one swarm may run a project twice.
 //! - If both run the same program on the same data, they get a warning, since they may be meant to share it.
+//!
+//! Throughout, `new` is a service of the release, and `other` is any other service that exists after the release:
+//! either one that stays as it is deployed, or another one of the same release.
 
 use shoal_api::types::{Mount, MountType, ReleaseRequest, Service, ServiceSpec};
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL, default_image_name};
@@ -23,7 +26,7 @@ pub fn may_have_predecessors(input: Input<'_>, request: &ReleaseRequest) -> bool
     released(request).any(|spec| is_new_writer(input, spec) || container_names::new_name(input, spec).is_some())
 }
 
-/// Looks for the predecessors of the request's services among the `deployed` ones. Returns warnings to print.
+/// Compares the request's services with the `deployed` ones and with each other. Returns warnings to print.
 /// [`crate::Plan::adapt`] must already have given the request its final mounts and labels.
 ///
 /// # Errors
@@ -37,13 +40,13 @@ pub fn check_predecessors(
         .iter()
         .map(|service| &service.spec)
         .filter(|spec| stays_untouched(input, request, spec));
-    let all: Vec<&ServiceSpec> = untouched.chain(released(request)).collect();
+    let after_release: Vec<&ServiceSpec> = untouched.chain(released(request)).collect();
     let mut warnings = Vec::new();
     for new in released(request) {
         container_names::check_replicas(input, new)?;
-        for &old in all.iter().filter(|old| old.name != new.name) {
-            warnings.extend(check_name(input, new, old)?);
-            warnings.extend(warn_of_second_writer(input, new, old));
+        for &other in after_release.iter().filter(|other| other.name != new.name) {
+            warnings.extend(check_name(input, new, other)?);
+            warnings.extend(warn_of_second_writer(input, new, other));
         }
     }
     Ok(warnings)
@@ -65,26 +68,23 @@ fn is_in_files(input: Input<'_>, spec: &ServiceSpec) -> bool {
     is_active || input.stack.inactive_services.contains(&spec.name)
 }
 
-/// Refuses a container name that `old` has, or returns a warning if the two are unrelated.
-fn check_name(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> Result<Option<String>, Refusal> {
+/// Refuses a container name that `other` has, or returns a warning if the two are unrelated.
+fn check_name(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpec) -> Result<Option<String>, Refusal> {
     let Some(name) = container_names::new_name(input, new) else {
         return Ok(None);
     };
-    // For a service of `shoal up`, its name in the file may be a container name too.
-    let may_have_name = ContainerIdentity::of(old).is_none() && key_of(old) == Some(name);
-    let has_name = container_names::has_name(old, name) || (may_have_name && shared_mount(input, new, old).is_some());
-    if !has_name {
+    if !holds_container_name(input, new, other, name) {
         return Ok(None);
     }
-    let problem = format!("the container name {name} is in use by service {}", old.name);
-    if input.is_selected(&old.name) {
+    let problem = format!("the container name {name} is in use by service {}", other.name);
+    if input.is_selected(&other.name) {
         return Err(Refusal::new(
             problem,
             "give each service its own container_name, or select only one",
         ));
     }
-    let fix = removal_advice(input, new, old);
-    if stack_of(new) == stack_of(old) || may_share_data(input, new, old) {
+    let fix = removal_advice(input, new, other);
+    if stack_of(new) == stack_of(other) || may_share_data(input, new, other) {
         return Err(Refusal::new(
             problem,
             format!("{fix}; otherwise choose another container_name"),
@@ -95,17 +95,29 @@ fn check_name(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> Result<
     )))
 }
 
-/// Warns if `old` keeps running although the files lack it, and `new` would run the same program on the same data.
-fn warn_of_second_writer(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> Option<String> {
-    let is_left_running = !is_in_files(input, old) && !old.labels.contains_key(STOPPED);
-    if !is_new_writer(input, new) || !is_left_running || !runs_same_program(new, old) {
+/// Returns whether `other` has the container name that `new` asks for, or must be assumed to have it.
+fn holds_container_name(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpec, name: &String) -> bool {
+    if container_names::has_name(other, name) {
+        return true;
+    }
+    // `shoal up` records a container name only as a network alias, and the service's key in its file is an alias too.
+    // So a container name that equals the key leaves no trace. Assume that there is one if both write the same data.
+    let has_swarm_life_cycle = ContainerIdentity::of(other).is_none();
+    let key_equals_name = key_of(other) == Some(name.as_str());
+    has_swarm_life_cycle && key_equals_name && shared_mount(input, new, other).is_some()
+}
+
+/// Warns if `other` keeps running although the files lack it, and `new` would run the same program on the same data.
+fn warn_of_second_writer(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
+    let is_left_running = !is_in_files(input, other) && !other.labels.contains_key(STOPPED);
+    if !is_new_writer(input, new) || !is_left_running || !runs_same_program(new, other) {
         return None;
     }
-    let target = &shared_mount(input, new, old)?.target;
-    let fix = removal_advice(input, new, old);
+    let target = &shared_mount(input, new, other)?.target;
+    let fix = removal_advice(input, new, other);
     Some(format!(
         "WARNING: {} and {} both write the data at {target}; {fix}",
-        new.name, old.name
+        new.name, other.name
     ))
 }
 
@@ -124,28 +136,35 @@ fn writable_data_mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
 
 /// Returns whether services of two stacks may write the same data. Two paths or devices can be the same under many
 /// names, so only separate nodes rule that out.
-fn may_share_data(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> bool {
-    let has_outside_data =
-        |spec: &ServiceSpec| writable_data_mounts(spec).any(|mount| is_bind(mount) || volume_device(mount).is_some());
-    let nodes = node_of_binds(new).zip(node_of_binds(old));
-    let has_separate_nodes = nodes.is_some_and(|(new_node, old_node)| new_node != old_node);
-    shared_mount(input, new, old).is_some() || (has_outside_data(new) && has_outside_data(old) && !has_separate_nodes)
+fn may_share_data(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let both_write_paths_or_devices = writes_path_or_device(new) && writes_path_or_device(other);
+    let nodes = node_of_binds(new).zip(node_of_binds(other));
+    let has_separate_nodes = nodes.is_some_and(|(new_node, other_node)| new_node != other_node);
+    shared_mount(input, new, other).is_some() || (both_write_paths_or_devices && !has_separate_nodes)
 }
 
-/// Returns a mount through which the new service writes the old one's data.
-fn shared_mount<'a>(input: Input<'_>, new: &'a ServiceSpec, old: &ServiceSpec) -> Option<&'a Mount> {
+/// Returns whether the service writes to a bind mount, or to a volume with the option `device`.
+fn writes_path_or_device(spec: &ServiceSpec) -> bool {
+    writable_data_mounts(spec).any(|mount| is_bind(mount) || volume_device(mount).is_some())
+}
+
+/// Returns a mount through which the new service writes the other one's data.
+fn shared_mount<'a>(input: Input<'_>, new: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a Mount> {
     // A host path is the same data only on the same node. Services of one stack that share it run on one node.
     let node = node_of_binds(new);
-    let is_same_node = stack_of(new) == stack_of(old) || (node.is_some() && node == node_of_binds(old));
+    let is_same_node = stack_of(new) == stack_of(other) || (node.is_some() && node == node_of_binds(other));
     let is_client_node = node.is_some() && node == input.swarm.client_node.as_ref();
     for new_mount in writable_data_mounts(new) {
-        for old_mount in writable_data_mounts(old) {
+        for other_mount in writable_data_mounts(other) {
             let is_same_data = if is_bind(new_mount) {
-                // A rename can be seen only on the client's own disk.
-                let is_renamed = is_client_node && may_be_renamed(input, old_mount, new_mount);
-                is_same_node && (new_mount.source == old_mount.source || is_renamed)
+                // Renames and symlinks can be seen only on the client's own disk.
+                let can_inspect_paths = is_client_node && is_bind(other_mount);
+                let is_same_on_disk = can_inspect_paths
+                    && (may_be_renamed(input, new_mount, other_mount)
+                        || resolve_to_same_path(input, new_mount, other_mount));
+                is_same_node && (new_mount.source == other_mount.source || is_same_on_disk)
             } else {
-                is_same_volume_data(new_mount, old_mount)
+                is_same_volume_data(new_mount, other_mount)
             };
             if is_same_data {
                 return Some(new_mount);
@@ -156,20 +175,20 @@ fn shared_mount<'a>(input: Input<'_>, new: &'a ServiceSpec, old: &ServiceSpec) -
 }
 
 /// Returns whether two mounts have the same subpath of the same volume or device.
-fn is_same_volume_data(new: &Mount, old: &Mount) -> bool {
-    let has_same_device = volume_device(new).is_some() && volume_device(new) == volume_device(old);
-    (new.source == old.source || has_same_device) && subpath(new) == subpath(old)
+fn is_same_volume_data(new: &Mount, other: &Mount) -> bool {
+    let has_same_device = volume_device(new).is_some() && volume_device(new) == volume_device(other);
+    (new.source == other.source || has_same_device) && subpath(new) == subpath(other)
 }
 
-/// Returns whether a directory above the `old` mount's source may have been renamed, so that the `new` one has its data.
-/// A running container keeps such a mount.
-fn may_be_renamed(input: Input<'_>, old: &Mount, new: &Mount) -> bool {
-    if !is_bind(old) {
-        return false;
-    }
-    let old_source = source_path(old);
-    let is_gone = target_path(old) == target_path(new) && input.disk.find(&old_source) == Found::Nothing;
-    is_gone || input.disk.resolve(&old_source) == input.disk.resolve(&source_path(new))
+/// Returns whether the source of the bind mount `other` may have been renamed to that of `new`: it is gone, and both
+/// have the same target. A running container keeps its mount across a rename.
+fn may_be_renamed(input: Input<'_>, new: &Mount, other: &Mount) -> bool {
+    target_path(other) == target_path(new) && input.disk.find(&source_path(other)) == Found::Nothing
+}
+
+/// Returns whether two bind mounts have the same source after following symlinks.
+fn resolve_to_same_path(input: Input<'_>, new: &Mount, other: &Mount) -> bool {
+    input.disk.resolve(&source_path(other)) == input.disk.resolve(&source_path(new))
 }
 
 /// Returns the node that has the sources of the service's bind mounts, if that is recorded.
@@ -182,14 +201,15 @@ fn stack_of(spec: &ServiceSpec) -> Option<&String> {
 }
 
 /// Compares the commands, and the images apart from their tags.
-fn runs_same_program(new: &ServiceSpec, old: &ServiceSpec) -> bool {
-    let Some((new_container, old_container)) = container(new).zip(container(old)) else {
+fn runs_same_program(new: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let Some((new_container, other_container)) = container(new).zip(container(other)) else {
         return false;
     };
-    let has_same_command = new_container.command == old_container.command && new_container.args == old_container.args;
+    let has_same_command =
+        new_container.command == other_container.command && new_container.args == other_container.args;
     // The default name of a built image changes with the service's.
-    let are_both_built = has_default_image(new) && has_default_image(old);
-    has_same_command && (repository(new) == repository(old) || are_both_built)
+    let are_both_built = has_default_image(new) && has_default_image(other);
+    has_same_command && (repository(new) == repository(other) || are_both_built)
 }
 
 fn repository(spec: &ServiceSpec) -> Option<&str> {
@@ -210,14 +230,14 @@ fn key_of(spec: &ServiceSpec) -> Option<&str> {
     after_stack.strip_prefix('_')
 }
 
-/// Says how to remove the old service.
-fn removal_advice(input: Input<'_>, new: &ServiceSpec, old: &ServiceSpec) -> String {
-    let command = match stack_of(old).zip(key_of(old)) {
+/// Says how to remove the other service.
+fn removal_advice(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpec) -> String {
+    let command = match stack_of(other).zip(key_of(other)) {
         Some((stack, _)) if *stack != input.stack.name => format!("`shoal compose -p {stack} down`"),
-        Some((_, key)) if is_in_files(input, old) => format!("`shoal compose down {key}`"),
+        Some((_, key)) if is_in_files(input, other) => format!("`shoal compose down {key}`"),
         Some(_) if input.intent.meaning == Meaning::Compose => "`up` with --remove-orphans".to_owned(),
         Some(_) => "`up` with --prune".to_owned(),
-        None => format!("`shoal service rm {}`", old.name),
+        None => format!("`shoal service rm {}`", other.name),
     };
-    format!("if {} replaces {}, run {command}", new.name, old.name)
+    format!("if {} replaces {}, run {command}", new.name, other.name)
 }
