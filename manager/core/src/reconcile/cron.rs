@@ -50,6 +50,16 @@ struct CronContext<'a> {
     now: Timestamp,
 }
 
+/// The result of the search for the latest due time that has passed.
+enum LastDue {
+    /// No run is due before `first`, which is in the future.
+    NotYet { first: Timestamp },
+    /// One run at `due` catches up for all earlier ones. `next` is the due time after it, if there is one.
+    Found { due: Timestamp, next: Option<Timestamp> },
+    /// Too many runs were missed for one pass. The search stopped at `reached`.
+    Unfinished { reached: Timestamp },
+}
+
 impl CronContext<'_> {
     /// Starts a run that is due, skips one that is too late, or sets the next wake time.
     fn evaluate(&mut self, plan: &mut Plan) {
@@ -60,12 +70,21 @@ impl CronContext<'_> {
         let Some(first) = self.schedule.after(self.state.processed_until) else {
             return;
         };
-        let (due, next) = self.last_due(first);
-        plan.wake = next;
-        if due > self.now {
-            plan.wake_at(due);
-            return;
+        match self.last_due(first) {
+            LastDue::NotYet { first } => plan.wake_at(first),
+            LastDue::Found { due, next } => {
+                plan.wake = next;
+                self.handle_due_run(due, plan);
+            }
+            LastDue::Unfinished { reached } => {
+                plan.wake_at(self.now);
+                self.handle_due_run(reached, plan);
+            }
         }
+    }
+
+    /// Starts the run, skips it if it is too late, or leaves it waiting for an earlier run to end.
+    fn handle_due_run(&mut self, due: Timestamp, plan: &mut Plan) {
         let late = self.now.since(due);
         if self.schedule.start_deadline.is_some_and(|deadline| late > deadline) {
             let reason = if self.is_busy() {
@@ -87,18 +106,19 @@ impl CronContext<'_> {
         }
     }
 
-    /// Returns the latest due time that has passed, starting from `first`, and the due time after it. One run at that
-    /// time catches up for all earlier ones. If `first` has not passed, it is returned itself. If too many runs were
-    /// missed for one pass, the second time is now, so that the next pass continues at once.
-    fn last_due(&self, first: Timestamp) -> (Timestamp, Option<Timestamp>) {
+    /// Searches for the latest due time that has passed, starting from the due time `first`.
+    fn last_due(&self, first: Timestamp) -> LastDue {
+        if first > self.now {
+            return LastDue::NotYet { first };
+        }
         let mut due = first;
         for _ in 0..MISSED_RUNS_PER_PASS {
             match self.schedule.after(due) {
                 Some(next) if next <= self.now => due = next,
-                next => return (due, next),
+                next => return LastDue::Found { due, next },
             }
         }
-        (due, Some(self.now))
+        LastDue::Unfinished { reached: due }
     }
 
     /// Returns whether the job's concurrency policy forbids another run now.
