@@ -1,9 +1,12 @@
 //! Declares the format version that each request, Raft write and assignment requires of the nodes that read it.
 //!
-//! The patterns here are exhaustive on purpose: a new variant or field does not compile until it is listed. A value
-//! requires a newer version if an older node would fail to decode it, or would drop a field that changes its meaning.
-//! Require the newer version only when the new field is set, so that mixed swarms can still use everything else. The
-//! types whose fields need no check are listed in `fields`.
+//! A value requires a newer version if an older node would fail to decode it, or would drop a field that changes its
+//! meaning. Require the newer version only when the new field is set, so that mixed swarms can still use everything
+//! else.
+//!
+//! The compiler catches a new variant of `ControlRequest` or `Write`, and a new field of a struct that is destructured
+//! here or listed in `fields`. It does not catch what `..` or `_` matches, such as a new field of a request or a new
+//! variant of `AccessRequest`.
 
 mod fields;
 
@@ -63,12 +66,13 @@ fn newest(cases: &[(bool, FormatVersion)]) -> FormatVersion {
 
 /// The version that the managers need for a service's labels.
 fn for_service_labels(spec: &ServiceSpec) -> FormatVersion {
-    // An older leader would refuse `manual`, or take `always` for `false`.
     let always_waits = WaitForVolumes::from_labels(&spec.labels) == Ok(Some(WaitForVolumes::Always));
     let routes = effective_routes(spec);
     let for_values = newest(&[
         (routes.has_new_syntax, V16),
+        // An older leader would refuse `manual`.
         (is_manual(&spec.labels), V12),
+        // An older leader would take `always` for `false`.
         (always_waits, V6),
     ]);
     let for_container = for_labels(&spec.task.container.labels, Object::Container, |row| row.manager_format);
@@ -84,7 +88,6 @@ fn for_swarm_labels(tables: &Tables, labels: &Labels) -> FormatVersion {
     let stored = |key: &String| tables.cluster().and_then(|cluster| cluster.spec.labels.get(key));
     let labels = &mut labels.clone();
     labels.retain(|key, value| !key.starts_with(label::ROUTE_OPTION_PREFIX) || stored(key) != Some(value));
-    // An older leader would ignore the default for waiting, and store a misplaced or misspelled label unchecked.
     let sets_wait_policy = matches!(WaitForVolumes::from_labels(labels), Ok(Some(_)));
     let configures_routes = labels
         .keys()
@@ -94,7 +97,9 @@ fn for_swarm_labels(tables: &Tables, labels: &Labels) -> FormatVersion {
         (sets_route_defaults, V16),
         (is_manual(labels), V12),
         (is_requested(labels), V9),
+        // An older leader would store a misplaced or misspelled label unchecked.
         (configures_routes, V8),
+        // An older leader would ignore the default for waiting.
         (sets_wait_policy, V6),
     ]);
     for_labels(labels, Object::Swarm, |row| row.manager_format).max(for_values)
@@ -104,21 +109,23 @@ fn for_swarm_labels(tables: &Tables, labels: &Labels) -> FormatVersion {
 pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVersion {
     use ControlRequest as Request;
     match request {
-        // An older leader would give the task the service's own volumes.
-        Request::RunTask { one_off, .. } if one_off.fresh_volumes => V17,
+        Request::RunTask { one_off, .. } => {
+            if one_off.fresh_volumes {
+                // An older leader would give the task the service's own volumes.
+                V17
+            } else if !one_off.command.is_empty() {
+                // An older leader would run the service's entrypoint.
+                V13
+            } else {
+                V7
+            }
+        }
         Request::GetProjectDirectories { .. } | Request::SetProjectDirectories { .. } => V17,
         Request::GetMaintenance | Request::Maintain { .. } => V17,
         Request::PauseHost { .. } => V16,
         Request::GetFloating => V15,
         Request::ListProblems { .. } | Request::ListAlerts | Request::Alert { .. } => V14,
-        // An older leader would run the service's entrypoint.
-        Request::RunTask { one_off, .. } if !one_off.command.is_empty() => V13,
         Request::ListHomes { .. } | Request::ForgetHome { .. } => V13,
-        // An older leader would restore the old secrets.
-        Request::UpdateService {
-            rollback: Rollback::KeepSecrets,
-            ..
-        } => V12,
         Request::Release { release } | Request::CheckRelease { release } => for_release(release),
         Request::PromoteService { .. } => V11,
         Request::Access { request } => match &**request {
@@ -132,12 +139,12 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
         // An older leader would store the label, and start the node's tasks elsewhere without their data.
         Request::UpdateNode { spec, .. } if label::boolean(&spec.labels, label::MAINTENANCE) == Ok(Some(true)) => V15,
         Request::UpdateNode { spec, .. } => for_node(spec),
-        Request::CreateService { spec } | Request::UpdateService { spec, .. } => {
-            // An older leader would schedule the tasks on nodes that ignore the labels.
-            for_service(spec)
-                .max(for_host_access(&spec.task.container))
-                .max(for_service_labels(spec))
-        }
+        Request::CreateService { spec } => for_requested_service(spec),
+        Request::UpdateService { spec, rollback, .. } => match rollback {
+            // An older leader would restore the old secrets.
+            Rollback::KeepSecrets => V12,
+            Rollback::No | Rollback::Previous => for_requested_service(spec),
+        },
         Request::CreateNetwork { spec } => for_network(spec),
         Request::CreateSecretOrConfig { spec, .. } | Request::UpdateSecretOrConfig { spec, .. } => {
             for_secret_or_config(spec)
@@ -150,10 +157,7 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
         | Request::ListMoves
         | Request::GetMove { .. } => V5,
         Request::ListVolumeRecords | Request::ForgetVolume { .. } => V6,
-        Request::ListRevisions { .. }
-        | Request::RunTask { .. }
-        | Request::RemoveRevisions { .. }
-        | Request::StartTask { .. } => V7,
+        Request::ListRevisions { .. } | Request::RemoveRevisions { .. } | Request::StartTask { .. } => V7,
         Request::UpdateVolume { .. }
         | Request::ReportVolume { .. }
         | Request::RemoveNode { .. }
@@ -186,9 +190,16 @@ pub(crate) fn for_request(tables: &Tables, request: &ControlRequest) -> FormatVe
     }
 }
 
-/// The version that the managers need for a stack's allowances. An older leader would read the catch-all host as
-/// permission for every host.
+/// The version that the managers need to create or update a service with this spec.
+fn for_requested_service(spec: &ServiceSpec) -> FormatVersion {
+    // An older leader would schedule the tasks on nodes that ignore the labels.
+    let for_all_labels = for_host_access(&spec.task.container).max(for_service_labels(spec));
+    for_service(spec).max(for_all_labels)
+}
+
+/// The version that the managers need for a stack's allowances.
 fn for_allowances(allowances: &Allowances) -> FormatVersion {
+    // An older leader would read the catch-all host as permission for every host.
     let has_catch_all = allowances
         .get(&Allowance::Host)
         .is_some_and(|hosts| hosts.contains(Route::CATCH_ALL));
@@ -207,8 +218,12 @@ fn for_release(release: &Release) -> FormatVersion {
     let steps = || specs.services.iter().flat_map(|(_, steps)| steps);
     let has_command = steps().any(|step| !step.command.is_empty());
     let has_fresh_volumes = steps().any(|step| step.fresh_volumes);
-    let has_v13_options = !specs.external_volumes.is_empty() || !specs.recreate.is_empty() || has_command;
-    let for_options = newest(&[(has_fresh_volumes, V17), (has_v13_options, V13)]);
+    let for_options = newest(&[
+        (has_fresh_volumes, V17),
+        (has_command, V13),
+        (!specs.external_volumes.is_empty(), V13),
+        (!specs.recreate.is_empty(), V13),
+    ]);
     let for_services = specs
         .services
         .iter()
@@ -335,19 +350,20 @@ pub(crate) fn withhold_unreadable(diff: &mut AssignmentDiff, supported: FormatVe
     tasks.retain(|_, assignment| assignment.as_ref().is_none_or(|assignment| for_task(&assignment.task.spec) <= supported));
 }
 
-/// The version that a worker needs to run a task.
+/// The version that a worker needs to run a task at all: that of the spec's fields and of its host access labels. An
+/// older worker is not sent the task.
 pub(crate) fn for_task(spec: &TaskSpec) -> FormatVersion {
-    for_task_fields(spec).max(for_host_access(&spec.container))
+    for_stored_task_spec(spec).max(for_host_access(&spec.container))
 }
 
-/// The version that a worker needs to run a task and to act on all its labels.
+/// Like [`for_task`], but the worker must also act on all labels of the task's service and container.
 pub(crate) fn for_labelled_task(task: &Task) -> FormatVersion {
     let for_service = for_labels(&task.service_labels, Object::Service, |row| row.worker_format);
     let for_container = for_labels(&task.spec.container.labels, Object::Container, |row| row.worker_format);
     for_task(&task.spec).max(for_service).max(for_container)
 }
 
-/// The version that a worker needs to run a task, to act on its labels, and to create its networks.
+/// Like [`for_labelled_task`], but the worker must also create the task's networks. The scheduler requires this.
 pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
     let mut networks = task
         .spec
@@ -362,7 +378,8 @@ pub(crate) fn for_placement(tables: &Tables, task: &Task) -> FormatVersion {
     for_labelled_task(task).max(for_networks)
 }
 
-fn for_task_fields(spec: &TaskSpec) -> FormatVersion {
+/// The version that a node needs to read a task's spec, without acting on the container's labels.
+fn for_stored_task_spec(spec: &TaskSpec) -> FormatVersion {
     let TaskSpec {
         container,
         resources,
@@ -372,9 +389,9 @@ fn for_task_fields(spec: &TaskSpec) -> FormatVersion {
         log_driver,
         force_update: _,
     } = spec;
-    // An older worker would reject the task.
     let mut options = networks.iter().flat_map(|attachment| attachment.driver_options.keys());
     let for_options = if options.any(|key| EndpointOptions::is_foreign(key)) {
+        // An older worker would reject the task.
         V4
     } else {
         V1
@@ -463,7 +480,6 @@ fn for_mount(kind: &MountKind) -> FormatVersion {
 }
 
 fn for_service(spec: &ServiceSpec) -> FormatVersion {
-    // An older manager drops `given_parts`, which changes only how the API shows the spec.
     let ServiceSpec {
         task,
         mode,
@@ -472,6 +488,7 @@ fn for_service(spec: &ServiceSpec) -> FormatVersion {
         update: _,
         rollback: _,
         endpoint: _,
+        // An older manager drops this, which changes only how the API shows the spec.
         given_parts: _,
     } = spec;
     let for_mode = match mode {
@@ -480,7 +497,7 @@ fn for_service(spec: &ServiceSpec) -> FormatVersion {
         | ServiceMode::ReplicatedJob { .. }
         | ServiceMode::GlobalJob => V1,
     };
-    for_task_fields(task).max(for_mode)
+    for_stored_task_spec(task).max(for_mode)
 }
 
 #[rustfmt::skip]
