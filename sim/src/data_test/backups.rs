@@ -120,7 +120,11 @@ fn an_automatic_failover_waits_for_the_lease_and_the_old_node_sets_its_copy_asid
         let [home, standby] = swarm.source_and_target();
         swarm.begin_fault(home, fault);
         swarm.expect_writers(&[standby]);
-        assert!(swarm.pause < LEASE_EXPIRY + seconds(3), "{fault:?}: {:?}", swarm.pause);
+        assert!(
+            swarm.longest_write_gap < LEASE_EXPIRY + seconds(3),
+            "{fault:?}: {:?}",
+            swarm.longest_write_gap
+        );
         assert_eq!(swarm.records(), [format!("data h{} db.1", standby.0)]);
         assert_has(&swarm.explain(), "there is no standby copy");
         swarm.repair(home);

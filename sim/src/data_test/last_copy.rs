@@ -240,7 +240,7 @@ fn a_failover_names_the_own_volume_of_a_second_writer() {
     let [home, _] = swarm.source_and_target();
     // Two services write to `data` as slot 1. Tolerate the second writer, and a start that lacks the last write.
     swarm.allows_overlap = true;
-    swarm.empty_starts = Some(0);
+    swarm.tolerated_empty_starts = Some(0);
     swarm.set_availability(swarm.source_and_target()[1], Availability::Pause);
     let mut other = ServiceSpec {
         name: "other".to_owned(),

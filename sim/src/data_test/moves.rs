@@ -66,9 +66,9 @@ fn a_move_pauses_briefly_and_can_be_reversed() {
         assert_eq!(swarm.settle().phase, MovePhase::Started, "{workload:?}");
         // This is simulated time. A stop and a start take up to 0.4 s, and a restart delay would be 3.75 s or more.
         assert!(
-            swarm.pause < Duration::from_secs(1),
+            swarm.longest_write_gap < Duration::from_secs(1),
             "{workload:?} paused for {:?}",
-            swarm.pause
+            swarm.longest_write_gap
         );
         if workload != Workload::DrainedTask {
             swarm.request(swarm.move_request(target, source)).unwrap();

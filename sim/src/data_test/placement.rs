@@ -11,14 +11,19 @@ use shoal_proto::model::{
     PortConfig, PortProtocol, PublishMode, ServiceMode, ServiceSpec, TaskState, UpdateOrder, WAIT_FOR_VOLUMES, WhatIf,
 };
 
-use super::swarm::{Fault, Swarm, drain_with_volumes, forget, mount, service, waiting};
+use super::swarm::{Fault, PATIENCE, Swarm, drain_with_volumes, forget, mount, service, waiting};
 use crate::network::HostId;
 
 const SETTLE: Duration = Duration::from_secs(15);
 
 /// Makes the swarm count the starts on stale or empty data, instead of failing the test.
 fn tolerate_empty_starts(swarm: &mut Swarm) {
-    swarm.empty_starts = Some(0);
+    swarm.tolerated_empty_starts = Some(0);
+}
+
+/// Makes a start on stale or empty data fail the test again.
+fn forbid_empty_starts(swarm: &mut Swarm) {
+    swarm.tolerated_empty_starts = None;
 }
 
 /// Creates a service, and returns the warnings.
@@ -191,7 +196,7 @@ fn a_drain_keeps_a_waiting_task_running_until_it_is_moved() {
 
         swarm.set_availability(home, Availability::Drain);
         swarm.run_for(SETTLE);
-        assert!(swarm.writers() == [home] && swarm.pause < Duration::from_secs(1));
+        assert!(swarm.writers() == [home] && swarm.longest_write_gap < Duration::from_secs(1));
         let message = &swarm
             .tables()
             .unwrap()
@@ -209,7 +214,7 @@ fn a_drain_keeps_a_waiting_task_running_until_it_is_moved() {
 
         swarm.set_availability(home, Availability::Active);
         swarm.run_for(SETTLE);
-        assert!(swarm.writers() == [home] && swarm.pause < Duration::from_secs(1));
+        assert!(swarm.writers() == [home] && swarm.longest_write_gap < Duration::from_secs(1));
         swarm.set_availability(home, Availability::Drain);
         swarm.run_for(SETTLE);
         swarm.request(drain_with_volumes(home)).unwrap();
@@ -240,7 +245,10 @@ fn a_drain_stops_a_task_with_a_writable_bind_mount_first() {
         let initial_hosts = running(&swarm);
         swarm.set_availability(initial_hosts[0], Availability::Drain);
         let mut most_at_once = 1;
-        while running(&swarm).len() != 1 || running(&swarm) == initial_hosts {
+        let has_moved = |hosts: Vec<HostId>| hosts.len() == 1 && hosts != initial_hosts;
+        let deadline = swarm.world.now() + PATIENCE;
+        while !has_moved(running(&swarm)) {
+            assert!(swarm.world.now() < deadline, "{order:?}: the task did not move");
             swarm.step();
             most_at_once = most_at_once.max(running(&swarm).len());
         }
@@ -301,7 +309,10 @@ fn true_leaves_a_removed_node_and_reports_it_until_the_volume_is_forgotten() {
     );
     swarm.request(forget("data", home)).unwrap();
     swarm.run_for(SETTLE);
-    assert_eq!((swarm.explain(), swarm.empty_starts), (String::new(), Some(1)));
+    assert_eq!(
+        (swarm.explain(), swarm.tolerated_empty_starts),
+        (String::new(), Some(1))
+    );
 }
 
 #[test]
@@ -360,13 +371,15 @@ fn without_the_label_a_start_elsewhere_is_predicted_reported_and_reversible() {
     };
     assert_eq!(plan(&mut swarm, update).volumes, ["data of db.1"]);
 
-    let original = swarm.acknowledged.clone();
+    let slot: u64 = 1;
+    let last_write_before_fault = swarm.acknowledged[&(slot, "data".to_owned())];
     tolerate_empty_starts(&mut swarm);
     swarm.begin_fault(home, Fault::Reboot);
     swarm.expect_writers(&[other]);
     swarm.run_for(SETTLE);
-    let old_data = swarm.world.hosts[home.0].kernel.data.copies.clone();
-    assert!(old_data["data"][&1] >= original[&(1, "data".to_owned())]);
+    let volume_at_home = &swarm.world.hosts[home.0].kernel.data.copies["data"];
+    let last_write_at_home = volume_at_home[&slot];
+    assert!(last_write_at_home >= last_write_before_fault, "the home keeps its data");
     // The host starts its saved task again before it learns that the task was replaced.
     swarm.allows_overlap = true;
     swarm.world.boot(home);
@@ -390,7 +403,9 @@ fn a_task_that_outlives_its_replacement_has_the_current_copy_again() {
         ..HealthCheck::default()
     });
     let mut swarm = Swarm::new(14, Some(spec), "failed replacement");
-    swarm.world.latencies.listen = 5_000_000..6_000_000;
+    // The replacement needs 5 to 6 seconds to become healthy, so it can fail while the original still runs.
+    let micros_per_second = 1_000_000;
+    swarm.world.latencies.listen = 5 * micros_per_second..6 * micros_per_second;
     let [home, other] = swarm.source_and_target();
     swarm.allows_overlap = true;
     tolerate_empty_starts(&mut swarm);
@@ -399,8 +414,10 @@ fn a_task_that_outlives_its_replacement_has_the_current_copy_again() {
     swarm.set_availability(home, Availability::Active);
     swarm.fail_containers(other);
     swarm.run_for(SETTLE);
-    assert_eq!((swarm.writers(), swarm.tables().unwrap().task_count()), (vec![home], 2));
-    swarm.empty_starts = None;
+    assert_eq!(swarm.writers(), [home]);
+    let task_count = swarm.tables().unwrap().task_count();
+    assert_eq!(task_count, 2, "only the original task and its failed replacement");
+    forbid_empty_starts(&mut swarm);
     force_update(&mut swarm);
     assert_eq!(swarm.writers(), [home]);
 }
@@ -415,7 +432,8 @@ fn a_task_that_only_reads_its_data_now_is_not_rebalanced() {
     add_load(&mut swarm, home);
     swarm.run_for(8 * SETTLE);
     let tables = swarm.tables().unwrap();
-    assert_eq!(tables.service_task_count(tables.service_named("db").unwrap().id), 2);
+    let task_count = tables.service_task_count(tables.service_named("db").unwrap().id);
+    assert_eq!(task_count, 2, "only the original task and the one from the update");
 }
 
 #[test]

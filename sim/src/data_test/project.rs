@@ -151,7 +151,7 @@ impl Project {
     /// For tests in which services have separate copies, or start without their data.
     pub(super) fn allow_copies(&mut self) {
         self.swarm.shared = None;
-        self.swarm.empty_starts = Some(0);
+        self.swarm.tolerated_empty_starts = Some(0);
         self.swarm.acknowledged.clear();
     }
 

@@ -33,8 +33,10 @@ pub(super) const MANAGERS: usize = 3;
 pub(super) const PER_SLOT: &str = "data-{{.Task.Slot}}";
 /// The name of the standalone container and of its data.
 const CONTAINER: &str = "container db";
-/// Longer than any restart backoff.
-const PATIENCE: Duration = Duration::from_secs(400);
+/// The timeout of a wait. It is longer than any restart backoff.
+pub(super) const PATIENCE: Duration = Duration::from_secs(400);
+/// The client number of the test's own requests. Any other client is a manager's alert notifier.
+const TEST_CLIENT: usize = 0;
 
 /// A slot's number and a volume's name. The standalone container has slot 0.
 type SlotVolume = (u64, String);
@@ -54,7 +56,7 @@ pub(super) struct Observer {
     pub(super) starts: Vec<(TaskId, u64, String)>,
     /// The mounts of each task that a worker has created.
     pub(super) mounts: BTreeMap<TaskId, Vec<Mount>>,
-    /// Whether each request of a manager's notifier has succeeded, by attempt. The test itself is client 0.
+    /// The responses to the managers' alert notifiers: the request's `attempt` number, and whether it succeeded.
     pub(super) notifier_responses: Vec<(u64, bool)>,
     /// The managers whose store has changed in a way that wakes their notifier.
     pub(super) alert_changes: BTreeSet<HostId>,
@@ -69,7 +71,7 @@ impl Scenario for Observer {
     }
 
     fn on_client_response(world: &mut World<Self>, client: usize, attempt: u64, outcome: Outcome) {
-        if client != 0 {
+        if client != TEST_CLIENT {
             world.scenario.notifier_responses.push((attempt, outcome.is_ok()));
         } else if world.scenario.attempt == attempt {
             world.scenario.response = Some(outcome);
@@ -142,13 +144,13 @@ pub(super) struct Swarm {
     pub(super) losses: usize,
     /// Two tasks of a slot may write to one volume, because an update has started the new one first.
     pub(super) allows_overlap: bool,
-    /// If set, counts the starts without data instead of failing on them.
-    pub(super) empty_starts: Option<usize>,
+    /// Counts the starts on stale or empty data. If it is `None`, such a start fails the test.
+    pub(super) tolerated_empty_starts: Option<usize>,
     /// If set, every task must also find what the other slots and services have written.
     pub(super) shared: Option<SharedData>,
     last_write: Option<Timestamp>,
     /// The longest time between two writes.
-    pub(super) pause: Duration,
+    pub(super) longest_write_gap: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -274,10 +276,10 @@ impl Swarm {
             survivors: BTreeMap::new(),
             losses: 0,
             allows_overlap: false,
-            empty_starts: None,
+            tolerated_empty_starts: None,
             shared: None,
             last_write: None,
-            pause: Duration::ZERO,
+            longest_write_gap: Duration::ZERO,
         };
         swarm.run_until("the swarm forms", |tables| {
             let ready = tables.nodes().filter(|node| node.status.state == NodeState::Ready);
@@ -334,8 +336,14 @@ impl Swarm {
     /// Returns the worker that has the data, and the other one.
     pub(super) fn source_and_target(&self) -> [HostId; 2] {
         let source = self.copies()[0];
-        // The workers are the hosts `MANAGERS` and `MANAGERS + 1`, so subtracting one from their sum gives the other.
-        [source, HostId(2 * MANAGERS + 1 - source.0)]
+        let first_worker = HostId(MANAGERS);
+        let second_worker = HostId(MANAGERS + 1);
+        let target = if source == first_worker {
+            second_worker
+        } else {
+            first_worker
+        };
+        [source, target]
     }
 
     pub(super) fn move_request(&self, source: HostId, target: HostId) -> ControlRequest {
@@ -375,7 +383,11 @@ impl Swarm {
                 );
             }
             for mount in mounts {
-                self.use_volume(host, mount);
+                let key = (mount.slot, mount.name);
+                self.check_volume(host, &key);
+                if mount.is_writable {
+                    self.write_volume(host, key);
+                }
             }
         }
         self.check_last_copies();
@@ -418,7 +430,7 @@ impl Swarm {
             let has_it = self
                 .all_volumes()
                 .chain(staged)
-                .any(|(volume, content)| volume == name && content.get(slot) >= Some(last_write));
+                .any(|(volume, content)| volume == name && content.get(slot).is_some_and(|found| found >= last_write));
             assert!(has_it, "{}: the last copy of {name} was deleted", self.case);
         }
     }
@@ -502,12 +514,13 @@ impl Swarm {
                 continue;
             }
             for tree in &switch.point.trees {
-                // If volumes are shared, the other slots lose their writes too.
-                let others = self
-                    .history
-                    .keys()
-                    .filter(|(_, name)| self.shared.is_some() && name == tree.name());
-                for key in others.cloned().chain([(object.slot, tree.name().to_owned())]) {
+                let mut affected = vec![(object.slot, tree.name().to_owned())];
+                if self.shared.is_some() {
+                    // Every slot that uses a shared volume loses its writes to it.
+                    let users = self.history.keys().filter(|(_, name)| name == tree.name());
+                    affected.extend(users.cloned());
+                }
+                for key in affected {
                     let since = self.reported_losses.entry(key).or_insert(switch.point.at);
                     *since = switch.point.at.min(*since);
                 }
@@ -515,55 +528,65 @@ impl Swarm {
         }
     }
 
-    /// Checks that a process finds its slot's last write, and lets it write again.
-    fn use_volume(&mut self, host: HostId, mount: VolumeMount) {
-        let now = self.world.now();
-        let slot = mount.slot;
-        let key = (slot, mount.name.clone());
-        let content = self.world.hosts[host.0]
-            .kernel
-            .data
-            .copies
-            .entry(mount.name)
-            .or_default();
-        let found_write = content.get(&slot).copied();
-        let history = self.history.entry(key.clone()).or_default();
-        if let Some(since) = self.reported_losses.remove(&key) {
-            let first_lost = history.partition_point(|(number, _)| Some(*number) <= found_write);
-            let lost = history.split_off(first_lost);
-            assert!(
-                lost.iter().all(|(_, at)| *at >= since),
-                "{}: lost {:?}, but reported {since:?}",
-                self.case,
-                lost[0]
-            );
-            self.losses += usize::from(!lost.is_empty());
-            // Expect only what is left from now on. A read-only mount makes no new write that would replace it.
-            match found_write {
-                Some(number) => self.acknowledged.insert(key.clone(), number),
-                None => self.acknowledged.remove(&key),
-            };
-        } else if self
-            .acknowledged
-            .get(&key)
-            .is_some_and(|expected| found_write != Some(*expected))
-        {
-            match &mut self.empty_starts {
+    /// Checks that a process finds its slot's last write, unless a loss was reported.
+    fn check_volume(&mut self, host: HostId, key: &SlotVolume) {
+        let (slot, volume) = key;
+        let copies = &mut self.world.hosts[host.0].kernel.data.copies;
+        let content = copies.entry(volume.clone()).or_default();
+        let found_write = content.get(slot).copied();
+        // A slot that only reads needs an entry too, so that `note_reported_losses` finds it.
+        self.history.entry(key.clone()).or_default();
+        if let Some(since) = self.reported_losses.remove(key) {
+            self.accept_reported_loss(key, found_write, since);
+            return;
+        }
+        let expected_write = self.acknowledged.get(key).copied();
+        if expected_write.is_some() && found_write != expected_write {
+            match &mut self.tolerated_empty_starts {
                 Some(count) => *count += 1,
                 None => panic!("{}: {key:?} runs on stale or empty data on {host:?}", self.case),
             }
         }
-        if mount.is_writable {
-            self.writes += 1;
-            history.push((self.writes, now));
-            content.insert(slot, self.writes);
-            self.survivors.remove(&key);
-            self.acknowledged.insert(key, self.writes);
-            if let Some(previous) = self.last_write {
-                self.pause = self.pause.max(now.since(previous));
-            }
-            self.last_write = Some(now);
+    }
+
+    /// Forgets the writes after `found_write`, and checks that none of them is older than the reported time `since`.
+    fn accept_reported_loss(&mut self, key: &SlotVolume, found_write: Option<u64>, since: Timestamp) {
+        let history = self.history.entry(key.clone()).or_default();
+        let kept_count = match found_write {
+            Some(last_kept) => history.partition_point(|(number, _)| *number <= last_kept),
+            None => 0,
+        };
+        let lost = history.split_off(kept_count);
+        assert!(
+            lost.iter().all(|(_, at)| *at >= since),
+            "{}: lost {:?}, but reported {since:?}",
+            self.case,
+            lost[0]
+        );
+        self.losses += usize::from(!lost.is_empty());
+        // Expect only what is left from now on. A read-only mount makes no new write that would replace it.
+        match found_write {
+            Some(number) => self.acknowledged.insert(key.clone(), number),
+            None => self.acknowledged.remove(key),
+        };
+    }
+
+    /// Makes a slot's next write to a volume, and records it as acknowledged.
+    fn write_volume(&mut self, host: HostId, key: SlotVolume) {
+        let now = self.world.now();
+        self.writes += 1;
+        let number = self.writes;
+        let (slot, volume) = &key;
+        let copies = &mut self.world.hosts[host.0].kernel.data.copies;
+        // `check_volume` has created both entries.
+        copies.get_mut(volume).unwrap().insert(*slot, number);
+        self.history.get_mut(&key).unwrap().push((number, now));
+        self.survivors.remove(&key);
+        self.acknowledged.insert(key, number);
+        if let Some(previous) = self.last_write {
+            self.longest_write_gap = self.longest_write_gap.max(now.since(previous));
         }
+        self.last_write = Some(now);
     }
 
     /// Injects a fault into a host, and repairs it after a time.
@@ -646,8 +669,10 @@ impl Swarm {
     pub(super) fn lose_and_remove(&mut self, host: HostId) {
         self.world.kill_daemon(host, true);
         let node = self.world.hosts[host.0].node;
+        let deadline = self.world.now() + PATIENCE;
         // The removal is refused until the node is down and its lease has expired.
         while self.tables().is_none_or(|tables| tables.node(node).is_some()) {
+            assert!(self.world.now() < deadline, "{}: {host:?} was not removed", self.case);
             self.run_for(Duration::from_secs(2));
             let _refused = self.request(ControlRequest::RemoveNode {
                 reference: node.to_string(),
@@ -736,7 +761,7 @@ impl Swarm {
         self.world.scenario.attempt += 1;
         self.world.scenario.response = None;
         let requester = Requester::Client {
-            client: 0,
+            client: TEST_CLIENT,
             attempt: self.world.scenario.attempt,
         };
         self.world
