@@ -50,10 +50,17 @@ impl<'a> Found<'a> {
 struct Candidate<'a> {
     network: NetworkId,
     zone: &'a Zone,
-    /// The name is what the stack file calls one of its services, and not just an alias.
-    is_service_name: bool,
-    /// A service of another stack has the name there too.
-    is_shared: bool,
+    kind: NameKind,
+}
+
+/// What a name is on one network, from the best match to the worst. A *service name* is what the stack file calls one
+/// of its services. A name is *shared* if a service of another stack has it on that network too.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum NameKind {
+    ServiceName,
+    SharedServiceName,
+    Alias,
+    SharedAlias,
 }
 
 impl AskingTask {
@@ -65,17 +72,16 @@ impl AskingTask {
         } else {
             FindsItself::Always
         };
+        // A task's name is `SERVICE.SLOT.ID`. Removing the ID leaves the prefix of its slot.
+        let task_name = task.name().to_lowercase();
+        let id_start = task_name.rfind('.').map_or(0, |dot| dot + 1);
         Self {
             service: task.service_name.to_lowercase(),
             stack_prefix: task
                 .service_labels
                 .get(STACK_LABEL)
                 .map(|stack| format!("{}_", stack.to_lowercase())),
-            slot_prefix: task
-                .name()
-                .to_lowercase()
-                .trim_end_matches(|letter| letter != '.')
-                .to_owned(),
+            slot_prefix: task_name[..id_start].to_owned(),
             addresses: task
                 .attachments
                 .iter()
@@ -99,31 +105,30 @@ impl Zones {
     /// Looks up a name that a service of the task's stack has on one of the networks `on`. It hides the same name on
     /// other networks. A service's name in its stack file also hides another stack's alias on the same network.
     pub(crate) fn find_own(&self, on: &[NetworkId], task: &AskingTask, name: &str) -> Option<Found<'_>> {
-        let name = name.trim_end_matches('.').to_lowercase();
-        let alias = name.strip_prefix("tasks.").unwrap_or(&name);
+        let query = name.trim_end_matches('.').to_lowercase();
+        let alias = query.strip_prefix("tasks.").unwrap_or(&query);
         let full_name = format!("{}{alias}", task.stack_prefix.as_deref().unwrap_or_default());
         let candidates = on
             .iter()
             .filter_map(|&network| self.candidate(network, task, alias, &full_name));
-        // A service's name beats an alias, and then a name that is not shared wins.
-        let best = candidates.min_by_key(|candidate| (!candidate.is_service_name, candidate.is_shared))?;
+        let best = candidates.min_by_key(|candidate| candidate.kind)?;
         let zone = best.zone;
-        let asks_for_tasks = alias != name;
+        let asks_for_tasks = alias != query;
         if asks_for_tasks {
-            return Some(Found::records_only(zone.names.get(&name)));
+            return Some(Found::records_only(zone.names.get(&query)));
         }
-        // If another stack has the same short name, look up the full name, which leads only to the task's own stack.
-        let name = if best.is_shared && best.is_service_name {
-            &full_name
-        } else {
-            &name
+        let record_name = match best.kind {
+            // Unlike the shared name, the full name leads only to the task's own stack.
+            NameKind::SharedServiceName => &full_name,
+            NameKind::ServiceName | NameKind::Alias | NameKind::SharedAlias => &query,
         };
-        if let Some(address) = task.addresses.get(&best.network)
-            && zone.services.get(name)?.contains(&task.service)
-        {
-            return zone.find_self(task, *address, name);
+        if let Some(address) = task.addresses.get(&best.network) {
+            let services_with_name = zone.services.get(record_name)?;
+            if services_with_name.contains(&task.service) {
+                return zone.find_self(task, *address, record_name);
+            }
         }
-        Some(Found::records_only(zone.names.get(name)))
+        Some(Found::records_only(zone.names.get(record_name)))
     }
 
     /// Returns `None` unless a service of the task's stack has the name `alias` on `network`.
@@ -133,12 +138,15 @@ impl Zones {
         if !services.iter().any(|service| task.owns(service)) {
             return None;
         }
-        Some(Candidate {
-            network,
-            zone,
-            is_service_name: services.iter().any(|service| service == full_name),
-            is_shared: !services.iter().all(|service| task.owns(service)),
-        })
+        let is_service_name = services.iter().any(|service| service == full_name);
+        let is_shared = !services.iter().all(|service| task.owns(service));
+        let kind = match (is_service_name, is_shared) {
+            (true, false) => NameKind::ServiceName,
+            (true, true) => NameKind::SharedServiceName,
+            (false, false) => NameKind::Alias,
+            (false, true) => NameKind::SharedAlias,
+        };
+        Some(Candidate { network, zone, kind })
     }
 }
 
@@ -181,22 +189,28 @@ mod tests {
     use super::super::tests::{network, service};
     use super::*;
 
-    /// A service's network, name and alias, the last byte of its virtual IP, and its ready tasks.
-    type Record<'a> = (u8, &'a str, &'a str, u8, &'a [[u8; 4]]);
+    /// A service with the virtual IP `10.0.NETWORK.VIP_BYTE`.
+    #[derive(Clone, Copy)]
+    struct TestService<'a> {
+        network: u8,
+        name: &'a str,
+        alias: &'a str,
+        vip_byte: u8,
+        ready_tasks: &'a [[u8; 4]],
+    }
 
     /// Looks up a name for the task 10.0.2.9 in slot 1 of `shop_web`.
-    fn found(services: &[Record<'_>], name: &str) -> Option<Vec<String>> {
+    fn found(services: &[TestService<'_>], name: &str) -> Option<Vec<String>> {
         let mut set = ServiceSet::default();
-        for (on, name, alias, vip, tasks) in services {
-            let aliases = vec![(*alias).to_owned()];
+        for entry in services {
+            let vip = [10, 0, entry.network, entry.vip_byte];
             let record = NetworkService {
-                aliases,
-                ..service(name, Some([10, 0, *on, *vip]), tasks)
+                aliases: vec![entry.alias.to_owned()],
+                ..service(entry.name, Some(vip), entry.ready_tasks)
             };
-            set.discovery.insert(
-                (network((*on).into()), ServiceId::from_random((*vip).into())),
-                Arc::new(record),
-            );
+            let network_id = network(entry.network.into());
+            let service_id = ServiceId::from_random(entry.vip_byte.into());
+            set.discovery.insert((network_id, service_id), Arc::new(record));
         }
         let task = AskingTask {
             service: "shop_web".to_owned(),
@@ -213,18 +227,37 @@ mod tests {
 
     #[test]
     fn a_name_means_the_service_of_the_own_stack() {
-        let other = (1, "blog_db", "db", 2, &[[10, 0, 1, 7]][..]);
-        let own = (2, "shop_db", "db", 3, &[[10, 0, 2, 7]][..]);
+        let other = TestService {
+            network: 1,
+            name: "blog_db",
+            alias: "db",
+            vip_byte: 2,
+            ready_tasks: &[[10, 0, 1, 7]],
+        };
+        let own = TestService {
+            network: 2,
+            name: "shop_db",
+            alias: "db",
+            vip_byte: 3,
+            ready_tasks: &[[10, 0, 2, 7]],
+        };
         assert_eq!(found(&[other, own], "DB.").unwrap(), ["10.0.2.3"]);
-        assert_eq!(
-            found(&[other, (2, "shop_postgres", "db", 3, &[])], "db").unwrap(),
-            ["10.0.2.3"]
-        );
-        let beside_other = (1, "shop_db", "db", 3, &[][..]);
+        let aliased = TestService {
+            name: "shop_postgres",
+            ready_tasks: &[],
+            ..own
+        };
+        assert_eq!(found(&[other, aliased], "db").unwrap(), ["10.0.2.3"]);
+        let beside_other = TestService {
+            network: 1,
+            ready_tasks: &[],
+            ..own
+        };
         assert_eq!(found(&[other, beside_other], "db").unwrap(), ["10.0.1.3"]);
         assert_eq!(found(&[other, beside_other, own], "tasks.db").unwrap(), ["10.0.2.7"]);
+        let aliased_beside_other = TestService { network: 1, ..aliased };
         assert_eq!(
-            found(&[other, (1, "shop_postgres", "db", 3, &[])], "db").unwrap(),
+            found(&[other, aliased_beside_other], "db").unwrap(),
             ["10.0.1.2", "10.0.1.3"]
         );
         assert_eq!(found(&[other], "db"), None);
@@ -232,7 +265,16 @@ mod tests {
 
     #[test]
     fn a_task_finds_itself_by_its_service_until_it_is_ready() {
-        let with_ready = |tasks: &[[u8; 4]], name| found(&[(2, "shop_web", "web", 2, tasks)], name).unwrap();
+        let with_ready = |ready_tasks: &[[u8; 4]], name| {
+            let web = TestService {
+                network: 2,
+                name: "shop_web",
+                alias: "web",
+                vip_byte: 2,
+                ready_tasks,
+            };
+            found(&[web], name).unwrap()
+        };
         assert_eq!(with_ready(&[], "web"), ["10.0.2.9"]);
         assert_eq!(with_ready(&[], "shop_web"), ["10.0.2.9"]);
         assert!(with_ready(&[], "tasks.web").is_empty());
