@@ -161,6 +161,30 @@ mod tests {
     }
 
     #[test]
+    fn printf_truncates_strings_to_the_precision() {
+        assert_eq!(rendered(r#"{{printf "%.12s" .Id}}"#), "0123456789ab");
+        assert_eq!(
+            rendered(r#"{{printf "%4.2s|%.9s|%.s|" "äöü" "web" "web"}}"#),
+            "  äö|web||"
+        );
+        assert_eq!(
+            rendered(r#"{{printf "%.2q %.2v %.2v" "web" "web" 123}}"#),
+            r#""we" we 123"#
+        );
+    }
+
+    #[test]
+    fn printf_puts_the_sign_of_a_number_before_the_zeros() {
+        assert_eq!(rendered(r#"{{printf "%05d|%5d|%0d" -42 -42 -42}}"#), "-0042|  -42|-42");
+        assert_eq!(rendered(r#"{{printf "%06.1f|%05s" -1.5 "-42"}}"#), "-001.5|00-42");
+    }
+
+    #[test]
+    fn print_separates_arguments_if_neither_is_a_string() {
+        assert_eq!(rendered(r#"{{print 1 2 "a" "b" 3 true}}"#), "1 2ab3 true");
+    }
+
+    #[test]
     fn printf_width_and_precision_are_bounded() {
         assert_eq!(rendered(r#"{{printf "%.99999f" .Ratio}}"#).len(), "0.".len() + 4096);
         assert_eq!(rendered(r#"{{printf "%99999999999999999999999s" .Name}}"#).len(), 4096);

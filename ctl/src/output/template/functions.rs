@@ -22,7 +22,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, TemplateErr
         "eq" | "ne" | "lt" | "le" | "gt" | "ge" => compare(name, arguments),
         "index" => index(arguments),
         "slice" => slice(arguments),
-        "print" => Ok(arguments.iter().map(plain).collect::<Vec<_>>().join("").into()),
+        "print" => Ok(print(arguments).into()),
         "println" => Ok((arguments.iter().map(plain).collect::<Vec<_>>().join(" ") + "\n").into()),
         "printf" => printf(arguments),
         "join" => join(arguments),
@@ -192,7 +192,22 @@ fn truncate(arguments: &[Value]) -> Result<Value, TemplateError> {
     Ok(truncated.into())
 }
 
+/// Implements `print`. As in Go, a space separates two arguments if neither is a string.
+fn print(arguments: &[Value]) -> String {
+    let mut text = String::new();
+    let mut follows_non_string = false;
+    for value in arguments {
+        if follows_non_string && !value.is_string() {
+            text.push(' ');
+        }
+        text.push_str(&plain(value));
+        follows_non_string = !value.is_string();
+    }
+    text
+}
+
 /// Implements the `printf` verbs that apply to JSON: `%s %v %d %q %t %f %x %%`, with a width and the `-` and `0` flags.
+/// A precision applies to strings and to `%f`.
 fn printf(arguments: &[Value]) -> Result<Value, TemplateError> {
     let Some((Value::String(format), mut values)) = arguments.split_first() else {
         return Err(argument_error("printf", "expected a format string"));
@@ -219,7 +234,7 @@ fn printf(arguments: &[Value]) -> Result<Value, TemplateError> {
             .split_first()
             .ok_or_else(|| argument_error("printf", "too few arguments for the format"))?;
         values = remaining;
-        text.push_str(&padded(&verb_text(verb, &flags, value)?, &flags));
+        text.push_str(&padded(&verb_text(verb, &flags, value)?, &flags, value));
     }
     Ok(text.into())
 }
@@ -227,8 +242,8 @@ fn printf(arguments: &[Value]) -> Result<Value, TemplateError> {
 /// Formats one value, without padding. `flags` is the text between `%` and the verb, such as `-8.2` in `%-8.2f`.
 fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateError> {
     Ok(match (verb, value) {
-        ('s' | 'v', value) => plain(value),
-        ('q', value) => Value::String(plain(value)).to_string(),
+        ('s' | 'v', value) => plain_with_precision(value, flags),
+        ('q', value) => Value::String(plain_with_precision(value, flags)).to_string(),
         ('d', Value::Number(number)) if !number.is_f64() => number.to_string(),
         ('t', Value::Bool(value)) => value.to_string(),
         ('x', Value::Number(number)) if number.is_u64() => format!("{:x}", number.as_u64().unwrap_or(0)),
@@ -248,14 +263,34 @@ fn verb_text(verb: char, flags: &str, value: &Value) -> Result<String, TemplateE
     })
 }
 
-/// Pads the text to the width in `flags`.
-fn padded(text: &str, flags: &str) -> String {
+/// Like [`plain`], but truncates a string to as many characters as the precision in `flags`.
+fn plain_with_precision(value: &Value, flags: &str) -> String {
+    let (Value::String(text), Some((_, precision))) = (value, flags.split_once('.')) else {
+        return plain(value);
+    };
+    // As in Go, a dot without digits means zero.
+    if precision.is_empty() {
+        return String::new();
+    }
+    let length: usize = precision.parse().unwrap_or(usize::MAX);
+    text.chars().take(length).collect()
+}
+
+/// Pads `text`, which is the formatted `value`, to the width in `flags`.
+fn padded(text: &str, flags: &str, value: &Value) -> String {
     let digits = flags.trim_start_matches(['-', '+']);
     let width = digits.split('.').next().and_then(bounded).unwrap_or(0);
     if flags.starts_with('-') {
         format!("{text:<width$}")
     } else if digits.starts_with('0') {
-        format!("{text:0>width$}")
+        match text.strip_prefix('-') {
+            // A number's sign precedes the zeros, and counts towards the width.
+            Some(magnitude) if value.is_number() => {
+                let magnitude_width = width.saturating_sub(1);
+                format!("-{magnitude:0>magnitude_width$}")
+            }
+            _ => format!("{text:0>width$}"),
+        }
     } else {
         format!("{text:>width$}")
     }
@@ -284,5 +319,5 @@ const NAMES: [&str; 23] = [
     "json", "join", "split", "upper", "lower", "title", "pad", "truncate",
 ];
 
-/// The maximum padding width and `printf` precision. No terminal is wider, and it bounds memory use.
+/// The maximum padding width and `%f` precision. No terminal is wider, and it bounds memory use.
 const WIDTH_MAX: u64 = 4096;
