@@ -56,8 +56,9 @@ enum LastDue {
     NotYet { first: Timestamp },
     /// One run at `due` catches up for all earlier ones. `next` is the due time after it, if there is one.
     Found { due: Timestamp, next: Option<Timestamp> },
-    /// Too many runs were missed for one pass. The search stopped at `reached`.
-    Unfinished { reached: Timestamp },
+    /// Too many runs were missed for one pass. The times up to `superseded_until` need no run, because a later one has
+    /// passed too.
+    Unfinished { superseded_until: Timestamp },
 }
 
 impl CronContext<'_> {
@@ -76,9 +77,10 @@ impl CronContext<'_> {
                 plan.wake = next;
                 self.handle_due_run(due, plan);
             }
-            LastDue::Unfinished { reached } => {
+            LastDue::Unfinished { superseded_until } => {
+                // The next pass continues the search at once.
+                self.state.processed_until = superseded_until;
                 plan.wake_at(self.now);
-                self.handle_due_run(reached, plan);
             }
         }
     }
@@ -112,13 +114,17 @@ impl CronContext<'_> {
             return LastDue::NotYet { first };
         }
         let mut due = first;
+        let mut superseded_until = self.state.processed_until;
         for _ in 0..MISSED_RUNS_PER_PASS {
             match self.schedule.after(due) {
-                Some(next) if next <= self.now => due = next,
+                Some(next) if next <= self.now => {
+                    superseded_until = due;
+                    due = next;
+                }
                 next => return LastDue::Found { due, next },
             }
         }
-        LastDue::Unfinished { reached: due }
+        LastDue::Unfinished { superseded_until }
     }
 
     /// Returns whether the job's concurrency policy forbids another run now.
@@ -161,5 +167,55 @@ impl CronContext<'_> {
             started_at: now,
             end: None,
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Labels;
+    use shoal_syntax::label::{SCHEDULE, SCHEDULE_CONCURRENCY};
+
+    use super::*;
+
+    fn minute(number: usize) -> Timestamp {
+        Timestamp(i64::try_from(number).unwrap() * 60_000_000_000)
+    }
+
+    /// Evaluates a job that is due every minute, and was last handled at minute 1, until it asks for no further pass
+    /// at `now`. Returns the due times of its runs.
+    fn catch_up(concurrency: &str, now: Timestamp) -> Vec<Timestamp> {
+        let labels = Labels::from([
+            (SCHEDULE.to_owned(), "* * * * *".to_owned()),
+            (SCHEDULE_CONCURRENCY.to_owned(), concurrency.to_owned()),
+        ]);
+        let schedule = Schedule::from_labels(&labels).unwrap().unwrap();
+        let state = CronState {
+            processed_until: minute(1),
+            ..CronState::default()
+        };
+        let mut context = CronContext {
+            schedule: &schedule,
+            state,
+            now,
+        };
+        for _ in 0..10 {
+            let mut plan = Plan::default();
+            context.evaluate(&mut plan);
+            if plan.wake != Some(now) {
+                return context.state.runs.iter().map(|run| run.due).collect();
+            }
+        }
+        panic!("{concurrency}: the job never caught up");
+    }
+
+    #[test]
+    fn one_run_catches_up_even_if_the_search_takes_several_passes() {
+        let limit = MISSED_RUNS_PER_PASS;
+        for concurrency in ["forbid", "allow", "replace"] {
+            for missed in [1, limit, limit + 1, limit + 2, 3 * limit] {
+                let now = minute(1 + missed);
+                assert_eq!(catch_up(concurrency, now), [now], "{concurrency}, {missed} missed");
+            }
+        }
     }
 }
