@@ -1,6 +1,6 @@
 //! Validates and reconciles the maintenance labels of nodes.
 //!
-//! A *run* is one rolling reboot or upgrade of the swarm's hosts. `shoal.maintenance` takes a node out of service.
+//! A *run* is one rolling reboot, upgrade or retirement of nodes. `shoal.maintenance` takes a node out of service.
 //! `shoal.reboot-from` is set just before a reboot, and marks the node as done for the rest of the run.
 //!
 //! A current client asks the leader for a *grant*, the permission to take one node down. An *earlier client*, from

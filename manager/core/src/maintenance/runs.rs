@@ -1,6 +1,6 @@
 //! Derives the state of a maintenance run, and which nodes are out of service.
 //!
-//! A *run* is one rolling reboot or upgrade of the swarm's hosts. Its client renews it periodically, and asks the
+//! A *run* is one rolling reboot, upgrade or retirement of nodes. Its client renews it periodically, and asks the
 //! leader for a *grant* before it takes a node down. An *earlier client*, from before format version 17, only sets node
 //! labels.
 
