@@ -53,14 +53,11 @@ pub(crate) fn name_volumes(
         if !is_nameable(mount) || skipped.contains(&target) {
             continue;
         }
-        if let Some(inherited) = inherited_volume(&service, &target, input) {
+        if let Some(name) = deployed_named_volume(&service, &target, input) {
             notes.push(format!(
-                "{service} keeps the volume {} at {}; --renew-anon-volumes gives it a new one",
-                inherited.source,
+                "WARNING: {service} gets an anonymous volume at {} in place of {name}, which keeps its data",
                 target.display()
             ));
-            mount.clone_from(inherited);
-            continue;
         }
         let deployed_volume = deployed_volumes.iter().find(|deployed| target_path(deployed) == target);
         let current_name = deployed_volume.map(|deployed| deployed.source.as_str());
@@ -79,16 +76,13 @@ pub(crate) fn name_volumes(
     notes
 }
 
-/// Returns the named volume that the deployed service has where the files now leave an anonymous one. Compose hands
-/// any volume on to the next container.
-fn inherited_volume<'a>(service: &str, target: &Path, input: Input<'a>) -> Option<&'a Mount> {
-    if input.intent.meaning != Meaning::Compose || input.intent.renewed.contains(service) {
-        return None;
-    }
+/// Returns the named volume that the deployed service has at the target. Compose's `up` would hand it on to the next
+/// container, but a service would also give it to new replicas and to a test's dependency.
+fn deployed_named_volume<'a>(service: &str, target: &Path, input: Input<'a>) -> Option<&'a str> {
     let mount = mounts(input.swarm.deployed(service)?).find(|mount| target_path(mount) == target)?;
     let is_named = mount.kind == Some(MountType::Volume) && !mount.source.is_empty();
     let is_generated = volume_label(mount, ANONYMOUS).is_some() || volume_label(mount, FILL_FROM).is_some();
-    (is_named && !is_generated).then_some(mount)
+    (is_named && !is_generated).then_some(mount.source.as_str())
 }
 
 /// Returns the service's label for canaries or autoscaling, if it has one. The tasks of such a service come and go in

@@ -524,10 +524,9 @@ fn a_sent_symlink_is_recorded_by_its_own_name() {
 }
 
 #[test]
-fn a_named_volume_stays_where_the_files_now_have_an_anonymous_one() {
+fn an_anonymous_volume_in_place_of_a_named_one_causes_a_warning() {
     let mut world = World::elsewhere();
     world.up("db: {volumes: [named:/d]}");
-    assert_eq!(world.up("db: {volumes: [/d]}"), "shop_named");
-    world.intent.renewed.insert("shop_db".to_owned());
     assert_ne!(world.up("db: {volumes: [/d]}"), "shop_named");
+    assert!(world.says("in place of shop_named, which keeps its data"));
 }
