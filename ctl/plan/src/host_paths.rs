@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use shoal_api::types::{NodeHostPaths, ServiceSpec};
+use shoal_values::constraints;
 use shoal_values::refusal::Refusal;
 
-use crate::constraints;
 use crate::disk::Found;
 use crate::facts::Input;
 use crate::held_binds::{HeldBinds, refuse_vanished};

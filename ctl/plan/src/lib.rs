@@ -16,7 +16,6 @@
 
 mod anonymous;
 mod claims;
-mod constraints;
 mod container_names;
 mod copies;
 mod directory;

@@ -2,6 +2,7 @@
 //! ports. Each module parses one kind of value. The crate does no I/O.
 
 pub mod capability;
+pub mod constraints;
 pub mod csv;
 pub mod duration;
 pub mod enum_value;

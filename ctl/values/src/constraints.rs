@@ -3,10 +3,12 @@
 
 use shoal_api::types::{Node, NodeRole, ServiceSpec};
 
-use crate::spec::node_constraints;
-
-pub(crate) fn allow(spec: &ServiceSpec, node: &Node) -> bool {
-    node_constraints(spec).into_iter().all(|constraint| {
+#[must_use]
+pub fn allow(spec: &ServiceSpec, node: &Node) -> bool {
+    let Some(placement) = &spec.task_template.placement else {
+        return true;
+    };
+    placement.constraints.iter().all(|constraint| {
         if let Some((key, value)) = constraint.split_once("==") {
             has_value(node, key, value) != Some(false)
         } else if let Some((key, value)) = constraint.split_once("!=") {
