@@ -5,21 +5,90 @@
 //! copy's *record* has each file's last *sent* version, and an *own* version for each checkout that has fetched the
 //! file. A checkout's *base* is its own version, or else the sent one.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
 use shoal_api::types::{FileEdit, FileKind, FileState};
+use shoal_values::refusal::Refusal;
 
 use super::{Comparison, LocalFile, Outcome, RemoteFiles};
 use crate::sent_record::SentRecord;
 
+/// Who owns the files that services have created in the copy.
+#[derive(Default)]
+struct ServiceOwners<'a> {
+    /// For each directory that a service has created, that directory. For another, one of the service's files in it.
+    by_directory: BTreeMap<&'a Path, &'a FileState>,
+    uids: BTreeSet<u32>,
+}
+
+impl ServiceOwners<'_> {
+    /// Gives a restored file the owner of the service's files around it, unless its backup has kept such an owner.
+    fn adopt(&self, path: &str, mut state: FileState) -> FileState {
+        let nearest = Path::new(path)
+            .ancestors()
+            .find_map(|directory| self.by_directory.get(directory));
+        if let Some(neighbour) = nearest
+            && !self.uids.contains(&state.uid)
+        {
+            state.uid = neighbour.uid;
+            state.gid = neighbour.gid;
+        }
+        state
+    }
+}
+
 impl Comparison<'_> {
+    /// Checks the paths of a [`Self::replace`].
+    ///
+    /// # Errors
+    /// Fails if a named path exists on neither side, or if a named directory or a mounted path would be deleted.
+    pub fn check_replacement(&self, remote: &RemoteFiles) -> Result<(), Refusal> {
+        let named = self.update.outermost_paths().map(|path| self.update.volume.key(path));
+        let mounted = self.record.paths.keys().filter(|path| self.covers(path)).cloned();
+        for path in named.chain(mounted).filter(|path| !self.local.contains_key(path)) {
+            let name = self.display(&path);
+            let name = name.display();
+            let is_mounted = self.record.paths.contains_key(&path);
+            match remote.get(&path) {
+                Some(found) if found.kind == FileKind::Directory => {
+                    return Err(Refusal::new(
+                        format!("this checkout lacks {name}, so all of the swarm's files in it would be deleted"),
+                        "fetch it first; or, to delete them, create the directory empty and run the command again",
+                    ));
+                }
+                Some(_) if is_mounted => {
+                    return Err(Refusal::new(
+                        format!("this checkout lacks {name}, so the swarm's file would be deleted"),
+                        "to empty it, create an empty file and run the command again",
+                    ));
+                }
+                None if !is_mounted && !self.record.files.contains_key(&path) => {
+                    return Err(Refusal::new(
+                        format!("{name} is neither here nor in the swarm"),
+                        "check its spelling",
+                    ));
+                }
+                Some(_) | None => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Makes the copy of the update's paths equal to the checkout. `remote` has the copy's files at and below them.
     #[must_use]
     pub fn replace(&self, remote: &RemoteFiles) -> Outcome {
         let mut outcome = Outcome::starting_from(self.record);
         self.delete_extra_files(remote, &mut outcome);
-        for (path, file) in self.local {
-            if self.covers(path) {
-                self.overwrite_file(path, file, remote.get(path), &mut outcome);
+        let owners = self.service_owners(remote);
+        for (path, file) in self.local.iter().filter(|(path, _)| self.covers(path)) {
+            let found = remote.get(path);
+            let mut state = file.state.clone();
+            if self.may_have_service_data(path, file) {
+                state = owners.adopt(path, state);
             }
+            let new = self.with_owner(path, &state, found);
+            self.overwrite_file(path, file, found, &new, &mut outcome);
         }
         let has_writer = self.update.paths.values().any(|mounted| mounted.is_written);
         if !has_writer {
@@ -28,6 +97,24 @@ impl Comparison<'_> {
         self.reconcile(&mut outcome.record);
         outcome.record.add_fetcher(&self.update.checkout);
         outcome.in_order()
+    }
+
+    fn service_owners<'r>(&self, remote: &'r RemoteFiles) -> ServiceOwners<'r> {
+        let mut owners = ServiceOwners::default();
+        for (path, state) in remote {
+            if !self.covers(path) || self.sent(path).is_some() {
+                continue;
+            }
+            let path = Path::new(path);
+            owners.uids.insert(state.uid);
+            if state.kind == FileKind::Directory {
+                owners.by_directory.insert(path, state);
+            }
+            if let Some(parent) = path.parent() {
+                owners.by_directory.entry(parent).or_insert(state);
+            }
+        }
+        owners
     }
 
     /// Deletes the files that the checkout lacks from the copy and from the record.
@@ -51,9 +138,15 @@ impl Comparison<'_> {
         }
     }
 
-    /// Sends one local file unless the copy has it already, and records its version. `found` is the copy's state of it.
-    fn overwrite_file(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
-        let new = self.with_owner(path, &file.state, found);
+    /// Turns the copy's state of a local file from `found` into `new`, if they differ, and records its version.
+    fn overwrite_file(
+        &self,
+        path: &str,
+        file: &LocalFile,
+        found: Option<&FileState>,
+        new: &FileState,
+        outcome: &mut Outcome,
+    ) {
         // A mode that a service has set in the copy normally stays. The local mode replaces it if the user has changed
         // the mode too. For a regular file, it also does if the command names the file, or if the local mode grants no
         // permission that the copy's lacks.
@@ -61,7 +154,7 @@ impl Comparison<'_> {
         let grants_no_more = found.is_some_and(|found| new.mode & !found.mode == 0);
         let is_chosen_file_mode = new.kind == FileKind::File && (self.is_named(path) || grants_no_more);
         let replaces_mode = has_user_changed_mode || is_chosen_file_mode;
-        let needs_content = found.is_none_or(|found| !found.has_same_content(&new));
+        let needs_content = found.is_none_or(|found| !found.has_same_content(new));
         let needs_mode = replaces_mode && found.is_some_and(|found| found.mode != new.mode);
         if needs_content || needs_mode {
             outcome.edits.push(self.edit(path, found, new.clone()));
@@ -70,12 +163,12 @@ impl Comparison<'_> {
         let checkout = &self.update.checkout;
         let known = outcome.record.files.entry(path.to_owned()).or_default();
         if self.may_have_service_data(path, file) {
-            known.own.insert(checkout.clone(), Some(self.own_version(file, &new)));
+            known.own.insert(checkout.clone(), Some(self.own_version(file, new)));
         } else {
             known.own.remove(checkout);
             known.sent = Some(self.version(file));
         }
-        known.supersede(&new);
+        known.supersede(new);
     }
 
     /// Returns whether a local file may have a service's data, which another checkout's file must not overwrite later.

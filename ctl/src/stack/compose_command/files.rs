@@ -24,6 +24,7 @@ use shoal_plan::edits::{Comparison, Fetch, RemoteFiles, parts_of};
 use shoal_plan::{CopyOnNode, CopyUpdate, Directory, Disk, Input, SentRecord, SwarmFacts, check_namesake, normalize};
 use shoal_syntax::human::counted;
 
+use crate::limits::FILE_TIME_RESOLUTION;
 use crate::stack::copy::RemoteCopy;
 use crate::stack::disk::{LocalDisk, describe_tree};
 use crate::stack::members::stack_services;
@@ -166,31 +167,19 @@ impl<'a> Copies<'a> {
             .local_files(update, copy.record.as_ref().unwrap_or(&SentRecord::default()))?;
         let record = remote.record(copy, update, &local).await?;
         let found = remote.examine_all(update).await?;
-        // `local`, `found` and the record are all keyed by a file's path in the volume.
-        for path in update.outermost_paths().map(|path| update.volume.key(path)) {
-            let Some(in_copy) = found.get(&path) else {
-                continue;
-            };
-            let exists_here = local.contains_key(&path);
-            let is_mounted = record.paths.contains_key(&path);
-            if in_copy.kind == FileKind::Directory {
-                self.check_directory_can_be_replaced(update, exists_here)?;
-            } else if is_mounted && !exists_here {
-                return Err(Error::usage(
-                    format!(
-                        "this checkout lacks {}, so the swarm's file would be deleted",
-                        self.describe(update)
-                    ),
-                    "to empty it, create an empty file and run the command again",
-                ));
-            }
-        }
         let comparison = Comparison {
             directory,
             update,
             record: &record,
             local: &local,
         };
+        comparison.check_replacement(&found)?;
+        let mut named = update
+            .outermost_paths()
+            .filter_map(|path| found.get(&update.volume.key(path)));
+        if named.any(|state| state.kind == FileKind::Directory) {
+            self.check_writers_are_stopped(update)?;
+        }
         let outcome = comparison.replace(&found);
         let deleted = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
         let sent = outcome.edits.len() - deleted;
@@ -205,15 +194,8 @@ impl<'a> Copies<'a> {
         ))
     }
 
-    /// Fails if the checkout lacks the directory, or if a running service can write to it.
-    fn check_directory_can_be_replaced(&self, update: &CopyUpdate, exists_here: bool) -> Result<(), Error> {
+    fn check_writers_are_stopped(&self, update: &CopyUpdate) -> Result<(), Error> {
         let paths = self.describe(update);
-        if !exists_here {
-            return Err(Error::usage(
-                format!("this checkout lacks {paths}, so all of the swarm's files in it would be deleted"),
-                "to delete them, create the directory empty and run the command again",
-            ));
-        }
         let writers = update.running_writers(&self.swarm);
         if writers.is_empty() {
             return Ok(());
@@ -248,6 +230,8 @@ impl<'a> Copies<'a> {
         apply(&fetch, update, &downloads)?;
         // This removes the staging directories.
         drop(downloads);
+        // The files get stamps only after this time. With those, `up` notices if they are put back from a backup.
+        tokio::time::sleep(FILE_TIME_RESOLUTION).await;
         // The copy gets no edits, only a new record of what the checkout has now.
         let local_after_fetch = self.disk.local_files(update, &record)?;
         let new_record = comparison.after_fetch(&found, &local_after_fetch);
