@@ -54,6 +54,10 @@ pub(crate) fn describe(input: Input<'_>, uses: &Uses<'_>, path: &Path, storage: 
             volume.name,
             swarm.upgrade_advice()
         ),
+        Storage::Copy(volume) if volume.exists_in(swarm) && uses.is_written(path) => format!(
+            "{name} is copied to the volume {}, which keeps what services have written there",
+            volume.name
+        ),
         Storage::Copy(volume) => format!("{name} is copied to the volume {}", volume.name),
     }
 }

@@ -45,6 +45,15 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Returns whether this checkout's fetched file has been written again, even if with the same content. That is how
+    /// someone puts a backup back.
+    pub(super) fn is_rewritten(&self, path: &str) -> bool {
+        let (Some(file), Some(base)) = (self.local.get(path), self.base(path)) else {
+            return false;
+        };
+        self.has_own_version(path) && !base.stamp.is_empty() && base.stamp != file.stamp
+    }
+
     /// Returns whether any checkout has fetched the file in this state.
     fn equals_fetched_version(&self, path: &str, file: &LocalFile) -> bool {
         let Some(record) = self.record.files.get(path) else {

@@ -11,6 +11,7 @@ use shoal_api::types::{FileEdit, FileKind, FileState};
 use shoal_values::refusal::Refusal;
 
 use super::changes::Change;
+use super::conflicts::is_same_content;
 use super::{ALL_EXECUTE, Comparison, LocalFile, OWNER_EXECUTES, Outcome, RemoteFiles};
 use crate::limits::ORIGINS_MAX;
 use crate::sent_record::{SentRecord, Version};
@@ -24,6 +25,7 @@ impl Comparison<'_> {
     pub fn paths_to_examine(&self) -> Vec<String> {
         let mut paths: BTreeSet<String> = self.edited_paths().into_iter().cloned().collect();
         paths.extend(self.update.paths.keys().map(|path| self.update.volume.key(path)));
+        paths.extend(self.local.keys().filter(|path| self.is_rewritten(path)).cloned());
         paths.into_iter().collect()
     }
 
@@ -44,8 +46,12 @@ impl Comparison<'_> {
         let mut conflicts = Vec::new();
         for path in self.known_paths() {
             let found = remote.get(path);
+            let local = self.local.get(path).map(|file| &file.state);
             match self.change(path) {
                 Change::None if self.is_overridden(path) => outcome.overridden.push(path.clone()),
+                Change::None if self.is_rewritten(path) && !is_same_content(local, found) => {
+                    conflicts.push(path.clone())
+                }
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
                 Change::Missing => {}
@@ -75,6 +81,9 @@ impl Comparison<'_> {
         let Some(known) = record.files.get_mut(path) else {
             return;
         };
+        if let Some(Some(own)) = known.own.get_mut(&self.update.checkout) {
+            own.stamp.clone_from(&file.stamp);
+        }
         // If the file equals the sent version, this checkout becomes the last one that had it.
         if let Some(sent) = &mut known.sent
             && self.is_same(file, sent)
