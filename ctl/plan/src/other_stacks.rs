@@ -87,7 +87,7 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
         problem,
         format!(
             "to bring that data here, run `shoal compose -p {other} fetch {fetched}` in the directory of that \
-             project; to start a separate copy from the files here, add --use-checkout"
+             project; then, or to do without it, start a separate copy from the files here with --use-checkout"
         ),
     ))
 }

@@ -124,6 +124,22 @@ impl SentRecord {
         self.drop_empty_files();
     }
 
+    /// Marks the files that the checkout has fetched from an `earlier` copy as fetched in this new one too. After a
+    /// project is renamed, deleting such a download must still not delete the service's data.
+    pub fn keep_fetched(&mut self, earlier: &Self, checkout: &str) {
+        let mut has_fetched = false;
+        for (path, file) in &mut self.files {
+            let fetched = earlier.files.get(path).and_then(|known| known.own.get(checkout));
+            if matches!(fetched, Some(Some(_))) {
+                file.own.insert(checkout.to_owned(), file.sent.clone());
+                has_fetched = true;
+            }
+        }
+        if has_fetched {
+            self.add_fetcher(checkout);
+        }
+    }
+
     /// Returns whether the checkout has fetched files that are no longer on record, and would look like its edits.
     pub(crate) fn has_forgotten(&self, checkout: &str) -> bool {
         self.fetchers

@@ -255,6 +255,7 @@ async fn contents_differ(client: &Client, plan: &Plan<'_>, stack: &Stack, swarm:
         ..Prepared::default()
     };
     let sender = Sender {
+        other_copies: &[],
         client,
         swarm,
         disk: &LocalDisk::of(stack),

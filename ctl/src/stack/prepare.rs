@@ -126,9 +126,11 @@ impl Preparation<'_> {
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
         one_off::check_dependency_settings(input, &prepared.request, &prepared.known.networks)?;
+        let mut other_copies = Vec::new();
         if swarm.is_current() && plan.new_paths().next().is_some() {
             let others = facts::other_copies(client, &stack.name, swarm).await?;
             note_all(&plan.check_other_stacks(&others)?);
+            other_copies = others.readable;
         }
         secrets::omit(&mut prepared.request, &unedited_secrets(input));
         let protected = protected_secrets(input, self.prune);
@@ -144,6 +146,7 @@ impl Preparation<'_> {
 
         // Find the edits, upload the files that no running service sees yet, and write the plan into the request.
         let sender = Sender {
+            other_copies: &other_copies,
             client,
             swarm,
             disk: &disk,

@@ -16,7 +16,9 @@ use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_console::streams::note;
 use shoal_plan::edits::{Comparison, Outcome, RemoteFiles};
-use shoal_plan::{CopyOnNode, CopyUpdate, Images, ImmutableTree, RECORD_PATH, SentRecord, SwarmFacts, TOP, Transfers};
+use shoal_plan::{
+    CopyOnNode, CopyUpdate, Images, ImmutableTree, OtherCopy, RECORD_PATH, SentRecord, SwarmFacts, TOP, Transfers,
+};
 use shoal_syntax::human::counted;
 
 use super::copy::{RemoteCopy, encode};
@@ -28,6 +30,8 @@ pub(super) struct Sender<'a> {
     pub(super) client: &'a Client,
     pub(super) swarm: &'a SwarmFacts,
     pub(super) disk: &'a LocalDisk,
+    /// The other stacks' copies, if this one has new paths.
+    pub(super) other_copies: &'a [OtherCopy],
     /// A dry run only reads and compares.
     pub(super) is_dry_run: bool,
 }
@@ -169,8 +173,11 @@ impl<'a> Sender<'a> {
             local: &local,
         };
         // The record is the one that sending all files to an empty volume would leave.
-        let outcome = comparison.send(&RemoteFiles::new())?;
-        let record_json = encode(&outcome.record)?;
+        let mut record = comparison.send(&RemoteFiles::new())?.record;
+        for other in self.other_copies {
+            record.keep_fetched(&other.record, &update.checkout);
+        }
+        let record_json = encode(&record)?;
         let mut trees = Vec::new();
         for root in update.outermost_paths() {
             trees.push((self.scan(root, &update.left_out)?, update.volume.inner_path(root)));

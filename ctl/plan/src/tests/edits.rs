@@ -549,3 +549,60 @@ fn fetching_a_directory_sets_conflicting_edits_aside() {
     let fetch = copy.compare(&checkout).fetch(&states(&copy.files));
     assert_eq!(fetch.set_aside, ["files/data/changed", "files/data/deleted"]);
 }
+
+#[test]
+fn putting_the_last_fetch_back_is_a_conflict() {
+    let stamped = |stamp: &str| {
+        let mut checkout = local(&files("db=good"));
+        stamp.clone_into(&mut checkout.get_mut("files/data/db").unwrap().stamp);
+        checkout
+    };
+    let mut copy = Copy::filled_with("");
+    copy.files = files("db=good");
+    copy.record = copy
+        .compare(&local(&files("")))
+        .after_fetch(&states(&copy.files), &stamped("fetched"));
+    copy.send(&stamped("touched")).unwrap();
+    copy.files = files("db=broken");
+    copy.send(&stamped("touched")).unwrap();
+    let refusal = copy.send(&stamped("put back")).unwrap_err();
+    assert!(refusal.problem.contains("changed both here and in the swarm"));
+}
+
+#[test]
+fn a_fetched_file_is_not_deleted_from_the_copy_of_a_renamed_project() {
+    let mut old = Copy::filled_with("conf=1");
+    old.files = files("conf=1 db=rows");
+    old.fetch(&mut files("conf=1"));
+    let mut renamed = Copy::filled_with("conf=1 db=rows");
+    renamed.record.keep_fetched(&old.record, "first");
+    renamed.up(&files("")).unwrap();
+    assert_eq!(renamed.files, files("db=rows"));
+}
+
+#[test]
+fn a_restored_file_belongs_to_the_service() {
+    let copy = Copy::filled_with("");
+    let mut remote = states(&files("db=2"));
+    remote.get_mut("files/data/db").unwrap().uid = 999;
+    let outcome = copy.compare(&local(&files("db=1 wal=1"))).replace(&remote);
+    let owners: Vec<u32> = outcome
+        .edits
+        .iter()
+        .map(|edit| edit.new.as_ref().unwrap().uid)
+        .collect();
+    assert_eq!(owners, [999, 999]);
+}
+
+#[test]
+fn replacing_a_directory_deletes_no_path_that_is_mounted_inside_it() {
+    let mut copy = Copy::filled_with("a=1");
+    let remote = states(&files("a=1 db=rows"));
+    let checkout = local(&files("a=1"));
+    copy.compare(&checkout).check_replacement(&remote).unwrap();
+    copy.record
+        .paths
+        .insert("files/data/db".to_owned(), MountedPath::default());
+    let refusal = copy.compare(&checkout).check_replacement(&remote).unwrap_err();
+    assert!(refusal.problem.starts_with("this checkout lacks ./data/db"));
+}
