@@ -204,8 +204,8 @@ pub(crate) fn warn_of_move(spec: &ServiceSpec, swarm: &SwarmFacts) -> Option<Str
         return None;
     }
     Some(format!(
-        "WARNING: {} now shares a path with a service that writes to it; if it must change nodes for that, its \
-         files outside volumes stay behind",
+        "WARNING: {} must now run beside a service that writes to its path or reads Docker's socket; if it must \
+         change nodes for that, its files outside volumes stay behind",
         spec.name
     ))
 }

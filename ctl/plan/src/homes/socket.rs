@@ -30,7 +30,10 @@ impl SocketGroup {
         // A service that reads the socket but says where it runs was written for a swarm. It asks for services instead
         // of containers, so it needs no group.
         let Some(reader) = specs().find(|spec| reads_socket(spec) && can_follow(spec)) else {
-            return Self::default();
+            return Self {
+                members: Names::new(),
+                warning: warn_of_partial_view(input),
+            };
         };
         let mut members: Names = specs()
             .filter(|spec| can_follow(spec))
@@ -45,7 +48,13 @@ impl SocketGroup {
         let others = specs().filter(|spec| spec.name != reader.name && !members.contains(&spec.name));
         let others: Vec<&str> = others.map(|spec| spec.name.as_str()).collect();
         let may_be_apart = !others.is_empty() && swarm.nodes.len() > 1 && input.is_selected(&reader.name);
-        let mut warning = None;
+        // Only the services that the command releases join the group, and a reader that is alone watches other projects.
+        let sees_project = members.len() > 1 && members.iter().all(|name| input.is_selected(name));
+        let mut warning = if sees_project {
+            None
+        } else {
+            warn_of_partial_view(input)
+        };
         if may_be_apart {
             warning = Some(format!(
                 "WARNING: {} reads Docker's socket, which lists only the containers of its own node, and {} may run on others",
@@ -63,6 +72,19 @@ impl SocketGroup {
             spec.labels.entry(HOME_GROUP.to_owned()).or_insert(GROUP.to_owned());
         }
     }
+}
+
+/// Warns under `shoal compose` that a reader may miss containers.
+fn warn_of_partial_view(input: Input<'_>) -> Option<String> {
+    if input.intent.meaning != Meaning::Compose || input.swarm.nodes.len() < 2 {
+        return None;
+    }
+    let mut specs = input.stack.services.iter().map(|service| &service.spec);
+    let reader = specs.find(|spec| reads_socket(spec) && !is_spread(spec) && input.is_selected(&spec.name))?;
+    Some(format!(
+        "WARNING: {} reads Docker's socket, which lists only the containers of its own node",
+        reader.name
+    ))
 }
 
 fn reads_socket(spec: &ServiceSpec) -> bool {

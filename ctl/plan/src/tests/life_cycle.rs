@@ -203,7 +203,7 @@ fn a_mount_that_has_become_writable_moves_nothing_until_a_writer_is_released() {
         assert!(!world.says("WARNING"));
     }
     world.up(&format!("{APP}\nother: {{volumes: [./conf:/c]}}"));
-    assert!(world.says("shop_app now shares a path"));
+    assert!(world.says("shop_app must now run beside a service"));
 }
 
 #[test]
