@@ -17,6 +17,7 @@ use shoal_api::{
 use shoal_boxed_async::boxed_async;
 use shoal_engine::{ContainerError, ContainerSpec, Engine, Owner, WaitFor};
 use shoal_network::AttachmentNetwork;
+use shoal_proto::model::RestartCondition;
 use shoal_worker::WorkerHandle;
 
 use super::containers::{Containers, container_error, exec_streams};
@@ -55,6 +56,12 @@ impl LifecycleBackend for Lifecycle {
         if is_task && !view.state.is_running() {
             return Err(ApiError::not_modified());
         }
+        let restart = self.compose_restart_condition(id);
+        if restart.is_some_and(|condition| condition != RestartCondition::None) {
+            return Err(ApiError::conflict(format!(
+                "container {id} belongs to a service that would start it again: use `shoal compose stop`"
+            )));
+        }
         engine
             .stop(id, stop.signal, stop.grace)
             .await
@@ -65,6 +72,13 @@ impl LifecycleBackend for Lifecycle {
         let engine = self.worker.containers();
         let view = engine.inspect(id).map_err(container_error)?;
         let is_task = view.record.owner == Owner::Client;
+        let restart = self.compose_restart_condition(id);
+        if restart.is_some_and(|condition| condition != RestartCondition::Any) {
+            return Err(ApiError::conflict(format!(
+                "container {id} belongs to a service that may not start it again: use `shoal compose restart`, or set \
+                 `restart: always`"
+            )));
+        }
         let restarted = if is_task && view.state.is_running() {
             // A task runs only once, so its replacement is the restart.
             engine.stop(id, stop.signal, stop.grace).await
@@ -210,6 +224,20 @@ impl LifecycleBackend for Lifecycle {
 }
 
 impl Lifecycle {
+    /// Returns when the service restarts this container, if it is one of `shoal compose`. Tools take such a container for
+    /// a standalone one, and rely on the result of a stop or a restart.
+    fn compose_restart_condition(&self, id: &str) -> Option<RestartCondition> {
+        let view = self.worker.containers().inspect(id).ok()?;
+        if view.record.owner != Owner::Client {
+            return None;
+        }
+        let task_id = convert::label(&view.record, convert::TASK_ID_LABEL).parse().ok()?;
+        let assignments = self.worker.assignments();
+        let task = &assignments.tasks.get(&task_id)?.task;
+        task.compose_container()?;
+        Some(task.spec.restart.condition)
+    }
+
     /// Returns the engine for a request that starts or reconfigures a container. Fails for a task's container, for
     /// which only its service may do that.
     fn engine_unless_task(&self, reference: &str) -> Result<&Engine, ApiError> {

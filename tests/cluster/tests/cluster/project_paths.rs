@@ -107,6 +107,14 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     ok("compose down --volumes --project-files; compose up -d");
     assert_eq!(ok("compose exec web ls /data"), "rows\nseed");
 
+    let mut stops = Vec::new();
+    for host in &swarm.hosts {
+        for id in host.shoal_line("ps --quiet --filter name=shop_db").ok().lines() {
+            stops.push(host.shoal_line(&format!("stop {id}")));
+        }
+    }
+    assert_has(&stops[0].err, &["would start it again"]);
+
     project.write("broken.yaml", "services: {web: {command: missing, init: false}}");
     for command in ["up -d", "start web"] {
         let failed = run(&laptop, &format!("compose -f compose.yaml -f broken.yaml {command}"));
