@@ -234,8 +234,9 @@ fn the_last_node_that_can_serve_keeps_the_address_and_older_nodes_get_none() {
 }
 
 /// Returns a LAN whose hosts all have the subnet of [`ADDRESS`], and its leader, which finds that address in use.
-fn in_use_at_the_leader() -> (Lan, HostId) {
+fn in_use_at_the_leader(command: &str) -> (Lan, HostId) {
     let mut lan = Lan::new(0);
+    lan.label(FLOATING_COMMAND, command).unwrap();
     let route = HostRoute {
         subnet: "198.51.100.0/24".parse().unwrap(),
         is_direct: true,
@@ -256,7 +257,8 @@ fn in_use_at_the_leader() -> (Lan, HostId) {
 
 #[test]
 fn an_address_in_use_is_probed_again_after_the_loss_of_its_holder_and_leader() {
-    let (mut lan, leader) = in_use_at_the_leader();
+    let (mut lan, leader) = in_use_at_the_leader("");
+    lan.label(FLOATING_COMMAND, "true").unwrap();
     lan.fail(leader, Fault::Reboot);
     lan.run_until(12, |lan| lan.server().is_some());
     let role = lan.role(lan.server().unwrap());
@@ -265,8 +267,7 @@ fn an_address_in_use_is_probed_again_after_the_loss_of_its_holder_and_leader() {
 
 #[test]
 fn a_command_does_not_hide_another_machine_on_the_lan() {
-    let (mut lan, _) = in_use_at_the_leader();
-    lan.label(FLOATING_COMMAND, "true").unwrap();
+    let (mut lan, _) = in_use_at_the_leader("true");
     let cause = lan.problem(Rule::FloatingAddressDown).unwrap();
     assert!(cause.contains("a printer answers for it too"), "{cause}");
 }

@@ -189,7 +189,9 @@ impl Controller {
             if let Some(next) = next {
                 // The record of a removed holder counts too, because its host may still have the address.
                 let is_untaken = self.is_untaken(stored);
-                let terms = hold_terms(tables, address, next, &candidates, is_untaken);
+                let mut terms = hold_terms(tables, address, next, &candidates, is_untaken);
+                let has_other_owner = stored.is_some() && is_untaken;
+                terms.probes_first |= has_other_owner;
                 holders.insert(address, next);
                 // A holder that never took the address has no connections, so it gets no handover.
                 let previous = holder.filter(|node| !is_untaken && is_running(tables, contact, *node));
@@ -204,17 +206,20 @@ impl Controller {
                     holder: next,
                     previous,
                     terms,
-                    has_other_owner: stored.is_some() && terms.probes_first,
+                    has_other_owner,
                 })));
                 self.command.hurry(now);
             } else if let Some(record) = stored
                 && is_valid(record)
             {
                 // The holder stays. Only its terms, the result of its probe, or its handover may change.
-                let terms = hold_terms(tables, address, record.holder, &candidates, record.terms.probes_first);
+                let mut terms = hold_terms(tables, address, record.holder, &candidates, record.terms.probes_first);
+                // An address that was refused stays so, even if a command is set later.
+                let has_other_owner = self.is_untaken(stored);
+                terms.probes_first |= has_other_owner;
                 let updated = FloatingAddress {
                     terms,
-                    has_other_owner: terms.probes_first && self.is_untaken(stored),
+                    has_other_owner,
                     ..record.clone()
                 };
                 if record.previous.is_none() && updated != *record {
@@ -397,7 +402,7 @@ impl Controller {
             return Some(format!("its holder {holder} is unreachable"));
         }
         if let Some(owner) = self.conflict(record)
-            && can_probe(tables, record.address)
+            && (record.terms.probes_first || can_probe(tables, record.address))
         {
             return Some(format!("{holder} finds it in use by {owner}"));
         }
@@ -410,7 +415,8 @@ impl Controller {
     fn doubtful_conflict(&self, tables: &Tables, record: &FloatingAddress) -> Option<String> {
         let other = self.conflict(record)?;
         let is_on_holders_lan = is_on_link(tables.node(record.holder)?, record.address);
-        if can_probe(tables, record.address) || !is_on_holders_lan {
+        let is_reported_as_fault = record.terms.probes_first || can_probe(tables, record.address);
+        if is_reported_as_fault || !is_on_holders_lan {
             return None;
         }
         Some(format!(

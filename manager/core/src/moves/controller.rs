@@ -4,7 +4,7 @@
 //! together with the local volumes.
 //!
 //! A move passes through the phases `Checking`, `Copying`, `Stopping` and `Committed`. Its *outcome* is `Started`,
-//! `Aborted` if it fails before the commit, or `Abandoned` if it fails after it.
+//! `Aborted` if it fails before the commit, or `Abandoned` if it fails after it or the swarm is recovered meanwhile.
 //!
 //! A move's `home` is the node with the authoritative data: the source until the move's commit, and the target after
 //! it. While a move *holds* a slot, or all slots of a group, their tasks may run only on the home, and in phase
