@@ -262,9 +262,15 @@ impl Command {
         match self {
             Self::ContainerShortcut(command) | Self::Container(ContainerCommand::Shortcut(command)) => matches!(
                 command,
-                ContainerShortcut::Rm(_) | ContainerShortcut::Stop(_) | ContainerShortcut::Kill(_)
+                ContainerShortcut::Rm(_)
+                    | ContainerShortcut::Stop(_)
+                    | ContainerShortcut::Kill(_)
+                    | ContainerShortcut::Restart(_)
+                    | ContainerShortcut::Pause(_)
             ),
-            Self::Container(command) => matches!(command, ContainerCommand::Prune(_)),
+            Self::Container(command) => matches!(command, ContainerCommand::Prune(_) | ContainerCommand::Move(_)),
+            Self::Network(command) => matches!(command, NetworkCommand::Prune(_) | NetworkCommand::Disconnect(_)),
+            Self::Plugin(command) => matches!(command, PluginCommand::Rm { .. } | PluginCommand::Disable { .. }),
             Self::Volume(command) => matches!(command, VolumeCommand::Rm { .. } | VolumeCommand::Prune { .. }),
             Self::Image(command) => matches!(command, ImageCommand::Remove(_) | ImageCommand::Prune(_)),
             Self::System(command) => matches!(command, SystemCommand::Prune(_) | SystemCommand::Shutdown),

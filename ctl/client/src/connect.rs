@@ -3,7 +3,7 @@
 //! A host may have left the swarm since the context was made, and may be in another by now. So every daemon must show the
 //! swarm's ID before it gets a request. Each connection also learns the current managers, for later commands.
 
-use shoal_api::types::{LocalNodeState, SwarmInfo, SystemInfo};
+use shoal_api::types::{LocalNodeState, NodeRole, SwarmInfo, SystemInfo};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use tokio::time::timeout;
@@ -71,7 +71,10 @@ impl Client {
         };
         Err(Error::Task {
             message: format!("this command acts on the context's own host, so it was not sent to {substitute}"),
-            hint: format!("wait until that host is back; if you mean {substitute}, select it with --host or a context"),
+            hint: format!(
+                "wait until that host is back, or add --host {substitute} if you mean that one; if the host has left the \
+                 swarm, run `shoal context connect` again"
+            ),
         })
     }
 
@@ -176,8 +179,7 @@ async fn identify_in_time(endpoint: Endpoint) -> Result<(Client, SwarmInfo), Err
     }
 }
 
-/// Saves where the current managers may be reached, if they have changed. The command works without that, and the
-/// configuration directory may be read-only, so a failure is ignored.
+/// Saves the current managers, if they have changed.
 async fn learn_managers(client: &Client, swarm: &SwarmInfo, context: &SwarmContext) {
     let mut nodes: Vec<String> = swarm
         .remote_managers
@@ -189,17 +191,33 @@ async fn learn_managers(client: &Client, swarm: &SwarmInfo, context: &SwarmConte
     if nodes == context.learned.nodes {
         return;
     }
-    let Ok(all) = list_nodes(client).await else { return };
-    let endpoint = client.endpoint();
-    let mut addresses = Vec::new();
-    let managers = all.iter().filter(|node| node.manager_status.is_some());
-    for manager in managers.take(LEARNED_MANAGERS_MAX) {
-        let mut candidates = Destination::candidates(manager, endpoint.ssh_host());
-        // Another person's login would only cost a prompt for their password.
-        candidates.retain(|candidate| candidate.host.user == endpoint.ssh_host().and_then(|host| host.user.clone()));
-        addresses.extend(candidates.iter().map(|candidate| candidate.daemon().to_string()));
+    client.remember_managers().await;
+}
+
+impl Client {
+    /// Saves where the managers may be reached, including nodes that are being promoted, if the context names a swarm. The
+    /// command works without that, and the configuration directory may be read-only, so a failure is ignored.
+    pub async fn remember_managers(&self) {
+        let Some(context) = self.endpoint().swarm_context() else {
+            return;
+        };
+        let Ok(mut managers) = list_nodes(self).await else {
+            return;
+        };
+        managers.retain(|node| node.spec.role == NodeRole::Manager);
+        let mut nodes: Vec<String> = managers.iter().map(|node| node.id.clone()).collect();
+        nodes.sort();
+        let endpoint = self.endpoint();
+        let mut addresses = Vec::new();
+        for manager in managers.iter().take(LEARNED_MANAGERS_MAX) {
+            let mut candidates = Destination::candidates(manager, endpoint.ssh_host());
+            // Another person's login would only cost a prompt for their password.
+            candidates
+                .retain(|candidate| candidate.host.user == endpoint.ssh_host().and_then(|host| host.user.clone()));
+            addresses.extend(candidates.iter().map(|candidate| candidate.daemon().to_string()));
+        }
+        let _ignored = endpoint
+            .config
+            .save_learned(&context.name, &LearnedManagers { nodes, addresses });
     }
-    let _ignored = endpoint
-        .config
-        .save_learned(&context.name, &LearnedManagers { nodes, addresses });
 }

@@ -101,6 +101,7 @@ impl Promotion {
             let is_promoted = async || Ok(is_reachable_manager(&inspect_node(client, id).await?));
             runner::wait_until(&format!("{} is a manager", description.hostname), is_promoted).await?;
         }
+        client.remember_managers().await;
         Ok(())
     }
 }

@@ -1,7 +1,9 @@
 //! `shoal network create`, `rm` and `prune`.
 
 use clap::{ArgAction, Args};
-use shoal_api::types::{ConfigReferenceName, Ipam, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse};
+use shoal_api::types::{
+    ConfigReferenceName, Ipam, NetworkCreateRequest, NetworkCreateResponse, NetworkPruneResponse, NetworkResource,
+};
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{confirmed, print_line};
@@ -95,9 +97,21 @@ pub(super) async fn create(args: NetworkCreateArgs, client: &Client) -> Result<u
     Ok(EXIT_SUCCESS)
 }
 
+async fn is_of_swarm(client: &Client, network: &str) -> Result<bool, Error> {
+    let call = client.get(format!("/networks/{network}"), "inspect the network");
+    let found: Option<NetworkResource> = call.fetch_if_found().await?;
+    Ok(found.is_some_and(|network| network.scope == "swarm"))
+}
+
 pub(super) async fn remove(args: NetworkRemoveArgs, client: &Client) -> Result<u8, Error> {
     let mut failures = Vec::new();
     for network in &args.networks {
+        if let Err(refusal) = client.require_own_host()
+            && !is_of_swarm(client, network).await?
+        {
+            failures.push(refusal);
+            continue;
+        }
         match client
             .delete(format!("/networks/{network}"), "remove the network")
             .done()
