@@ -64,6 +64,15 @@ pub async fn discover(config: &ConfigDir, name: &str, entry: &Destination) -> Re
     Ok(context)
 }
 
+/// Lets the caller use a host's daemon without sudo, as a context does.
+pub(crate) async fn ensure_access(config: &ConfigDir, destination: &Destination) -> Result<(), Error> {
+    let explorer = Explorer {
+        ssh: Ssh::new(config)?,
+        config,
+    };
+    explorer.reach(destination, None).await.map(drop)
+}
+
 /// Connects to the daemons of a swarm's hosts over SSH.
 struct Explorer<'a> {
     ssh: Ssh,

@@ -19,13 +19,14 @@ use shoal_console::streams::note;
 use shoal_syntax::maintenance::MaintenancePurpose;
 
 use crate::context;
+use crate::discover::ensure_access;
 use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
 use crate::nodes::{inspect_node, is_reachable_manager, list_tasks, set_node};
 use crate::runner::{self, wait_until};
 use crate::ssh::Ssh;
 use losses::LocalVolumes;
-use paths::WrittenPaths;
+use paths::MountedPaths;
 
 const ACTION: &str = "retire the node";
 
@@ -53,7 +54,7 @@ pub struct Retirement<'a> {
     /// The paths and read-only volumes that the user has given up.
     abandoned: Vec<String>,
     /// The paths with data that stays on the host.
-    left_paths: WrittenPaths,
+    left_paths: MountedPaths,
     maintenance: Maintenance,
 }
 
@@ -99,7 +100,7 @@ impl<'a> Retirement<'a> {
             login,
             volumes,
             abandoned,
-            left_paths: WrittenPaths::new(),
+            left_paths: MountedPaths::new(),
             maintenance,
         };
         problems.extend(retirement.find_lost_data(volumes).await?);
@@ -141,7 +142,12 @@ impl<'a> Retirement<'a> {
         let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
         let mut problems = losses::bind_problems(node, &list_tasks(client, node).await?);
         let forecast = forecast_drain(client, node).await?;
-        problems.extend(losses::placement_problems(node, &forecast, &services));
+        let unplaceable = losses::placement_problems(node, &forecast, &services);
+        // The constraints would name some of the same services again.
+        if unplaceable.is_empty() {
+            problems.extend(losses::constraint_problems(node, &list_nodes(client).await?, &services));
+        }
+        problems.extend(unplaceable);
         let floating = client.get("/shoal/swarm/addresses", ACTION).fetch_if_found().await?;
         problems.extend(losses::proxy_problem(node, &floating.unwrap_or_default(), &services));
         Ok(problems)
@@ -250,7 +256,7 @@ impl<'a> Retirement<'a> {
         let info: SystemInfo = self.client.get("/info", ACTION).fetch().await?;
         if info.swarm.node_id == self.node.id {
             let successor = self.connect_to_other_manager().await?;
-            self.switch_context(&successor)?;
+            self.switch_context(&successor).await?;
             return Ok(Some(successor));
         }
         if let Ok(destination) = self.locator.destination(self.client, &self.node) {
@@ -272,7 +278,7 @@ impl<'a> Retirement<'a> {
     }
 
     /// Replaces the client's current manager in its context, or tells the user to if there is no such context.
-    fn switch_context(&self, successor: &NodeLogin) -> Result<(), Error> {
+    async fn switch_context(&self, successor: &NodeLogin) -> Result<(), Error> {
         let next = successor.connection.destination.daemon();
         let current = self.client.endpoint().address();
         if self.client.endpoint().swarm_context().is_none() {
@@ -281,6 +287,7 @@ impl<'a> Retirement<'a> {
             ));
             return Ok(());
         }
+        ensure_access(&self.client.endpoint().config, &successor.connection.destination).await?;
         context::change_managers(self.client, |managers| {
             managers.retain(|manager| manager.to_string() != current && *manager != next);
             managers.insert(0, next);

@@ -12,6 +12,7 @@ use shoal_api::types::{
 use shoal_client::volume_records::describe as describe_record;
 use shoal_console::error::Error;
 use shoal_syntax::label::ROUTE;
+use shoal_values::constraints;
 
 use crate::nodes::{is_reachable_manager, is_task};
 use crate::spare::{has_local_data, writes_to_host};
@@ -72,9 +73,10 @@ pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: Loca
         let is_copy = |other: &VolumeRecord| other.name == *name && other.node_id != node.id && !other.node_removed;
         // If no task has written to this copy, another node's may replace it. `read_only_problems` checks its files.
         let has_equal_copy = !record.written && records.iter().any(is_copy);
-        // A move takes along the data that a replica currently uses, unless it is on a host's device or directory.
-        let is_of_replica = record.slot != GLOBAL_SLOT;
-        let can_move = record.current && record.written && is_of_replica && record.device.is_empty();
+        // A reader's record follows the writer of the same copy.
+        let is_same_copy = |other: &&VolumeRecord| other.name == *name && other.node_id == node.id;
+        let moves_with_writer = !record.written && records.iter().filter(is_same_copy).any(is_movable);
+        let can_move = is_movable(record) || moves_with_writer;
         let will_move = can_move && volumes == LocalVolumes::Move;
         if has_equal_copy || will_move {
             continue;
@@ -90,6 +92,11 @@ pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: Loca
         problems.push(Error::usage(message, hint));
     }
     problems
+}
+
+/// A move takes along the data that a replica currently uses, unless it is on a host's device or directory.
+fn is_movable(record: &VolumeRecord) -> bool {
+    record.current && record.written && record.slot != GLOBAL_SLOT && record.device.is_empty()
 }
 
 /// Names the host's paths that replicas write to. The managers keep no record of those, and no move copies them.
@@ -126,8 +133,30 @@ pub(super) fn placement_problems(node: &Node, drain: &Forecast, services: &[Serv
         if (would_wait || would_end) && !has_local_data(service) {
             let name = &forecast.name;
             let message = format!("no other node can take the tasks of service {name} from {host}");
-            let hint = format!("`shoal plan --drain {host}` shows why; change the service, or scale it down");
+            let hint = format!("`shoal plan --drain {host}` shows why; change the service, or remove it");
             problems.push(Error::usage(message, hint));
+        }
+    }
+    problems
+}
+
+/// Names the services whose constraints allow only this node. That includes those without a task, such as a cron job.
+pub(super) fn constraint_problems(node: &Node, nodes: &[Node], services: &[Service]) -> Vec<Error> {
+    let mut problems = Vec::new();
+    // The services of a dead node are down anyway, and its replacement may get the same name and labels.
+    if node.status.state != NodeState::Ready || nodes.len() < 2 {
+        return problems;
+    }
+    for Service { spec, .. } in services {
+        let mut others = nodes.iter().filter(|other| other.id != node.id);
+        if constraints::allow(spec, node) && !others.any(|other| constraints::allow(spec, other)) {
+            problems.push(Error::usage(
+                format!(
+                    "the constraints of service {} allow only {}",
+                    spec.name, node.description.hostname
+                ),
+                "change them, give another node the labels that they ask for, or remove the service",
+            ));
         }
     }
     problems
@@ -342,6 +371,22 @@ mod tests {
         let floating = from_value(json!({"Serving": [{"ID": "a"}]})).unwrap();
         assert!(proxy_problem(&node, &floating, &services).is_some());
         assert!(proxy_problem(&node, &floating, &[]).is_none());
+    }
+
+    #[test]
+    fn a_service_without_tasks_must_be_able_to_run_elsewhere() {
+        let nodes = [node("a", "reachable"), node("b", "reachable")];
+        let template = json!({"Placement": {"Constraints": ["node.hostname==a"]}});
+        let services: Vec<Service> = from_value(json!([{"Spec": {"TaskTemplate": template}}])).unwrap();
+        assert_eq!(constraint_problems(&nodes[0], &nodes, &services).len(), 1);
+        assert!(constraint_problems(&nodes[1], &nodes, &services).is_empty());
+    }
+
+    #[test]
+    fn a_reader_does_not_hold_back_the_volume_of_a_writer() {
+        let record = |written| json!({"Name": "db", "NodeID": "a", "Slot": 1, "Current": true, "Written": written});
+        let records: Vec<VolumeRecord> = from_value(json!([record(true), record(false)])).unwrap();
+        assert!(data_problems(&node("a", "reachable"), &records, LocalVolumes::Move).is_empty());
     }
 
     #[test]

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use shoal_api::types::{Home, Node, Service};
+use shoal_api::types::{Home, Mount, MountType, Node, Service};
 use shoal_client::Client;
 use shoal_console::error::Error;
 
@@ -35,19 +35,31 @@ const HOST_PATHS: [&str; 8] = [
 /// Like [`HOST_PATHS`], but everything below these belongs to the host too.
 const HOST_TREES: [&str; 6] = ["/dev", "/lib", "/proc", "/run", "/sys", "/var/run"];
 
-/// Maps a host path to the name of a service that has, or once had, write access to it.
-pub(super) type WrittenPaths = BTreeMap<String, String>;
+/// Services that only read below these want the host's programs, settings or logs.
+const READ_HOST_TREES: [&str; 8] = [
+    "/bin",
+    "/boot",
+    "/etc",
+    "/lib64",
+    "/sbin",
+    "/usr",
+    "/var/lib/shoal",
+    "/var/log",
+];
 
-/// Lists the paths that services can write to on any node, and those that the managers remember on this one.
-pub(super) async fn candidates(client: &Client, node: &Node) -> Result<WrittenPaths, Error> {
+/// Maps a host path to the name of a service that mounts it, or once did.
+pub(super) type MountedPaths = BTreeMap<String, String>;
+
+/// Lists the paths that services mount on any node, and those that the managers remember on this one.
+pub(super) async fn candidates(client: &Client, node: &Node) -> Result<MountedPaths, Error> {
     let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
     // A daemon from before format version 17 cannot list the homes of all stacks.
     let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
-    Ok(written_paths(node, &services, &homes.unwrap_or_default()))
+    Ok(mounted_paths(node, &services, &homes.unwrap_or_default()))
 }
 
-fn written_paths(node: &Node, services: &[Service], homes: &[Home]) -> WrittenPaths {
-    let mut paths = WrittenPaths::new();
+fn mounted_paths(node: &Node, services: &[Service], homes: &[Home]) -> MountedPaths {
+    let mut paths = MountedPaths::new();
     for home in homes.iter().filter(|home| home.node_id == node.id) {
         paths.extend(home.paths.iter().map(|path| (path.clone(), home.service.clone())));
     }
@@ -57,11 +69,22 @@ fn written_paths(node: &Node, services: &[Service], homes: &[Home]) -> WrittenPa
             .flatten();
         let containers = specs.flat_map(|spec| &spec.task_template.container_spec);
         let mounts = containers.flat_map(|container| &container.mounts);
-        let written = mounts.filter(|mount| writes_to_host(mount));
-        paths.extend(written.map(|mount| (mount.source.clone(), service.spec.name.clone())));
+        for mount in mounts.filter(|mount| writes_to_host(mount) || reads_data(mount)) {
+            let path = mount
+                .source
+                .replace("{{.Node.Hostname}}", &node.description.hostname)
+                .replace("{{.Node.ID}}", &node.id)
+                .replace("{{.Service.Name}}", &service.spec.name);
+            paths.insert(path, service.spec.name.clone());
+        }
     }
     paths.retain(|path, _| !belongs_to_host(Path::new(path)));
     paths
+}
+
+fn reads_data(mount: &Mount) -> bool {
+    let path = Path::new(&mount.source);
+    mount.kind == Some(MountType::Bind) && !READ_HOST_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
 fn belongs_to_host(path: &Path) -> bool {
@@ -69,7 +92,7 @@ fn belongs_to_host(path: &Path) -> bool {
 }
 
 /// Returns those of the paths that have files on the host. A path with a template stands for all that it may expand to.
-pub(super) async fn with_data(connection: &Connection, paths: WrittenPaths) -> Result<WrittenPaths, Error> {
+pub(super) async fn with_data(connection: &Connection, paths: MountedPaths) -> Result<MountedPaths, Error> {
     let list: String = paths
         .iter()
         .flat_map(|(path, service)| [service.as_str(), ":", path, "\n"])
@@ -85,13 +108,13 @@ pub(super) async fn with_data(connection: &Connection, paths: WrittenPaths) -> R
 }
 
 /// Returns an error for each path that the user has not named with `--abandon`.
-pub(super) fn problems(host: &str, paths: &WrittenPaths, abandoned: &[String]) -> Vec<Error> {
+pub(super) fn problems(host: &str, paths: &MountedPaths, abandoned: &[String]) -> Vec<Error> {
     let mut errors = Vec::new();
     for (path, service) in paths {
         let is_abandoned = abandoned.iter().any(|named| Path::new(named) == Path::new(path));
         if !is_abandoned {
             errors.push(Error::usage(
-                format!("{host} has files in {path}, to which service {service} writes"),
+                format!("{host} has files in {path}, which service {service} uses"),
                 format!("save what you need, and add --abandon {path}"),
             ));
         }
@@ -104,6 +127,15 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn a_read_only_path_counts_unless_it_is_the_systems() {
+        let mount = |source| json!({"Type": "bind", "Source": source, "ReadOnly": true});
+        let container = json!({"Mounts": [mount("/etc/ssl"), mount("/srv/{{.Node.ID}}")]});
+        let service = from_value(json!({"Spec": {"TaskTemplate": {"ContainerSpec": container}}})).unwrap();
+        let paths = mounted_paths(&from_value(json!({"ID": "a"})).unwrap(), &[service], &[]);
+        assert_eq!(paths.keys().collect::<Vec<_>>(), ["/srv/a"]);
+    }
 
     #[test]
     fn the_script_expands_templates_but_no_other_patterns() {
@@ -130,7 +162,7 @@ mod tests {
         let home = |node: &str, path: &str| json!({"Service": "removed", "NodeID": node, "Paths": [path]});
         let homes: Vec<Home> = from_value(json!([home("a", "/srv/shop/data"), home("b", "/srv/other")])).unwrap();
         let node: Node = from_value(json!({"ID": "a"})).unwrap();
-        let paths = written_paths(&node, &services, &homes);
+        let paths = mounted_paths(&node, &services, &homes);
         assert_eq!(
             paths.keys().collect::<Vec<_>>(),
             ["/srv/cache", "/srv/old", "/srv/shop/data"]
@@ -138,7 +170,7 @@ mod tests {
         let refused = problems("a", &paths, &["/srv/cache/".to_owned(), "/srv/old".to_owned()]);
         assert_eq!(
             refused.iter().map(Error::to_string).collect::<Vec<_>>(),
-            ["a has files in /srv/shop/data, to which service removed writes"]
+            ["a has files in /srv/shop/data, which service removed uses"]
         );
     }
 }
