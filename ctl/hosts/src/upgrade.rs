@@ -125,9 +125,17 @@ impl Upgrade {
             .create(&directory)
             .map_err(Error::file("create", &directory))?;
         save_backup(&client, backup, rollout.unlock_key.clone()).await?;
-        let upgrade_host = async |turn: &mut Turn<'_>| match uploads.remove(&turn.host().node.id) {
-            Some(upload) => install(turn, upload).await,
-            None => turn.await_node().await,
+        let mut first_daemon: Option<NewDaemon> = None;
+        let upgrade_host = async |turn: &mut Turn<'_>| {
+            match uploads.remove(&turn.host().node.id) {
+                Some(upload) => install(turn, upload).await?,
+                None => turn.await_node().await?,
+            }
+            match &first_daemon {
+                Some(daemon) => daemon.check_still_runs(turn.rollout).await?,
+                None => first_daemon = Some(NewDaemon::of(turn.host()).await?),
+            }
+            Ok(())
         };
         let steps = async {
             rollout.begin(0).await?;
@@ -135,6 +143,40 @@ impl Upgrade {
         };
         let outcome = steps.await;
         rollout.end(outcome).await
+    }
+}
+
+/// The daemon of an upgraded host. The first one has run the longest, so it shows a release that crashes after a while.
+#[derive(PartialEq, Eq)]
+struct NewDaemon {
+    node_id: String,
+    /// The process's directory in /proc.
+    process: String,
+}
+
+impl NewDaemon {
+    async fn of(host: &RolloutHost) -> Result<Self, Error> {
+        let script = script::render(FIND_DAEMON, &[]) + "echo \"$DAEMON\"\n";
+        Ok(Self {
+            node_id: host.node.id.clone(),
+            process: host.connection.run("find the daemon", &script).await?,
+        })
+    }
+
+    async fn check_still_runs(&self, rollout: &Rollout) -> Result<(), Error> {
+        let Some(host) = rollout.hosts.iter().find(|host| host.node.id == self.node_id) else {
+            return Ok(());
+        };
+        if Self::of(host).await.is_ok_and(|now| now == *self) {
+            return Ok(());
+        }
+        Err(Error::Task {
+            message: format!(
+                "the new daemon on {} has not kept running since its upgrade",
+                host.name()
+            ),
+            hint: "`journalctl -u shoald` on that host shows why; if it has crashed, use a repaired package".to_owned(),
+        })
     }
 }
 
