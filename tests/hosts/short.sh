@@ -42,8 +42,8 @@ abandoned=$!
 eventually on host2 test -e /root/began
 kill -ALRM $abandoned # timeout then interrupts the client.
 if wait $abandoned; then fail "the interrupted reboot has succeeded"; fi
-if refusal=$(colleague swarm maintenance --cancel 2>&1); then fail "the reboot was cancelled"; fi
-contains "$refusal" "command is still running on host2"
+refused "command is still running on host2" colleague swarm maintenance --cancel
+refused "command is still running on host2" colleague node update --label-rm shoal.maintenance host2
 on host2 touch /root/go
 eventually colleague swarm maintenance --cancel
 

@@ -51,7 +51,7 @@ pub use findings::{Finding, Findings, Severity};
 pub use locate::Locator;
 pub use plan::Takeover;
 pub use probe::serve_probes;
-pub use reboot::{Reboot, check_command_has_ended};
+pub use reboot::{Reboot, WithoutLogin, check_command_has_ended};
 pub use repair::Repair;
 pub use retire::{RetireOptions, Retirement};
 pub use rolling::{RolloutOptions, RolloutPlan};

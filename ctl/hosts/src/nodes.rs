@@ -30,6 +30,12 @@ pub(crate) async fn list_tasks(client: &Client, node: &Node) -> Result<Vec<Task>
     client.get("/tasks", "list the tasks").filters(&filters).fetch().await
 }
 
+/// Lists all tasks of the node that the managers still know, including those that have ended.
+pub(crate) async fn task_history(client: &Client, node: &Node) -> Result<Vec<Task>, Error> {
+    let filters = Filters::from([("node".to_owned(), [(node.id.clone(), true)].into())]);
+    client.get("/tasks", "list the tasks").filters(&filters).fetch().await
+}
+
 /// Changes a node's spec, unless that makes no difference. After a concurrent update, it reads the spec again and
 /// retries.
 pub(crate) async fn set_node(client: &Client, id: &str, change: impl Fn(&mut NodeSpec)) -> Result<(), Error> {

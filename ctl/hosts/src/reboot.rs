@@ -26,9 +26,9 @@ use crate::connection::Connection;
 use crate::limits::REBALANCE_QUIET;
 use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
-use crate::nodes::{inspect_node, is_task, set_node};
-use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
-use crate::spare::{Restart, absence, is_in_maintenance};
+use crate::nodes::{inspect_node, is_task, set_node, task_history};
+use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn, list_services};
+use crate::spare::{Restart, absence, fails_on_node, is_in_maintenance};
 use crate::ssh::Ssh;
 use crate::waiting::{Progress, wait_until_stable};
 use crate::{runner, script};
@@ -85,6 +85,8 @@ impl Reboot {
                 rebooted.insert(host.node.id.clone());
                 if is_in_maintenance(&host.node) || rollout.maintenance.has_stopped_at(&host.node) {
                     host.work = Some("end the maintenance after its reboot".to_owned());
+                } else {
+                    rollout.problems.extend(failing_services(client, &host.node).await?);
                 }
             } else {
                 host.work = Some(describe_work(command.as_deref()));
@@ -135,23 +137,37 @@ impl Reboot {
     }
 }
 
+/// What [`check_command_has_ended`] does if the user cannot log in to the host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WithoutLogin {
+    Refuse,
+    Warn,
+}
+
 /// Checks that an abandoned reboot may release its node. The user's command outlives the client, and may still stop
 /// the node's daemon, which the managers cannot know.
 ///
 /// # Errors
-/// Fails if the command is still running on the host, or if the host cannot be asked.
-pub async fn check_command_has_ended(client: &Client, node: &Node) -> Result<(), Error> {
+/// Fails if the command is still running on the host.
+pub async fn check_command_has_ended(client: &Client, node: &Node, without_login: WithoutLogin) -> Result<(), Error> {
     // The managers keep an absent node in maintenance anyway.
     if !is_in_maintenance(node) || node.status.state != NodeState::Ready {
         return Ok(());
     }
     let name = &node.description.hostname;
     let ssh = Ssh::new(&client.endpoint().config)?;
-    let login = Locator::default().connect(&ssh, client, node).await;
-    let login = login.map_err(|error| Error::Task {
-        message: format!("cannot check whether the reboot's command is still running on {name}: {error}"),
-        hint: format!("if it has ended, first run `shoal node update --label-rm {MAINTENANCE} {name}`"),
-    })?;
+    let login = match Locator::default().connect(&ssh, client, node).await {
+        Ok(login) => login,
+        Err(error) => {
+            let message = format!("cannot check whether the reboot's command is still running on {name}: {error}");
+            if without_login == WithoutLogin::Warn {
+                note(&format!("WARNING: {message}"));
+                return Ok(());
+            }
+            let hint = format!("if it has ended, first run `shoal node update --label-rm {MAINTENANCE} {name}`");
+            return Err(Error::Task { message, hint });
+        }
+    };
     let script = script::render(FIND_COMMAND, &[]);
     let answer = login.connection.run("look for a running command", &script).await?;
     if answer.trim().is_empty() {
@@ -161,6 +177,26 @@ pub async fn check_command_has_ended(client: &Client, node: &Node) -> Result<(),
         message: format!("the reboot's command is still running on {name}"),
         hint: "wait until it has ended; its output is in /var/log/shoal-maintenance.log there".to_owned(),
     })
+}
+
+/// Returns an error for each service that fails on a rebooted node. The run may have broken it, and would then break it
+/// on the next hosts too.
+async fn failing_services(client: &Client, node: &Node) -> Result<Vec<Error>, Error> {
+    let tasks = task_history(client, node).await?;
+    let mut problems = Vec::new();
+    for service in list_services(client).await? {
+        if fails_on_node(&service, &tasks) {
+            let name = &service.spec.name;
+            problems.push(Error::Task {
+                message: format!("service {name} fails on {}, which this run has rebooted", node.description.hostname),
+                hint: format!(
+                    "`shoal explain {name}` shows why; to go on anyway, run `shoal swarm maintenance --cancel` and name \
+                     the remaining hosts"
+                ),
+            });
+        }
+    }
+    Ok(problems)
 }
 
 fn describe_work(command: Option<&str>) -> String {

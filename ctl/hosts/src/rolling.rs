@@ -28,7 +28,7 @@ use shoal_syntax::label::MAINTENANCE;
 use crate::connection::Connection;
 use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
-use crate::nodes::{inspect_node, list_tasks};
+use crate::nodes::{inspect_node, list_tasks, task_history};
 use crate::runner;
 use crate::spare::{self, Restart, Snapshot, Verdict};
 use crate::ssh::Ssh;
@@ -358,11 +358,16 @@ impl Turn<'_> {
     async fn await_services(&self) -> Result<(), Error> {
         let poll = async || {
             let services = list_services(self.manager()).await?;
-            Ok(Progress::unless(
-                self.baseline.short_service(&self.host().node, &services),
-            ))
+            let tasks = task_history(self.manager(), &self.host().node).await?;
+            Ok(Progress::unless(self.baseline.short_service(&tasks, &services)))
         };
-        self.rollout.wait("the services are as healthy as before", poll).await
+        // After a reboot the tasks are new, and may exit soon after they have started.
+        let stable_for = match self.rollout.restart {
+            Restart::Host => STABLE_FOR,
+            Restart::Daemon => Duration::ZERO,
+        };
+        let goal = "the services are as healthy as before";
+        wait_until_stable(goal, self.rollout.timeout, stable_for, poll).await
     }
 }
 
@@ -404,7 +409,10 @@ fn unfinished_maintenance(all: &[Node], selected: &[Node]) -> Vec<Error> {
         let is_selected = selected.iter().any(|chosen| chosen.id == node.id);
         if spare::is_in_maintenance(node) && !is_selected {
             let name = &node.description.hostname;
-            let hint = format!("finish it with `shoal node reboot {name}`, or remove the node's label {MAINTENANCE}");
+            let hint = format!(
+                "finish it with `shoal node reboot {name}`, or give it up with `shoal swarm maintenance --cancel`; if no \
+                 run is left, remove the node's label {MAINTENANCE}"
+            );
             problems.push(Error::usage(format!("node {name} is still in maintenance"), hint));
         }
     }
@@ -425,7 +433,7 @@ async fn snapshot(manager: &Client) -> Result<Snapshot, Error> {
     })
 }
 
-async fn list_services(manager: &Client) -> Result<Vec<Service>, Error> {
+pub(crate) async fn list_services(manager: &Client) -> Result<Vec<Service>, Error> {
     manager
         .get("/services", "list the services")
         .query("status", "true")

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{
     DomainSurvival, Mount, MountType, Node, NodeAvailability, NodeState, Reachability, Service, ServiceLoss, Survival,
-    Task,
+    Task, TaskState,
 };
 use shoal_console::error::Error;
 use shoal_console::order::natural;
@@ -217,9 +217,9 @@ impl Snapshot {
         descriptions
     }
 
-    /// Describes one of `services` that has not recovered from the restart of `node`. A service has recovered once it
-    /// runs as many tasks as it did in this snapshot, or as it now wants.
-    pub(crate) fn short_service(&self, node: &Node, services: &[Service]) -> Option<String> {
+    /// Describes one of `services` that has not recovered from the restart of a node, which has had the `tasks`. A
+    /// service has recovered once it runs as many tasks as it did in this snapshot, or as it now wants.
+    pub(crate) fn short_service(&self, tasks: &[Task], services: &[Service]) -> Option<String> {
         let by_id: BTreeMap<&str, &Service> = self
             .services
             .iter()
@@ -230,9 +230,8 @@ impl Snapshot {
                 continue;
             };
             let running = running_tasks(service);
-            // A global service's count of desired tasks omits those that have failed, so it says nothing here.
-            let is_same_global = service.spec.mode.global.is_some() && service.spec == before.spec;
-            let expected = if is_same_global && node.spec.availability == NodeAvailability::Active {
+            // A global service's count of desired tasks omits those that have failed.
+            let expected = if service.spec.mode.global.is_some() && fails_on_node(service, tasks) {
                 running_tasks(before)
             } else {
                 desired_tasks(service).min(running_tasks(before))
@@ -259,6 +258,19 @@ impl Verdict {
             hint: hint.to_owned(),
         });
     }
+}
+
+/// Returns whether the service lacks a task because its last attempt on a node has failed. `tasks` is that node's history.
+pub(crate) fn fails_on_node(service: &Service, tasks: &[Task]) -> bool {
+    let attempts = tasks
+        .iter()
+        .filter(|task| task.service_id == service.id && task.status.state >= TaskState::Running);
+    let Some(last) = attempts.max_by_key(|task| task.created_at) else {
+        return false;
+    };
+    let has_failed = matches!(last.status.state, TaskState::Failed | TaskState::Rejected);
+    let lacks_task = service.spec.mode.global.is_some() || running_tasks(service) < desired_tasks(service);
+    has_failed && lacks_task && !is_job(service)
 }
 
 fn is_job(service: &Service) -> bool {
@@ -457,7 +469,7 @@ mod tests {
             before.missing_node(&[manager("unreachable"), down]).unwrap(),
             "manager a is unreachable"
         );
-        let short = |running, desired| before.short_service(&worker("a"), &[service(running, desired, json!({}))]);
+        let short = |running, desired| before.short_service(&[], &[service(running, desired, json!({}))]);
         assert_eq!(short(1, 3).unwrap(), "service app has 1 of 2 tasks");
         assert_eq!(short(2, 3), None);
         assert_eq!(short(1, 1), None, "it was scaled down");
@@ -474,12 +486,11 @@ mod tests {
             nodes: Vec::new(),
             services: global(2),
         };
-        let mut node = worker("a");
-        assert_eq!(
-            before.short_service(&node, &global(1)).unwrap(),
-            "service app has 1 of 2 tasks"
-        );
-        node.spec.availability = NodeAvailability::Pause;
-        assert_eq!(before.short_service(&node, &global(1)), None);
+        let short = |state: &str| {
+            let task = from_value(json!({"ServiceID": "s", "Status": {"State": state}})).unwrap();
+            before.short_service(&[task], &global(1))
+        };
+        assert_eq!(short("rejected").unwrap(), "service app has 1 of 2 tasks");
+        assert_eq!(short("running"), None, "another node was drained");
     }
 }

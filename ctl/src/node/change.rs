@@ -4,10 +4,13 @@ use clap::Args;
 use shoal_api::types::{Move, Node, NodeAvailability, NodeRole, NodeSpec};
 use shoal_client::Client;
 use shoal_client::drain::wait_for_drain;
+use shoal_client::maintenance::fetch_run;
 use shoal_client::nodes::resolve_for_change;
 use shoal_client::volume_records::drain_warning;
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_line};
+use shoal_hosts::{WithoutLogin, check_command_has_ended};
+use shoal_syntax::label::MAINTENANCE;
 
 use crate::failure::FlagError;
 use crate::flags::WaitFlags;
@@ -45,6 +48,13 @@ pub(crate) struct UpdateArgs {
 pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Error> {
     args.check_move_flags()?;
     let mut node = fetch(client, &args.node).await?;
+    // An earlier daemon fails the request for the run, because it knows none.
+    if args.label_rm.iter().any(|label| label == MAINTENANCE)
+        && let Ok(Some(run)) = fetch_run(client).await
+        && run.node_id == node.id
+    {
+        check_command_has_ended(client, &node, WithoutLogin::Warn).await?;
+    }
     let old_spec = node.spec.clone();
     args.apply(&mut node)?;
     let moves = if args.move_volumes {
@@ -130,7 +140,12 @@ async fn send(client: &Client, node: &Node) -> Result<(), Error> {
     call.query("version", node.version.index.to_string())
         .json(&node.spec)
         .done()
-        .await
+        .await?;
+    let is_promoted = node.spec.role == NodeRole::Manager && node.manager_status.is_none();
+    if is_promoted {
+        client.remember_managers().await;
+    }
+    Ok(())
 }
 
 impl UpdateArgs {

@@ -8,6 +8,7 @@ use shoal_client::maintenance::{change_run, describe, fetch_run};
 use shoal_client::nodes::list_nodes;
 use shoal_console::error::Error;
 use shoal_console::streams::{print_formatted, print_line};
+use shoal_hosts::{WithoutLogin, check_command_has_ended};
 
 use crate::output::Inspection;
 
@@ -35,7 +36,7 @@ pub(super) async fn maintenance(args: MaintenanceArgs, client: &Client) -> Resul
     let node = nodes.iter().find(|node| node.id == run.node_id);
     if args.cancel {
         if let Some(node) = node {
-            shoal_hosts::check_command_has_ended(client, node).await?;
+            check_command_has_ended(client, node, WithoutLogin::Refuse).await?;
         }
         change_run(client, "cancel the maintenance", &MaintenanceRequest::Cancel).await?;
         return print_line(&format!("Cancelled {}.", describe(&run)));
