@@ -261,13 +261,19 @@ fn an_address_in_use_is_probed_again_after_the_loss_of_its_holder_and_leader() {
     lan.label(FLOATING_COMMAND, "true").unwrap();
     lan.fail(leader, Fault::Reboot);
     lan.run_until(12, |lan| lan.server().is_some());
-    let role = lan.role(lan.server().unwrap());
+    let successor = lan.server().unwrap();
+    // This report is from before its own probe.
+    lan.report(successor, HealthReport::default());
+    lan.run_for(1);
+    let role = lan.role(successor);
     assert!(matches!(role, Some(FloatingRole::Hold { terms, .. }) if terms.probes_first));
 }
 
 #[test]
 fn a_command_does_not_hide_another_machine_on_the_lan() {
     let (mut lan, _) = in_use_at_the_leader("true");
+    // A problem is listed once it has lasted for this long.
+    lan.run_for(3);
     let cause = lan.problem(Rule::FloatingAddressDown).unwrap();
     assert!(cause.contains("a printer answers for it too"), "{cause}");
 }

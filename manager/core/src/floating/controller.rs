@@ -214,9 +214,9 @@ impl Controller {
             {
                 // The holder stays. Only its terms, the result of its probe, or its handover may change.
                 let mut terms = hold_terms(tables, address, record.holder, &candidates, record.terms.probes_first);
-                // An address that was refused stays so, even if a command is set later.
+                // A command that is set later does not lift the probe, whose result may not have been reported yet.
+                terms.probes_first = record.terms.probes_first;
                 let has_other_owner = self.is_untaken(stored);
-                terms.probes_first |= has_other_owner;
                 let updated = FloatingAddress {
                     terms,
                     has_other_owner,
