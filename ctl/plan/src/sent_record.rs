@@ -125,13 +125,15 @@ impl SentRecord {
     }
 
     /// Marks the files that the checkout has fetched from an `earlier` copy as fetched in this new one too. After a
-    /// project is renamed, deleting such a download must still not delete the service's data.
+    /// project is renamed, deleting or resetting such a download must still not cost the service's data.
     pub fn keep_fetched(&mut self, earlier: &Self, checkout: &str) {
         let mut has_fetched = false;
         for (path, file) in &mut self.files {
-            let fetched = earlier.files.get(path).and_then(|known| known.own.get(checkout));
-            if matches!(fetched, Some(Some(_))) {
-                file.own.insert(checkout.to_owned(), file.sent.clone());
+            if let Some(known) = earlier.files.get(path)
+                && let Some(Some(_)) = known.own.get(checkout)
+            {
+                file.own.insert(checkout.to_owned(), file.sent.take());
+                file.sent.clone_from(&known.sent);
                 has_fetched = true;
             }
         }

@@ -6,6 +6,7 @@
 //! file. A checkout's *base* is its own version, or else the sent one. The [parent module](super) has the rules.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use shoal_api::types::{FileEdit, FileKind, FileState};
 use shoal_values::refusal::Refusal;
@@ -44,13 +45,14 @@ impl Comparison<'_> {
         // These are the checkout's changes that a restore or a failover may have undone in the copy.
         let undone = self.changes_before_recovery(remote);
         let mut conflicts = Vec::new();
+        let mut put_back = Vec::new();
         for path in self.known_paths() {
             let found = remote.get(path);
             let local = self.local.get(path).map(|file| &file.state);
             match self.change(path) {
                 Change::None if self.is_overridden(path) => outcome.overridden.push(path.clone()),
                 Change::None if self.is_rewritten(path) && !is_same_content(local, found) => {
-                    conflicts.push(path.clone())
+                    put_back.push(path.clone())
                 }
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
@@ -63,9 +65,13 @@ impl Comparison<'_> {
         if conflicts.iter().any(|path| undone.contains(path)) {
             return Err(self.conflict_after_recovery(&conflicts));
         }
+        if !put_back.is_empty() {
+            return Err(self.possible_restore(&put_back));
+        }
         if !conflicts.is_empty() {
             return Err(self.conflict(&conflicts));
         }
+        self.keep_moved_files_fetched(&mut outcome.record);
         self.restore_mounted_paths(remote, &mut outcome);
         self.record_paths(&mut outcome.record);
         self.reconcile(&mut outcome.record);
@@ -116,6 +122,32 @@ impl Comparison<'_> {
             None => known.sent = Some(self.version(file)),
         }
         known.supersede(&new);
+    }
+
+    /// Records the fetched files that arrive in a newly mounted path as fetched there too. That happens when the user
+    /// renames a directory with data.
+    fn keep_moved_files_fetched(&self, record: &mut SentRecord) {
+        let checkout = &self.update.checkout;
+        let mut fetched = BTreeSet::new();
+        for (path, known) in &self.record.files {
+            if let Some(Some(version)) = known.own.get(checkout) {
+                fetched.insert((Path::new(path).file_name(), &version.state.content));
+            }
+        }
+        for (path, file) in self.local {
+            let name = Path::new(path).file_name();
+            if !fetched.contains(&(name, &file.state.content)) || self.record.files.contains_key(path) {
+                continue;
+            }
+            let was_mounted = self
+                .record
+                .paths
+                .keys()
+                .any(|mounted| Path::new(path).starts_with(mounted));
+            if !was_mounted && let Some(known) = record.files.get_mut(path) {
+                known.own.insert(checkout.clone(), known.sent.take());
+            }
+        }
     }
 
     /// Returns the copy's mode with the bits that the user has changed in the checkout. The other bits stay as a

@@ -566,18 +566,37 @@ fn putting_the_last_fetch_back_is_a_conflict() {
     copy.files = files("db=broken");
     copy.send(&stamped("touched")).unwrap();
     let refusal = copy.send(&stamped("put back")).unwrap_err();
-    assert!(refusal.problem.contains("changed both here and in the swarm"));
+    assert!(refusal.problem.contains("may have been restored here"));
 }
 
 #[test]
 fn a_fetched_file_is_not_deleted_from_the_copy_of_a_renamed_project() {
-    let mut old = Copy::filled_with("conf=1");
+    let mut old = Copy::filled_with("conf=1 db=seed");
     old.files = files("conf=1 db=rows");
-    old.fetch(&mut files("conf=1"));
+    old.fetch(&mut files("conf=1 db=seed"));
     let mut renamed = Copy::filled_with("conf=1 db=rows");
     renamed.record.keep_fetched(&old.record, "first");
+    renamed.fetch(&mut files("conf=1 db=rows"));
+    renamed.replace(&files("conf=1 db=rows"));
+    renamed.up(&files("conf=1 db=seed")).unwrap_err();
     renamed.up(&files("")).unwrap();
     assert_eq!(renamed.files, files("db=rows"));
+}
+
+#[test]
+fn a_fetched_file_is_not_deleted_from_a_renamed_directory() {
+    let mut copy = Copy::filled_with("");
+    copy.files = files("db=rows");
+    copy.fetch(&mut files(""));
+    // The record is made to describe `./old`, which the user has since renamed to `./data`.
+    let earlier = serde_json::to_string(&copy.record)
+        .unwrap()
+        .replace("files/data", "files/old");
+    copy.record = serde_json::from_str(&earlier).unwrap();
+    copy.files.clear();
+    copy.up(&files("db=rows")).unwrap();
+    copy.up(&files("")).unwrap();
+    assert_eq!(copy.files, files("db=rows"));
 }
 
 #[test]
