@@ -106,7 +106,10 @@ impl Comparison<'_> {
                 continue;
             }
             let path = Path::new(path);
-            owners.uids.insert(state.uid);
+            // A backup's owner root says nothing, because all that root has fetched belongs to it.
+            if state.uid != 0 {
+                owners.uids.insert(state.uid);
+            }
             if state.kind == FileKind::Directory {
                 owners.by_directory.insert(path, state);
             }
