@@ -54,6 +54,11 @@ pub(crate) fn describe(input: Input<'_>, uses: &Uses<'_>, path: &Path, storage: 
             volume.name,
             swarm.upgrade_advice()
         ),
+        Storage::Copy(volume) if swarm.client_node.is_some() && uses.is_written(path) => format!(
+            "{WARNING}{name} is copied to the volume {}, so what services write does not appear here; `shoal compose \
+             fetch {name}` brings it",
+            volume.name
+        ),
         Storage::Copy(volume) if volume.exists_in(swarm) && uses.is_written(path) => format!(
             "{name} is copied to the volume {}, which keeps what services have written there",
             volume.name

@@ -85,7 +85,11 @@ impl<'a> Sender<'a> {
         warn_of_kept(&comparison, &outcome.kept);
         warn_of_overridden(&comparison, &outcome.overridden);
         let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();
-        let summary = comparison.list(&edited);
+        let mut summary = comparison.list(&edited);
+        let deletions = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
+        if deletions > 0 {
+            summary += &format!(" ({})", counted(deletions, "deletion"));
+        }
         Ok(PendingEdits {
             update,
             copy,
