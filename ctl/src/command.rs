@@ -268,7 +268,7 @@ impl Command {
                     | ContainerShortcut::Restart(_)
                     | ContainerShortcut::Pause(_)
             ),
-            Self::Container(command) => matches!(command, ContainerCommand::Prune(_) | ContainerCommand::Move(_)),
+            Self::Container(command) => matches!(command, ContainerCommand::Prune(_)),
             Self::Network(command) => matches!(command, NetworkCommand::Prune(_) | NetworkCommand::Disconnect(_)),
             Self::Plugin(command) => matches!(command, PluginCommand::Rm { .. } | PluginCommand::Disable { .. }),
             Self::Volume(command) => matches!(command, VolumeCommand::Rm { .. } | VolumeCommand::Prune { .. }),
