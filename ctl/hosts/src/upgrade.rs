@@ -16,11 +16,12 @@ use shoal_api::types::SystemInfo;
 use shoal_client::Client;
 use shoal_client::swarm_backup::save_backup;
 use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_fs::chain;
 use shoal_syntax::maintenance::MaintenancePurpose;
 use time::OffsetDateTime;
 
-use crate::limits::{CONCURRENT_LOGINS_MAX, ROLLBACK_TIME, RUN_FAREWELL};
+use crate::limits::{CONCURRENT_LOGINS_MAX, RESUMED_UPGRADE_WATCH, ROLLBACK_TIME, RUN_FAREWELL};
 use crate::maintenance::Maintenance;
 use crate::package::{Package, Packages, version_numbers};
 use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
@@ -125,7 +126,7 @@ impl Upgrade {
             .create(&directory)
             .map_err(Error::file("create", &directory))?;
         save_backup(&client, backup, rollout.unlock_key.clone()).await?;
-        let mut first_daemon: Option<NewDaemon> = None;
+        let mut first_daemon = NewDaemon::of_resumed_run(&rollout).await?;
         let upgrade_host = async |turn: &mut Turn<'_>| {
             match uploads.remove(&turn.host().node.id) {
                 Some(upload) => install(turn, upload).await?,
@@ -155,6 +156,21 @@ struct NewDaemon {
 }
 
 impl NewDaemon {
+    /// Watches a host that the resumed run has upgraded, because that run may have stopped for a crashing daemon.
+    async fn of_resumed_run(rollout: &Rollout) -> Result<Option<Self>, Error> {
+        if rollout.maintenance.resumed().is_none() {
+            return Ok(None);
+        }
+        let Some(host) = rollout.hosts.iter().find(|host| host.work.is_none()) else {
+            return Ok(None);
+        };
+        note(&format!("{}: checking that its new daemon keeps running", host.name()));
+        let daemon = Self::of(host).await?;
+        tokio::time::sleep(RESUMED_UPGRADE_WATCH).await;
+        daemon.check_still_runs(rollout).await?;
+        Ok(Some(daemon))
+    }
+
     async fn of(host: &RolloutHost) -> Result<Self, Error> {
         let script = script::render(FIND_DAEMON, &[]) + "echo \"$DAEMON\"\n";
         Ok(Self {
