@@ -230,8 +230,9 @@ impl Snapshot {
                 continue;
             };
             let running = running_tasks(service);
-            // A global service's count of desired tasks omits those that have failed.
-            let expected = if service.spec.mode.global.is_some() && fails_on_node(service, tasks) {
+            // A global service's count of desired tasks omits those that have exited.
+            let has_exited = fails_on_node(service, tasks) || last_attempt(service, tasks) == Some(TaskState::Complete);
+            let expected = if service.spec.mode.global.is_some() && has_exited {
                 running_tasks(before)
             } else {
                 desired_tasks(service).min(running_tasks(before))
@@ -262,15 +263,22 @@ impl Verdict {
 
 /// Returns whether the service lacks a task because its last attempt on a node has failed. `tasks` is that node's history.
 pub(crate) fn fails_on_node(service: &Service, tasks: &[Task]) -> bool {
+    let has_failed = matches!(
+        last_attempt(service, tasks),
+        Some(TaskState::Failed | TaskState::Rejected)
+    );
+    let lacks_task = service.spec.mode.global.is_some() || running_tasks(service) < desired_tasks(service);
+    has_failed && lacks_task && !is_job(service)
+}
+
+/// Returns the state of the service's newest task that runs or has ended.
+fn last_attempt(service: &Service, tasks: &[Task]) -> Option<TaskState> {
     let attempts = tasks
         .iter()
         .filter(|task| task.service_id == service.id && task.status.state >= TaskState::Running);
-    let Some(last) = attempts.max_by_key(|task| task.created_at) else {
-        return false;
-    };
-    let has_failed = matches!(last.status.state, TaskState::Failed | TaskState::Rejected);
-    let lacks_task = service.spec.mode.global.is_some() || running_tasks(service) < desired_tasks(service);
-    has_failed && lacks_task && !is_job(service)
+    attempts
+        .max_by_key(|task| task.created_at)
+        .map(|task| task.status.state)
 }
 
 fn is_job(service: &Service) -> bool {
@@ -290,15 +298,18 @@ pub(crate) fn writes_to_host(mount: &Mount) -> bool {
     mount.kind == Some(MountType::Bind) && !mount.read_only && !mount.source.ends_with(".sock")
 }
 
+pub(crate) fn has_home(service: &Service) -> bool {
+    service.spec.labels.get(HOME).is_some_and(|value| value == "true")
+}
+
 /// Predicts whether the managers keep the service's tasks on a node in maintenance.
 pub(crate) fn has_local_data(service: &Service) -> bool {
     let spec = &service.spec;
     if spec.mode.global.is_some() {
         return false;
     }
-    let has_home = spec.labels.get(HOME).is_some_and(|value| value == "true");
     let container = spec.task_template.container_spec.as_ref();
-    has_home || container.is_some_and(|container| container.mounts.iter().any(writes_local_data))
+    has_home(service) || container.is_some_and(|container| container.mounts.iter().any(writes_local_data))
 }
 
 /// Returns whether a task can write through the mount to something that only its own host has.
@@ -491,6 +502,7 @@ mod tests {
             before.short_service(&[task], &global(1))
         };
         assert_eq!(short("rejected").unwrap(), "service app has 1 of 2 tasks");
+        assert_eq!(short("complete"), short("rejected"));
         assert_eq!(short("running"), None, "another node was drained");
     }
 }
