@@ -114,7 +114,8 @@ impl<'a> Retirement<'a> {
         let client = self.client;
         let node = &self.node;
         let records = fetch_records(client, ACTION).await?;
-        let mut problems = losses::data_problems(node, &records, volumes);
+        let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
+        let mut problems = losses::data_problems(node, &records, &services, volumes);
         let Some(NodeLogin { connection, daemon }) = &self.login else {
             return Ok(problems);
         };
@@ -130,7 +131,7 @@ impl<'a> Retirement<'a> {
         problems.extend(losses::unrecorded_problems(node, &on_host, &records));
         problems.extend(losses::read_only_problems(node, &on_host, &records, &self.abandoned));
 
-        let candidates = paths::candidates(client, node).await?;
+        let candidates = paths::candidates(client, node, &services).await?;
         self.left_paths = paths::with_data(connection, candidates).await?;
         problems.extend(paths::problems(host, &self.left_paths, &self.abandoned));
         Ok(problems)

@@ -7,15 +7,15 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{
-    ContainerSummary, FloatingStatus, Forecast, Node, NodeState, Service, Task, Volume, VolumeRecord,
+    ContainerSummary, FloatingStatus, Forecast, Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeRecord,
 };
 use shoal_client::volume_records::describe as describe_record;
 use shoal_console::error::Error;
-use shoal_syntax::label::ROUTE;
+use shoal_syntax::label::{HOME, ROUTE};
 use shoal_values::constraints;
 
 use crate::nodes::{is_reachable_manager, is_task};
-use crate::spare::{has_local_data, writes_to_host};
+use crate::spare::{has_home, has_local_data, writes_to_host};
 
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
@@ -62,7 +62,12 @@ pub(super) fn quorum_problem(node: &Node, nodes: &[Node]) -> Option<Error> {
 }
 
 /// Names the recorded volumes on the node that no other node has, except for those that will be moved.
-pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: LocalVolumes) -> Vec<Error> {
+pub(super) fn data_problems(
+    node: &Node,
+    records: &[VolumeRecord],
+    services: &[Service],
+    volumes: LocalVolumes,
+) -> Vec<Error> {
     let host = &node.description.hostname;
     let mut problems = Vec::new();
     for record in records {
@@ -73,9 +78,13 @@ pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: Loca
         let is_copy = |other: &VolumeRecord| other.name == *name && other.node_id != node.id && !other.node_removed;
         // If no task has written to this copy, another node's may replace it. `read_only_problems` checks its files.
         let has_equal_copy = !record.written && records.iter().any(is_copy);
-        // A reader's record follows the writer of the same copy.
         let is_same_copy = |other: &&VolumeRecord| other.name == *name && other.node_id == node.id;
-        let moves_with_writer = !record.written && records.iter().filter(is_same_copy).any(is_movable);
+        let has_movable_writer = !record.written && records.iter().filter(is_same_copy).any(is_movable);
+        // A reader follows the writer only if a home ties it to the volume. Otherwise it would get an empty one.
+        let has_home = services
+            .iter()
+            .any(|service| service.spec.name == record.service && has_home(service));
+        let moves_with_writer = has_movable_writer && (has_home || !record.in_use);
         let can_move = is_movable(record) || moves_with_writer;
         let will_move = can_move && volumes == LocalVolumes::Move;
         if has_equal_copy || will_move {
@@ -85,6 +94,8 @@ pub(super) fn data_problems(node: &Node, records: &[VolumeRecord], volumes: Loca
             format!("bring the node back, or give the data up with `shoal volume forget {name} --node {host}`")
         } else if can_move {
             "move it with --move-volumes or `shoal service move`".to_owned()
+        } else if has_movable_writer {
+            format!("give all services that mount it the label {HOME}=true, so that --move-volumes moves them together")
         } else {
             format!("drain the node, save what you need, and run `shoal volume rm {name}` on it")
         };
@@ -147,15 +158,17 @@ pub(super) fn constraint_problems(node: &Node, nodes: &[Node], services: &[Servi
     if node.status.state != NodeState::Ready || nodes.len() < 2 {
         return problems;
     }
+    let takes_tasks =
+        |node: &Node| node.spec.availability == NodeAvailability::Active && node.status.state != NodeState::Down;
     for Service { spec, .. } in services {
-        let mut others = nodes.iter().filter(|other| other.id != node.id);
+        let mut others = nodes.iter().filter(|other| other.id != node.id && takes_tasks(other));
         if constraints::allow(spec, node) && !others.any(|other| constraints::allow(spec, other)) {
             problems.push(Error::usage(
                 format!(
-                    "the constraints of service {} allow only {}",
+                    "service {} can run on no active node but {}",
                     spec.name, node.description.hostname
                 ),
-                "change them, give another node the labels that they ask for, or remove the service",
+                "change its constraints, add an active node that meets them, or remove the service",
             ));
         }
     }
@@ -383,10 +396,17 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_does_not_hold_back_the_volume_of_a_writer() {
-        let record = |written| json!({"Name": "db", "NodeID": "a", "Slot": 1, "Current": true, "Written": written});
-        let records: Vec<VolumeRecord> = from_value(json!([record(true), record(false)])).unwrap();
-        assert!(data_problems(&node("a", "reachable"), &records, LocalVolumes::Move).is_empty());
+    fn a_reader_holds_back_a_volume_unless_it_is_removed_or_has_a_home() {
+        for (is_in_use, home, expected) in [(false, "false", 0), (true, "true", 0), (true, "false", 1)] {
+            let records: Vec<VolumeRecord> = from_value(json!([
+                {"Name": "db", "NodeID": "a", "Slot": 1, "Current": true, "Written": true},
+                {"Name": "db", "NodeID": "a", "Slot": 1, "Service": "reader", "InUse": is_in_use},
+            ]))
+            .unwrap();
+            let reader = from_value(json!({"Spec": {"Name": "reader", "Labels": {HOME: home}}})).unwrap();
+            let problems = data_problems(&node("a", "reachable"), &records, &[reader], LocalVolumes::Move);
+            assert_eq!(problems.len(), expected, "{is_in_use} {home}");
+        }
     }
 
     #[test]
@@ -403,7 +423,7 @@ mod tests {
         ]))
         .unwrap();
         let volumes = |local_volumes| {
-            let problems = data_problems(&node("a", "reachable"), &records, local_volumes);
+            let problems = data_problems(&node("a", "reachable"), &records, &[], local_volumes);
             problems
                 .iter()
                 .map(|problem| problem.to_string().rsplit(' ').next().unwrap().to_owned())

@@ -51,11 +51,10 @@ const READ_HOST_TREES: [&str; 8] = [
 pub(super) type MountedPaths = BTreeMap<String, String>;
 
 /// Lists the paths that services mount on any node, and those that the managers remember on this one.
-pub(super) async fn candidates(client: &Client, node: &Node) -> Result<MountedPaths, Error> {
-    let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
+pub(super) async fn candidates(client: &Client, node: &Node, services: &[Service]) -> Result<MountedPaths, Error> {
     // A daemon from before format version 17 cannot list the homes of all stacks.
     let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
-    Ok(mounted_paths(node, &services, &homes.unwrap_or_default()))
+    Ok(mounted_paths(node, services, &homes.unwrap_or_default()))
 }
 
 fn mounted_paths(node: &Node, services: &[Service], homes: &[Home]) -> MountedPaths {
