@@ -21,6 +21,7 @@ mod inference;
 mod parts;
 mod recovery;
 mod replace;
+mod restores;
 mod send;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,6 +138,13 @@ impl<'a> Comparison<'a> {
         local
             .ancestors()
             .filter(|parent| self.update.paths.contains_key(*parent))
+    }
+
+    /// Returns the innermost of the update's paths that is at or above `path`, as a path in the volume.
+    fn mount_of(&self, path: &str) -> String {
+        let local = self.update.volume.local_path(path);
+        let innermost = self.mounted_ancestors(&local).next().unwrap_or(&local);
+        self.update.volume.key(innermost)
     }
 
     /// Returns whether the path is itself one of the update's paths, and not merely below one.

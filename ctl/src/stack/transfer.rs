@@ -80,8 +80,15 @@ impl<'a> Sender<'a> {
             record: &record,
             local: &local,
         };
-        let in_copy = remote.examine(comparison.paths_to_examine()).await?;
+        let in_copy = if comparison.needs_whole_copy() {
+            remote.examine_all(update).await?
+        } else {
+            remote.examine(comparison.paths_to_examine()).await?
+        };
         let outcome = comparison.send(&in_copy)?;
+        if !self.is_dry_run {
+            self.note_fetched_paths(&comparison);
+        }
         warn_of_kept(&comparison, &outcome.kept);
         warn_of_overridden(&comparison, &outcome.overridden);
         let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();
@@ -96,6 +103,22 @@ impl<'a> Sender<'a> {
             outcome,
             summary,
         })
+    }
+
+    /// Says which data stopped services start with. The user may have stopped them to put a backup back, and a
+    /// directory that is moved into place leaves no trace in its files.
+    fn note_fetched_paths(&self, comparison: &Comparison<'_>) {
+        for mount in comparison.fetched_mounts() {
+            let mut part = comparison.update.clone();
+            part.paths.retain(|path, _| part.volume.key(path) == mount);
+            if part.running_writers(self.swarm).is_empty() {
+                let path = comparison.display(&mount);
+                let path = path.display();
+                note(&format!(
+                    "{path} keeps the swarm's data, and is not restored from here; `shoal compose replace {path}` does that"
+                ));
+            }
+        }
     }
 
     pub(super) async fn send_edits(&self, pending: Vec<PendingEdits<'_>>, quiet: bool) -> Result<(), Error> {

@@ -45,15 +45,6 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Returns whether this checkout's fetched file has been written again, even if with the same content. That is how
-    /// someone puts a backup back.
-    pub(super) fn is_rewritten(&self, path: &str) -> bool {
-        let (Some(file), Some(base)) = (self.local.get(path), self.base(path)) else {
-            return false;
-        };
-        self.has_own_version(path) && !base.stamp.is_empty() && base.stamp != file.stamp
-    }
-
     /// Returns whether any checkout has fetched the file in this state.
     fn equals_fetched_version(&self, path: &str, file: &LocalFile) -> bool {
         let Some(record) = self.record.files.get(path) else {
@@ -65,11 +56,7 @@ impl<'a> Comparison<'a> {
     /// Returns whether the checkout still has the innermost mounted path at or above `path`. Someone who removes a
     /// whole mounted directory is more likely tidying up than asking to empty the swarm's.
     fn has_mounted_path_above(&self, path: &str) -> bool {
-        let local = self.update.volume.local_path(path);
-        let Some(innermost) = self.mounted_ancestors(&local).next() else {
-            return false;
-        };
-        self.local.contains_key(&self.update.volume.key(innermost))
+        self.local.contains_key(&self.mount_of(path))
     }
 
     /// Returns whether a local file has the content and the mode of a recorded version.

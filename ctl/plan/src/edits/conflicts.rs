@@ -76,26 +76,6 @@ impl Comparison<'_> {
         )
     }
 
-    /// Words the refusal for fetched files that may have been put back from a backup. A change of their owner or their
-    /// links looks the same. The advice names the whole mounted path, so that two states of a database are not mixed.
-    pub(super) fn possible_restore(&self, paths: &[String]) -> Refusal {
-        let first = self.update.volume.local_path(&paths[0]);
-        let mounted = self
-            .directory
-            .relative(self.mounted_ancestors(&first).next().unwrap_or(&first));
-        let mounted = mounted.display();
-        Refusal::new(
-            format!(
-                "{} changed in the swarm since the last fetch, and may have been restored here, so nothing was sent",
-                self.list(paths)
-            ),
-            format!(
-                "to keep the swarm's data, run `shoal compose fetch {mounted}`; to restore yours, stop its services and \
-                 run `shoal compose replace {mounted}`"
-            ),
-        )
-    }
-
     /// Words the refusal for files that have changed both in the checkout and in the copy. `paths` must not be empty.
     pub(super) fn conflict(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);

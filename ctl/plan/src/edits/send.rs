@@ -12,7 +12,6 @@ use shoal_api::types::{FileEdit, FileKind, FileState};
 use shoal_values::refusal::Refusal;
 
 use super::changes::Change;
-use super::conflicts::is_same_content;
 use super::{ALL_EXECUTE, Comparison, LocalFile, OWNER_EXECUTES, Outcome, RemoteFiles};
 use crate::limits::ORIGINS_MAX;
 use crate::sent_record::{SentRecord, Version};
@@ -45,15 +44,10 @@ impl Comparison<'_> {
         // These are the checkout's changes that a restore or a failover may have undone in the copy.
         let undone = self.changes_before_recovery(remote);
         let mut conflicts = Vec::new();
-        let mut put_back = Vec::new();
         for path in self.known_paths() {
             let found = remote.get(path);
-            let local = self.local.get(path).map(|file| &file.state);
             match self.change(path) {
                 Change::None if self.is_overridden(path) => outcome.overridden.push(path.clone()),
-                Change::None if self.is_rewritten(path) && !is_same_content(local, found) => {
-                    put_back.push(path.clone())
-                }
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
                 Change::Missing => {}
@@ -65,9 +59,7 @@ impl Comparison<'_> {
         if conflicts.iter().any(|path| undone.contains(path)) {
             return Err(self.conflict_after_recovery(&conflicts));
         }
-        if !put_back.is_empty() {
-            return Err(self.possible_restore(&put_back));
-        }
+        self.check_is_no_restore(remote)?;
         if !conflicts.is_empty() {
             return Err(self.conflict(&conflicts));
         }

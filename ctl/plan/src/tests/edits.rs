@@ -118,7 +118,9 @@ impl Copy {
         let comparison = self.compare(local);
         let examined = comparison.paths_to_examine();
         let mut remote = states(&self.files);
-        remote.retain(|path, _| examined.contains(path));
+        if !comparison.needs_whole_copy() {
+            remote.retain(|path, _| examined.contains(path));
+        }
         let outcome = comparison.send(&remote)?;
         self.apply(outcome.edits);
         self.record = outcome.record;
@@ -567,6 +569,28 @@ fn putting_the_last_fetch_back_is_a_conflict() {
     copy.send(&stamped("touched")).unwrap();
     let refusal = copy.send(&stamped("put back")).unwrap_err();
     assert!(refusal.problem.contains("may have been restored here"));
+}
+
+#[test]
+fn a_backup_is_not_mixed_with_files_that_a_service_has_added() {
+    let stamped = |text: &str, stamp: &str| {
+        let mut checkout = local(&files(text));
+        checkout.values_mut().for_each(|file| file.stamp = stamp.to_owned());
+        checkout
+    };
+    for (fetched, now, is_refused) in [
+        ("db=2", "db=2", true),
+        ("db=2 index=2", "db=1 index=1", true),
+        ("conf=2", "conf=edited", false),
+    ] {
+        let mut copy = Copy::filled_with("");
+        copy.files = files(fetched);
+        copy.record = copy
+            .compare(&local(&files("")))
+            .after_fetch(&states(&copy.files), &stamped(fetched, "fetched"));
+        copy.files.extend(files("wal=3"));
+        assert_eq!(copy.send(&stamped(now, "written")).is_err(), is_refused, "{now}");
+    }
 }
 
 #[test]
