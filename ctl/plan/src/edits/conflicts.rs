@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::FileState;
+use shoal_api::types::{FileKind, FileState};
 use shoal_values::refusal::Refusal;
 
 use super::Comparison;
@@ -33,10 +33,55 @@ impl Comparison<'_> {
         if is_same_content(found, wanted) {
             return false;
         }
+        if self.is_in_emptied_mount(path) {
+            return true;
+        }
         let base = self.base(path).map(|base| &base.state);
         let is_changed_in_copy = !is_same_content(found, base);
         let is_reverted = wanted.is_some_and(|wanted| self.is_reverted(path, wanted));
         is_changed_in_copy || is_reverted || undone.contains(path) || self.is_owned_by_other_checkout(path)
+    }
+
+    /// Returns whether the checkout has deleted the path together with all other files of a writable mounted directory.
+    /// The user may be tidying up data that now lives in the swarm, where its last copy is.
+    pub(super) fn is_in_emptied_mount(&self, path: &str) -> bool {
+        if self.local.contains_key(path) {
+            return false;
+        }
+        let Some(mount) = self.written_mount(path) else {
+            return false;
+        };
+        let prefix = if mount.is_empty() {
+            String::new()
+        } else {
+            format!("{mount}/")
+        };
+        for (remaining, file) in self.local.range(prefix.clone()..) {
+            let Some(name) = remaining.strip_prefix(&prefix) else {
+                break;
+            };
+            // `rm -r data/*` leaves the hidden files.
+            if file.state.kind != FileKind::Directory && !name.starts_with('.') {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Words the refusal for deletions that would empty a mounted directory. `paths` must not be empty.
+    pub(super) fn emptied_mount(&self, paths: &[&String]) -> Refusal {
+        let mount = self.display(&self.mount_of(paths[0]));
+        let mount = mount.display();
+        Refusal::new(
+            format!(
+                "{mount} has been emptied here, and the swarm may have the last copy of {}, so nothing was sent",
+                self.list(paths)
+            ),
+            format!(
+                "to keep the swarm's files, remove {mount} itself or run `shoal compose fetch {mount}`; to delete them, \
+                 name them in `shoal compose replace`"
+            ),
+        )
     }
 
     /// Returns whether the checkout has gone back from a version that it fetched to the sent version. Version control

@@ -54,7 +54,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns the innermost mounted path at or above `path` that a service could write to.
-    fn written_mount<'p>(&self, path: &'p str) -> Option<&'p str> {
+    pub(super) fn written_mount<'p>(&self, path: &'p str) -> Option<&'p str> {
         let mut parents = Path::new(path).ancestors().filter_map(Path::to_str);
         parents.find(|parent| self.record.paths.get(*parent).is_some_and(|mounted| mounted.is_written))
     }

@@ -60,6 +60,10 @@ impl Comparison<'_> {
             return Err(self.conflict_after_recovery(&conflicts));
         }
         self.check_is_no_restore(remote)?;
+        let emptied: Vec<&String> = conflicts.iter().filter(|path| self.is_in_emptied_mount(path)).collect();
+        if !emptied.is_empty() {
+            return Err(self.emptied_mount(&emptied));
+        }
         if !conflicts.is_empty() {
             return Err(self.conflict(&conflicts));
         }

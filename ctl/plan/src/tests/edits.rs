@@ -212,6 +212,20 @@ fn a_file_is_deleted_only_by_a_checkout_that_had_it() {
     assert_eq!(copy.files, files("ignored=1"));
 }
 
+#[test]
+fn only_a_replacement_empties_a_writable_directory() {
+    let mut copy = Copy::filled_with(".keep=1 db=rows old=1");
+    copy.record.paths.values_mut().for_each(|path| path.is_written = true);
+    copy.up(&files(".keep=1 db=rows")).unwrap();
+    let mut checkout = files(".keep=1");
+    let refusal = copy.up(&checkout).unwrap_err();
+    assert!(refusal.problem.starts_with("./data has been emptied here"));
+    copy.fetch(&mut checkout);
+    assert_eq!(checkout, files(".keep=1 db=rows"));
+    copy.replace(&files(""));
+    assert_eq!(copy.files, files(""));
+}
+
 /// Returns a copy that services write to, and that has just been restored.
 fn restored(text: &str) -> Copy {
     let mut copy = Copy::filled_with(text);
