@@ -83,6 +83,15 @@ impl FileRecord {
         }
     }
 
+    /// Makes the sent version the checkout's own, with the owner of the file that it was fetched from.
+    pub(crate) fn mark_fetched(&mut self, checkout: &str, source: &FileState) {
+        if let Some(mut version) = self.sent.take() {
+            version.state.uid = source.uid;
+            version.state.gid = source.gid;
+            self.own.insert(checkout.to_owned(), Some(version));
+        }
+    }
+
     pub(crate) fn own_versions(&self) -> impl Iterator<Item = &Version> {
         self.own.values().flatten()
     }
@@ -130,9 +139,9 @@ impl SentRecord {
         let mut has_fetched = false;
         for (path, file) in &mut self.files {
             if let Some(known) = earlier.files.get(path)
-                && let Some(Some(_)) = known.own.get(checkout)
+                && let Some(Some(fetched)) = known.own.get(checkout)
             {
-                file.own.insert(checkout.to_owned(), file.sent.take());
+                file.mark_fetched(checkout, &fetched.state);
                 file.sent.clone_from(&known.sent);
                 has_fetched = true;
             }
@@ -140,6 +149,13 @@ impl SentRecord {
         if has_fetched {
             self.add_fetcher(checkout);
         }
+    }
+
+    /// Returns a file as the checkout has fetched it, with the owner that it had in the swarm.
+    #[must_use]
+    pub fn fetched_state(&self, path: &str, checkout: &str) -> Option<&FileState> {
+        let version = self.files.get(path)?.own.get(checkout)?.as_ref()?;
+        Some(&version.state)
     }
 
     /// Returns whether the checkout has fetched files that are no longer on record, and would look like its edits.

@@ -23,7 +23,7 @@ use shoal_syntax::human::counted;
 
 use super::copy::{RemoteCopy, encode};
 use super::disk::LocalDisk;
-use super::tree::{Archive, Times, Tree, append_directory, append_file, send_image};
+use super::tree::{Archive, Owner, Times, Tree, append_directory, append_file, send_image};
 
 /// Sends one project's files.
 pub(super) struct Sender<'a> {
@@ -207,7 +207,18 @@ impl<'a> Sender<'a> {
         let record_json = encode(&record)?;
         let mut trees = Vec::new();
         for root in update.outermost_paths() {
-            trees.push((self.scan(root, &update.left_out)?, update.volume.inner_path(root)));
+            let mut tree = self.scan(root, &update.left_out)?;
+            // A service must still be able to read the files that were fetched from it.
+            for (path, _) in &tree.entries {
+                if let Some(fetched) = record.fetched_state(&update.volume.key(path), &update.checkout) {
+                    let owner = Owner {
+                        uid: fetched.uid,
+                        gid: fetched.gid,
+                    };
+                    tree.owners.insert(path.clone(), owner);
+                }
+            }
+            trees.push((tree, update.volume.inner_path(root)));
         }
         let append = move |archive: &mut Archive<'_>| {
             let mut added_parents = BTreeSet::new();

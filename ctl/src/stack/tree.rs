@@ -2,6 +2,7 @@
 //!
 //! A symlink is sent as a link. Only the mounted path itself is resolved, as a bind mount would, and only within the project.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -36,6 +37,14 @@ pub(super) struct Tree {
     pub(super) entries: Vec<(PathBuf, Metadata)>,
     /// Sockets, pipes and devices.
     skipped: Vec<PathBuf>,
+    /// The files that get another owner in an archive than they have here.
+    pub(super) owners: BTreeMap<PathBuf, Owner>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Owner {
+    pub(super) uid: u32,
+    pub(super) gid: u32,
 }
 
 /// Which modification times the files have in an archive.
@@ -78,6 +87,7 @@ impl Tree {
             root: root.into(),
             entries: Vec::new(),
             skipped: Vec::new(),
+            owners: BTreeMap::new(),
         };
         let metadata = match fs::metadata(root) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(tree),
@@ -137,7 +147,12 @@ impl Tree {
         for (path, metadata) in &self.entries {
             let mut name = root_name.to_owned();
             name.extend(path.strip_prefix(&self.root).unwrap_or(path));
-            append(archive, path, &name, metadata, times).map_err(Error::file("send", path))?;
+            let local_owner = Owner {
+                uid: metadata.uid(),
+                gid: metadata.gid(),
+            };
+            let owner = self.owners.get(path).copied().unwrap_or(local_owner);
+            append(archive, path, &name, metadata, owner, times).map_err(Error::file("send", path))?;
         }
         Ok(())
     }
@@ -231,7 +246,14 @@ fn header(kind: EntryType, mode: u32, uid: u32, gid: u32) -> Header {
 const EARLIEST_MTIME_SECONDS: u64 = 347_155_200;
 
 /// Adds the local file, directory or symlink at `path` to the archive as `name`.
-fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metadata, times: Times) -> io::Result<()> {
+fn append(
+    archive: &mut Archive<'_>,
+    path: &Path,
+    name: &Path,
+    metadata: &Metadata,
+    owner: Owner,
+    times: Times,
+) -> io::Result<()> {
     let kind = if metadata.is_dir() {
         EntryType::Directory
     } else if metadata.is_symlink() {
@@ -239,7 +261,7 @@ fn append(archive: &mut Archive<'_>, path: &Path, name: &Path, metadata: &Metada
     } else {
         EntryType::Regular
     };
-    let mut header = header(kind, metadata.mode(), metadata.uid(), metadata.gid());
+    let mut header = header(kind, metadata.mode(), owner.uid, owner.gid);
     if times == Times::Own {
         header.set_mtime(metadata.mtime().try_into().unwrap_or_default());
     }

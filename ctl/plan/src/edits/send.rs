@@ -5,7 +5,7 @@
 //! copy's *record* has each file's last *sent* version, and an *own* version for each checkout that has fetched the
 //! file. A checkout's *base* is its own version, or else the sent one. The [parent module](super) has the rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use shoal_api::types::{FileEdit, FileKind, FileState};
@@ -67,7 +67,7 @@ impl Comparison<'_> {
         if !conflicts.is_empty() {
             return Err(self.conflict(&conflicts));
         }
-        self.keep_moved_files_fetched(&mut outcome.record);
+        self.keep_moved_files_fetched(&mut outcome);
         self.restore_mounted_paths(remote, &mut outcome);
         self.record_paths(&mut outcome.record);
         self.reconcile(&mut outcome.record);
@@ -120,28 +120,31 @@ impl Comparison<'_> {
         known.supersede(&new);
     }
 
-    /// Records the fetched files that arrive in a newly mounted path as fetched there too. That happens when the user
-    /// renames a directory with data.
-    fn keep_moved_files_fetched(&self, record: &mut SentRecord) {
+    /// Records the fetched files that arrive in a newly mounted path as fetched there too, and gives them their earlier
+    /// owners. That happens when the user renames a directory with data.
+    fn keep_moved_files_fetched(&self, outcome: &mut Outcome) {
         let checkout = &self.update.checkout;
-        let mut fetched = BTreeSet::new();
-        for (path, known) in &self.record.files {
-            if let Some(Some(version)) = known.own.get(checkout) {
-                fetched.insert((Path::new(path).file_name(), &version.state.content));
+        let mut fetched_by_name_and_content = BTreeMap::new();
+        for path in self.record.files.keys() {
+            if let Some(state) = self.record.fetched_state(path, checkout) {
+                let name = Path::new(path).file_name().map(ToOwned::to_owned);
+                fetched_by_name_and_content.insert((name, state.content.clone()), state);
             }
         }
-        for (path, file) in self.local {
-            let name = Path::new(path).file_name();
-            if !fetched.contains(&(name, &file.state.content)) || self.record.files.contains_key(path) {
+        for edit in &mut outcome.edits {
+            let Some(new) = &mut edit.new else { continue };
+            let path = Path::new(&edit.path);
+            let was_mounted = self.record.paths.keys().any(|mounted| path.starts_with(mounted));
+            if was_mounted {
                 continue;
             }
-            let was_mounted = self
-                .record
-                .paths
-                .keys()
-                .any(|mounted| Path::new(path).starts_with(mounted));
-            if !was_mounted && let Some(known) = record.files.get_mut(path) {
-                known.own.insert(checkout.clone(), known.sent.take());
+            let name = path.file_name().map(ToOwned::to_owned);
+            if let Some(source) = fetched_by_name_and_content.get(&(name, new.content.clone()))
+                && let Some(known) = outcome.record.files.get_mut(&edit.path)
+            {
+                new.uid = source.uid;
+                new.gid = source.gid;
+                known.mark_fetched(checkout, source);
             }
         }
     }

@@ -401,6 +401,10 @@ fn a_restored_file_gets_the_owner_that_it_had_when_it_was_fetched() {
     copy.record = copy.compare(&local(&files(""))).after_fetch(&remote, &fetched);
     let edits = copy.compare(&fetched).replace(&states(&files(""))).edits;
     assert_eq!(edits[0].new.as_ref().unwrap().uid, 999);
+
+    let mut renamed = Copy::filled_with("db=rows");
+    renamed.record.keep_fetched(&copy.record, "first");
+    assert_eq!(renamed.record.fetched_state("files/data/db", "first").unwrap().uid, 999);
 }
 
 #[test]

@@ -12,6 +12,7 @@
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -228,6 +229,7 @@ impl<'a> Copies<'a> {
         let fetch = comparison.fetch(&found);
         set_aside(&comparison, &fetch.set_aside)?;
         apply(&fetch, update, &downloads)?;
+        keep_owners(&comparison, &fetch.taken, &found);
         // This removes the staging directories.
         drop(downloads);
         // The files get stamps only after this time. With those, `up` notices if they are put back from a backup.
@@ -409,6 +411,30 @@ fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Gives the fetched files the owners that they have in the swarm, so that they can serve as a backup. Only root can do
+/// that, and anyone else is told. Files of root are left to the user, because a service that runs as root can read any.
+fn keep_owners(comparison: &Comparison<'_>, taken: &[String], found: &RemoteFiles) {
+    let mut changed = Vec::new();
+    // The reverse order gives a directory away only after its entries.
+    for path in taken.iter().rev() {
+        let Some(state) = found.get(path) else { continue };
+        let local = comparison.update.volume.local_path(path);
+        let has_same_owner = local.symlink_metadata().is_ok_and(|file| file.uid() == state.uid);
+        if state.uid == 0 || has_same_owner {
+            continue;
+        }
+        if lchown(&local, Some(state.uid), Some(state.gid)).is_err() {
+            changed.push(path);
+        }
+    }
+    if !changed.is_empty() {
+        note(&format!(
+            "You own {} here. Only the swarm's copy records the original owners; fetch as root to keep them in a backup",
+            comparison.list(&changed)
+        ));
+    }
 }
 
 fn is_directory(path: &Path) -> bool {
