@@ -253,7 +253,8 @@ impl NewHostPath<'_> {
     fn check_is_not_local(&self, input: Input<'_>) -> Result<(), Refusal> {
         let was_asked = !input.swarm.host_paths.is_empty();
         let is_only_on_client = input.swarm.client_node.is_none() && !input.disk.find(&self.path).is_lacking();
-        let would_read_nothing = !self.is_writable && was_asked && is_only_on_client;
+        let needs_files = !self.is_writable || may_hold_data(&self.path, input.disk);
+        let would_read_nothing = needs_files && was_asked && is_only_on_client;
         if !would_read_nothing || input.intent.meaning == Meaning::Swarm {
             return Ok(());
         }
@@ -263,7 +264,7 @@ impl NewHostPath<'_> {
                 self.spec.name,
                 self.key()
             ),
-            "write it as a relative path, so that it is sent, or copy it to a node",
+            "write it as a relative path, so that it is sent; or copy it to a node, or create it there empty",
         ))
     }
 

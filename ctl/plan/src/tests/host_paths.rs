@@ -139,12 +139,14 @@ fn a_read_only_path_that_no_node_has_is_created_on_a_home() {
 
 #[test]
 fn a_path_that_only_the_client_has_is_not_read_as_an_empty_directory() {
-    let mut world = with_answers(World::elsewhere(), ["-", "-"]);
-    world.put("/srv/db", Found::Directory);
-    assert_eq!(
-        place(world, "db: {volumes: [/srv/db:/d:ro]}"),
-        "shop_db reads /srv/db, which is on this machine but on no node"
-    );
+    for services in ["db: {volumes: [/srv/db:/d:ro]}", "db: {volumes: [/srv/db:/d]}"] {
+        let mut world = with_answers(World::elsewhere(), ["-", "-"]);
+        world.put("/srv/db", Found::Directory);
+        assert_eq!(
+            place(world, services),
+            "shop_db reads /srv/db, which is on this machine but on no node"
+        );
+    }
 }
 
 #[test]
