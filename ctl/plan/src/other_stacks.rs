@@ -92,8 +92,32 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
     ))
 }
 
+/// Checks one path whose copy a removed stack is about to use again. The project may have run under another name
+/// meanwhile, with the data that was fetched from this copy.
+pub(crate) fn check_is_latest(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<(), Refusal> {
+    let stack = &input.stack.name;
+    let successors = others
+        .iter()
+        .filter(|copy| copy.record.started_from.as_ref() == Some(stack));
+    let Some(OtherCopy { stack: other, .. }) = find_written_copy(input, path, successors) else {
+        return Ok(());
+    };
+    let relative = Directory::of(input.stack).relative(path).display().to_string();
+    Err(Refusal::new(
+        format!("stack {other} went on with the data of {relative}, so the copy of stack {stack} may be out of date"),
+        format!(
+            "to keep the two separate, add --use-checkout; to overwrite this stack's data with the other's, first run \
+             `shoal compose -p {other} fetch {relative}` and `shoal compose -p {stack} replace {relative}`"
+        ),
+    ))
+}
+
 /// Finds a copy that was made from the local path, and to which services could write.
-fn find_written_copy<'a>(input: Input<'_>, path: &Path, copies: &'a [OtherCopy]) -> Option<&'a OtherCopy> {
+fn find_written_copy<'a>(
+    input: Input<'_>,
+    path: &Path,
+    copies: impl IntoIterator<Item = &'a OtherCopy>,
+) -> Option<&'a OtherCopy> {
     // A record names the local path that it was copied from, its *origin*, relative to a directory above that path. The
     // other project's directory is unknown, so every directory above the path is tried.
     let own_origins: Vec<String> = path
@@ -101,7 +125,7 @@ fn find_written_copy<'a>(input: Input<'_>, path: &Path, copies: &'a [OtherCopy])
         .filter_map(|base| origin_below(input.disk, base, path))
         .collect();
     let is_own_origin = |origin: &String| own_origins.iter().any(|own| overlap(Path::new(own), Path::new(origin)));
-    copies.iter().find(|copy| {
+    copies.into_iter().find(|copy| {
         let mut written = copy.record.paths.values().filter(|mounted| mounted.is_written);
         written.any(|mounted| mounted.origins.iter().any(is_own_origin))
     })

@@ -8,6 +8,7 @@ mod adapt;
 mod describe;
 mod directories;
 mod new_claims;
+mod one_off_edits;
 mod respelling;
 mod unshared;
 
@@ -21,7 +22,7 @@ use crate::facts::Input;
 use crate::held_binds::HeldBinds;
 use crate::homes::SocketGroup;
 use crate::host_paths::{self, Location};
-use crate::intent::Names;
+use crate::intent::{Meaning, Names};
 use crate::other_stacks::{self, OtherCopies};
 use crate::paths::{self, BindReason, Decisions, Storage};
 use crate::questions::existing_copies;
@@ -145,9 +146,29 @@ impl<'a> Plan<'a> {
         refusals
     }
 
-    /// Returns the paths that the stack copies or binds for the first time. [`Self::check_other_stacks`] is needed only for
-    /// those.
-    pub fn new_paths(&self) -> impl Iterator<Item = &PathBuf> {
+    /// Returns whether [`Self::check_other_stacks`] has any path to check.
+    #[must_use]
+    pub fn needs_other_stacks(&self) -> bool {
+        self.new_paths().next().is_some() || !self.resumed_paths().is_empty()
+    }
+
+    /// Returns the paths whose copies `shoal compose` uses again after `down`, unless the user has confirmed them.
+    fn resumed_paths(&self) -> Vec<&PathBuf> {
+        let Input { intent, swarm, .. } = self.input;
+        if intent.meaning != Meaning::Compose || intent.uses_checkout {
+            return Vec::new();
+        }
+        let mut paths = Vec::new();
+        for update in &self.transfers.copies {
+            if update.volume.deployed_mounts(swarm).next().is_none() {
+                paths.extend(update.outermost_paths().filter(|path| self.has_data(path)));
+            }
+        }
+        paths
+    }
+
+    /// Returns the paths that the stack copies or binds for the first time.
+    fn new_paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.new_copied_paths().into_iter().chain(self.new_bound_paths())
     }
 
@@ -183,7 +204,7 @@ impl<'a> Plan<'a> {
         paths
     }
 
-    /// Looks for the data of the [new paths](Self::new_paths) in other stacks' copies. Returns warnings to print.
+    /// Looks for the data of new and resumed paths in other stacks' copies. Returns warnings to print.
     ///
     /// # Errors
     /// Fails for each path whose data is in another stack's copy.
@@ -195,6 +216,11 @@ impl<'a> Plan<'a> {
                 Ok(Some(warning)) => warnings.push(warning),
                 Ok(None) => {}
                 Err(refusal) => refusals.push(refusal),
+            }
+        }
+        for path in self.resumed_paths() {
+            if let Err(refusal) = other_stacks::check_is_latest(self.input, path, &others.readable) {
+                refusals.push(refusal);
             }
         }
         if self.new_paths().next().is_some() {

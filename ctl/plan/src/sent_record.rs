@@ -30,6 +30,9 @@ pub struct SentRecord {
     /// The checkouts that have been compared with the copy since its last restore or failover, the latest last.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reconciled: Vec<Reconciled>,
+    /// The stack whose fetched data this copy started with, as after a project is renamed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub started_from: Option<String>,
 }
 
 /// Says that a checkout has no changes left in a path from before a restore or a failover.
@@ -135,7 +138,7 @@ impl SentRecord {
 
     /// Marks the files that the checkout has fetched from an `earlier` copy as fetched in this new one too. After a
     /// project is renamed, deleting or resetting such a download must still not cost the service's data.
-    pub fn keep_fetched(&mut self, earlier: &Self, checkout: &str) {
+    pub fn keep_fetched(&mut self, earlier: &Self, earlier_stack: &str, checkout: &str) {
         let mut has_fetched = false;
         for (path, file) in &mut self.files {
             if let Some(known) = earlier.files.get(path)
@@ -147,6 +150,7 @@ impl SentRecord {
             }
         }
         if has_fetched {
+            self.started_from = Some(earlier_stack.to_owned());
             self.add_fetcher(checkout);
         }
     }

@@ -253,10 +253,17 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
     let mut paths = BTreeMap::new();
     let directory = Directory::of(input.stack);
     for path in included {
-        let mounted = MountedPath {
+        let mut mounted = MountedPath {
             is_written: uses.is_written(&path),
-            origins: origin_of(input.disk, &directory, &path).into_iter().collect(),
+            origins: Vec::new(),
         };
+        // A one-off task does not take a path over from the checkout that has deployed the services.
+        let is_visit = input.intent.one_off.is_some() && !input.intent.uses_checkout;
+        let is_deployed = volume.deployed_mounts(input.swarm).next().is_some();
+        let keeps_origin = is_visit && is_deployed && is_of_other_checkout(input, volume, &path);
+        if !keeps_origin {
+            mounted.origins.extend(origin_of(input.disk, &directory, &path));
+        }
         paths.insert(path, mounted);
     }
     Some(CopyUpdate {

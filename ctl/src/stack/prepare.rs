@@ -127,7 +127,7 @@ impl Preparation<'_> {
         let plan = Plan::new(input, &deployment)?;
         one_off::check_dependency_settings(input, &prepared.request, &prepared.known.networks)?;
         let mut other_copies = Vec::new();
-        if swarm.is_current() && plan.new_paths().next().is_some() {
+        if swarm.is_current() && plan.needs_other_stacks() {
             let others = facts::other_copies(client, &stack.name, swarm).await?;
             note_all(&plan.check_other_stacks(&others)?);
             other_copies = others.readable;
@@ -153,6 +153,9 @@ impl Preparation<'_> {
             is_dry_run,
         };
         let edits = sender.compare(&plan.transfers.copies).await?;
+        for pending in &edits {
+            plan.check_one_off_edits(pending.update, &pending.outcome.edits)?;
+        }
         note_all(&plan.describe(quiet));
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;

@@ -403,7 +403,7 @@ fn a_restored_file_gets_the_owner_that_it_had_when_it_was_fetched() {
     assert_eq!(edits[0].new.as_ref().unwrap().uid, 999);
 
     let mut renamed = Copy::filled_with("db=rows");
-    renamed.record.keep_fetched(&copy.record, "first");
+    renamed.record.keep_fetched(&copy.record, "old", "first");
     assert_eq!(renamed.record.fetched_state("files/data/db", "first").unwrap().uid, 999);
 }
 
@@ -617,7 +617,7 @@ fn a_fetched_file_is_not_deleted_from_the_copy_of_a_renamed_project() {
     old.files = files("conf=1 db=rows");
     old.fetch(&mut files("conf=1 db=seed"));
     let mut renamed = Copy::filled_with("conf=1 db=rows");
-    renamed.record.keep_fetched(&old.record, "first");
+    renamed.record.keep_fetched(&old.record, "old", "first");
     renamed.fetch(&mut files("conf=1 db=rows"));
     renamed.replace(&files("conf=1 db=rows"));
     renamed.up(&files("conf=1 db=seed")).unwrap_err();

@@ -319,6 +319,52 @@ fn another_stacks_copy_also_counts_on_a_node_and_after_a_second_checkout() {
 }
 
 #[test]
+fn a_project_does_not_return_silently_to_the_copy_of_its_earlier_name() {
+    let mut world = World::elsewhere();
+    world.up(DB);
+    let mut others = [OtherCopy {
+        stack: "renamed".to_owned(),
+        record: world.swarm.copies[0].record.clone().unwrap(),
+    }];
+    world.down();
+    world.plan(&world.read(DB), &others).unwrap();
+    others[0].record.started_from = Some("shop".to_owned());
+    let refusals = world.plan(&world.read(DB), &others).unwrap_err();
+    assert!(refusals[0].problem.ends_with("may be out of date"));
+    world.intent.uses_checkout = true;
+    world.plan(&world.read(DB), &others).unwrap();
+}
+
+#[test]
+fn a_one_off_task_of_a_second_checkout_does_not_edit_the_files_of_services() {
+    for (directory, is_refused) in [("/p/shop", false), ("/q/shop", true)] {
+        let mut world = World::elsewhere();
+        world.add_checkout(directory);
+        world.up(DB);
+        world.directory = directory;
+        let mut stack = world.read(DB);
+        world.intent.one_off = one_off::add_template(&mut stack, "shop_db", "0123abcd");
+        world.intent.selected = Some(world.intent.one_off.iter().cloned().collect());
+        let input = Input {
+            stack: &stack,
+            intent: &world.intent,
+            swarm: &world.swarm,
+            disk: &world.disk,
+        };
+        let deployment = Deployment::new(input);
+        let plan = Plan::new(input, &deployment).unwrap();
+        let edit = shoal_api::types::FileEdit {
+            path: "files/data/key".to_owned(),
+            ..Default::default()
+        };
+        assert_eq!(
+            plan.check_one_off_edits(&plan.transfers.copies[0], &[edit]).is_err(),
+            is_refused
+        );
+    }
+}
+
+#[test]
 fn a_copy_on_a_node_that_is_down_may_be_of_this_project() {
     for (is_deployed, uses_checkout, is_refused) in [(false, false, true), (false, true, false), (true, false, false)] {
         let mut world = World::elsewhere();
