@@ -25,10 +25,36 @@ pub(super) struct Respelled {
     pub(super) claim: usize,
     /// The path as the claim spells it.
     pub(super) claimed: PathBuf,
-    /// Where the claim's directory is, as seen from this checkout, if that is known.
-    directory: Option<PathBuf>,
+    directory: ClaimDirectory,
     /// The local path.
     path: PathBuf,
+}
+
+/// The directory in which a claim was made, as seen from this checkout.
+#[derive(Clone)]
+enum ClaimDirectory {
+    Known(PathBuf),
+    Unknown,
+}
+
+impl ClaimDirectory {
+    /// Returns the directory against which to resolve the `claimed` path.
+    ///
+    /// An unknown directory is assumed to be below `here`, by one level for each leading `..`, so that the claim's
+    /// `../data` is this checkout's `./data`. Each `..` cancels a level, so the levels need no real names.
+    fn base_for(&self, claimed: &Path, here: &Path) -> PathBuf {
+        const PLACEHOLDER_LEVEL: &str = "unknown";
+        match self {
+            Self::Known(directory) => directory.clone(),
+            Self::Unknown => {
+                let mut directory = here.to_owned();
+                for _ in claimed.components().take_while(|step| *step == Component::ParentDir) {
+                    directory.push(PLACEHOLDER_LEVEL);
+                }
+                directory
+            }
+        }
+    }
 }
 
 impl Plan<'_> {
@@ -36,58 +62,79 @@ impl Plan<'_> {
     pub(super) fn respelled(&self, claims: Claims<'_>) -> Vec<Respelled> {
         let mut found = Vec::new();
         for index in 0..claims.all.len() {
-            found.extend(self.respelled_in_claim(claims, index));
+            if claims.own == Some(index) {
+                found.extend(self.respelled_in_own_claim(claims, index));
+            } else {
+                found.extend(self.respelled_in_other_claim(claims, index));
+            }
         }
         found
     }
 
-    /// Finds the respelled copies of the claim at `index`.
-    fn respelled_in_claim(&self, claims: Claims<'_>, index: usize) -> Vec<Respelled> {
+    /// Finds the copies that are respelled because this project directory has moved since it made its claim.
+    fn respelled_in_own_claim(&self, claims: Claims<'_>, index: usize) -> Vec<Respelled> {
+        // Only Git can tell where this directory used to be.
+        let directory = match claims.checkout.at_git_position(&claims.all[index].marks) {
+            Some(path) => ClaimDirectory::Known(path),
+            None => {
+                if claims.is_in_place() {
+                    return Vec::new();
+                }
+                ClaimDirectory::Unknown
+            }
+        };
+        // The release will assign the whole claim to the new location. So check all of the project's paths, including
+        // those of services that this command does not release.
+        let mounted_paths = self.paths_that_may_miss_copy(self.decisions.keys().collect());
+        let mut found = self.respelled_copies(claims, index, &directory, &mounted_paths);
+
+        // If the files still use the old spelling, the path has moved with the Compose file and keeps its copy.
+        found.retain(|copy| !self.uses_spelling(claims.checkout.path, &copy.claimed));
+        found
+    }
+
+    /// Finds the copies of another project directory that this command would mount by a different spelling.
+    fn respelled_in_other_claim(&self, claims: Claims<'_>, index: usize) -> Vec<Respelled> {
+        let mounted_paths = self.paths_that_may_miss_copy(self.used_paths().collect());
+        let directory = match claims.checkout.locate(&claims.all[index].marks, &mounted_paths) {
+            Some(path) => ClaimDirectory::Known(path),
+            None => ClaimDirectory::Unknown,
+        };
+        self.respelled_copies(claims, index, &directory, &mounted_paths)
+    }
+
+    /// Returns the written copies of the claim at `index` that overlap the `mounted_paths`, and whose spelling leads
+    /// to one path from the claim's `directory` and to another from this checkout.
+    fn respelled_copies(
+        &self,
+        claims: Claims<'_>,
+        index: usize,
+        directory: &ClaimDirectory,
+        mounted_paths: &[&Path],
+    ) -> Vec<Respelled> {
         let here = claims.checkout.path;
-        let claim = &claims.all[index];
-        let is_own_claim = claims.own == Some(index);
-        // If this directory has moved, its whole claim is about to follow it. So all paths are checked, and not only
-        // those that the command uses.
-        let project_paths: Vec<&PathBuf> = if is_own_claim {
-            self.decisions.keys().collect()
-        } else {
-            self.used_paths().collect()
-        };
-        let mounted_paths = self.paths_that_may_miss_copy(project_paths);
-
-        // Find the directory in which the claim was made. Only Git can show that this directory itself was elsewhere.
-        let known_directory = if is_own_claim {
-            claims.checkout.at_git_position(&claim.marks)
-        } else {
-            claims.checkout.locate(&claim.marks, &mounted_paths)
-        };
-        let has_not_moved = known_directory.is_none() && is_own_claim && claims.is_in_place();
-        if has_not_moved {
-            return Vec::new();
-        }
-
-        // A path is respelled if its claimed spelling leads somewhere else from here than from the claim's directory.
         let mut found = Vec::new();
-        for claimed in claim.written_copies() {
-            let claim_directory = known_directory
-                .clone()
-                .unwrap_or_else(|| assumed_subdirectory(here, claimed));
-            let path_from_claim = normalize(&claim_directory.join(claimed));
+        for claimed in claims.all[index].written_copies() {
+            let base = directory.base_for(claimed, here);
+            let path_from_claim = normalize(&base.join(claimed));
             let path_from_here = normalize(&here.join(claimed));
-            // If the files still use the old spelling, the path has moved together with the Compose file.
-            let has_moved_along = is_own_claim && self.decisions.contains_key(&path_from_here);
-            let is_respelled = path_from_claim != path_from_here && !has_moved_along;
+            let is_respelled = path_from_claim != path_from_here;
             let is_mounted = mounted_paths.iter().any(|path| overlap(path, &path_from_claim));
-            if is_respelled && is_mounted && has_copy(self.input, &claim_directory, &path_from_claim) {
+            if is_respelled && is_mounted && has_copy(self.input, &base, &path_from_claim) {
                 found.push(Respelled {
                     claim: index,
                     claimed: claimed.clone(),
-                    directory: known_directory.clone(),
+                    directory: directory.clone(),
                     path: path_from_claim,
                 });
             }
         }
         found
+    }
+
+    /// Returns whether the Compose files, which are in `here`, use a path with this spelling.
+    fn uses_spelling(&self, here: &Path, spelling: &Path) -> bool {
+        self.decisions.contains_key(&normalize(&here.join(spelling)))
     }
 
     /// Returns those of the `project_paths` and of the host paths that could lack the data of an existing copy.
@@ -100,7 +147,7 @@ impl Plan<'_> {
                 paths.push(path.as_path());
             }
         }
-        // A host path is a directory of a node, so it never shows a copy.
+        // A host path is mounted straight from the node, so it never contains the data of a copy.
         let host_paths = self.uses.host_paths.iter().filter(|path| !is_system_path(path));
         paths.extend(host_paths.map(PathBuf::as_path));
         paths
@@ -152,18 +199,22 @@ impl Plan<'_> {
         }
     }
 
-    /// Returns the claim's written paths that the files do not spell as it does.
+    /// Returns the claim's written paths whose spelling the Compose files no longer use.
     fn dropped_paths<'c>(&self, claim: &'c Claim) -> impl Iterator<Item = &'c PathBuf> {
         let here = Directory::of(self.input.stack).path;
-        let is_dropped = move |claimed: &&PathBuf| !self.decisions.contains_key(&normalize(&here.join(claimed)));
+        let is_dropped = move |claimed: &&PathBuf| !self.uses_spelling(&here, claimed);
         claim.written.iter().filter(is_dropped)
     }
 
-    /// Refuses to leave a deployed service on a copy that the command's other services give up.
+    /// Refuses a release that moves some services to a new copy while another deployed service stays on the old one.
     pub(super) fn check_all_follow(&self, respelled: &Respelled) -> Result<(), Refusal> {
         let Input {
             swarm, intent, stack, ..
         } = self.input;
+        // A one-off job moves no deployed service to the new copy.
+        if intent.one_off.is_some() {
+            return Ok(());
+        }
         let unreleased = self
             .uses
             .all
@@ -173,7 +224,7 @@ impl Plan<'_> {
             .filter_map(|used| used.spec)
             .filter(|spec| swarm.deployed(&spec.name).is_some());
         match left_behind.next() {
-            Some(spec) if intent.one_off.is_none() => Err(Refusal::new(
+            Some(spec) => Err(Refusal::new(
                 format!(
                     "service {} would stay on the old copy of {}",
                     spec.name,
@@ -181,7 +232,7 @@ impl Plan<'_> {
                 ),
                 "release it too, by its name or with its --profile, or remove it first",
             )),
-            Some(_) | None => Ok(()),
+            None => Ok(()),
         }
     }
 
@@ -215,13 +266,6 @@ fn may_have_same_name(left: &Path, right: &Path) -> bool {
     }
 }
 
-/// Makes up a directory for a claim that cannot be located: `here/unknown` if the `claimed` path is `../data`, with one
-/// level for each `..`. The claimed path is thus assumed to be this directory's `./data`.
-fn assumed_subdirectory(here: &Path, claimed: &Path) -> PathBuf {
-    let steps_up = claimed.components().take_while(|step| *step == Component::ParentDir);
-    steps_up.fold(here.to_owned(), |path, _| path.join("unknown"))
-}
-
 /// Returns whether the swarm has a volume in which the project directory `base` would keep the path.
 fn has_copy(input: Input<'_>, base: &Path, path: &Path) -> bool {
     let directory = Directory {
@@ -248,14 +292,14 @@ pub(super) fn refuse_replaced(claimed: &Path, path: &Path) -> Refusal {
 
 pub(super) fn refuse_respelled(input: Input<'_>, respelled: &Respelled) -> Refusal {
     let way_back = match &respelled.directory {
-        None => format!(
+        ClaimDirectory::Unknown => format!(
             "use the directory whose Compose file mounts {}",
             respelled.claimed.display()
         ),
-        Some(other) if input.disk.find(other) == Found::Nothing => {
+        ClaimDirectory::Known(other) if input.disk.find(other) == Found::Nothing => {
             format!("use a commit that has {}, and run the command there", other.display())
         }
-        Some(other) => format!(
+        ClaimDirectory::Known(other) => format!(
             "add --project-directory {}, and write the paths relative to it",
             other.display()
         ),
