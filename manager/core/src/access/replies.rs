@@ -14,7 +14,7 @@ use shoal_syntax::access::{Allowance, HIDDEN, Right, Rights, hide_values};
 use shoal_syntax::label::FLOATING_COMMAND;
 
 use crate::allowances::is_allowed;
-use crate::allowances::ownership::stack_of_user;
+use crate::allowances::ownership::VolumeOwner;
 use crate::store::Tables;
 
 pub(super) fn stack_of(labels: &Labels) -> Option<&str> {
@@ -31,7 +31,7 @@ pub fn may_see_named(tables: &Tables, rights: &Rights, right: Right, service: &s
             let mut volume_users = tables
                 .service_volume_records(service)
                 .filter_map(|record| record.user.as_ref());
-            rights.has(right, None) || volume_users.any(|user| rights.has(right, stack_of_user(tables, user)))
+            rights.has(right, None) || volume_users.any(|user| rights.has(right, VolumeOwner::of(tables, user).stack()))
         }
     }
 }
@@ -106,7 +106,8 @@ pub(crate) fn filter(tables: &Tables, rights: Option<&Rights>, mut reply: Contro
             }
         }
         ControlReply::VolumeRecords(views) => views.retain(|view| {
-            let stack = view.record.user.as_ref().and_then(|user| stack_of_user(tables, user));
+            let user = view.record.user.as_ref();
+            let stack = user.and_then(|user| VolumeOwner::of(tables, user).stack());
             rights.has(Right::View, stack)
         }),
         ControlReply::Moves(views) => views.retain(|view| {

@@ -3,6 +3,9 @@
 //! Other objects name their stack in a label. For these two, the owner comes from the volume records, which last as
 //! long as the data. The prefix `STACK_` only says which unused names a stack may take. To use any other name, a stack
 //! needs an *allowance*: an exception that an administrator grants.
+//!
+//! A volume's name may be a template, such as `shop_data_{{.Task.Slot}}`. The allow-list turns it into a *pattern* by
+//! writing `*` for each field that differs between tasks: `shop_data_*`.
 
 use std::sync::Arc;
 
@@ -10,24 +13,47 @@ use shoal_proto::model::{VolumeRecord, VolumeUser};
 
 use crate::store::Tables;
 
-/// Returns the stack of the service that uses a volume: `Some("")` if the service is in no stack, and `None` if it has
-/// been removed and its stack was never recorded.
-pub(crate) fn stack_of_user<'a>(tables: &'a Tables, user: &'a VolumeUser) -> Option<&'a str> {
-    match tables.service(user.service) {
-        Some(service) => Some(service.spec.stack().unwrap_or_default()),
-        None => user.stack.as_deref(),
+/// The stack of a service that uses, or once used, a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VolumeOwner<'a> {
+    Stack(&'a str),
+    /// The service is in no stack.
+    NoStack,
+    /// The service has been removed, and the record is too old to name its stack.
+    Unknown,
+}
+
+impl<'a> VolumeOwner<'a> {
+    pub(crate) fn of(tables: &'a Tables, user: &'a VolumeUser) -> Self {
+        let stack = match (tables.service(user.service), &user.stack) {
+            (Some(service), _) => service.spec.stack().unwrap_or_default(),
+            (None, Some(recorded)) => recorded.as_str(),
+            (None, None) => return Self::Unknown,
+        };
+        if stack.is_empty() {
+            Self::NoStack
+        } else {
+            Self::Stack(stack)
+        }
+    }
+
+    pub(crate) fn stack(self) -> Option<&'a str> {
+        match self {
+            Self::Stack(stack) => Some(stack),
+            Self::NoStack | Self::Unknown => None,
+        }
     }
 }
 
-/// Returns whether the stack may mount a volume without an allowance. A `*` in the name stands for unknown text.
+/// Returns whether the stack may mount a volume without an allowance. `name` may be a pattern.
 pub(super) fn may_use_volume(tables: &Tables, stack: &str, name: &str) -> bool {
-    let Some((start, _)) = name.split_once('*') else {
+    let Some((fixed_start, _)) = name.split_once('*') else {
         return may_use(tables, stack, name, tables.named_volume_records(name));
     };
-    let end = name.rsplit('*').next().unwrap_or_default();
+    let fixed_end = name.rsplit('*').next().unwrap_or_default();
     let matching = tables
         .volume_records()
-        .filter(|record| record.name.starts_with(start) && record.name.ends_with(end));
+        .filter(|record| record.name.starts_with(fixed_start) && record.name.ends_with(fixed_end));
     may_use(tables, stack, name, matching)
 }
 
@@ -45,22 +71,27 @@ fn may_use<'a>(
     records: impl Iterator<Item = &'a Arc<VolumeRecord>>,
 ) -> bool {
     let users = records.filter_map(|record| record.user.as_ref());
-    let owners: Vec<Option<&str>> = users.map(|user| stack_of_user(tables, user)).collect();
-    if owners.contains(&Some(stack)) {
+    let owners: Vec<VolumeOwner<'_>> = users.map(|user| VolumeOwner::of(tables, user)).collect();
+    if owners.contains(&VolumeOwner::Stack(stack)) {
         // The stack has used the name before. If the name lacks its prefix, that was under an allowance, which may have
         // been withdrawn since, so the use does not make the stack an owner.
-        return without_prefix(stack, name).is_some();
+        return has_prefix(stack, name);
     }
-    let has_no_known_owner = owners.is_empty() || owners.contains(&None);
+    let has_no_known_owner = owners.is_empty() || owners.contains(&VolumeOwner::Unknown);
     has_no_known_owner && may_take_name(tables, stack, name)
+}
+
+/// Returns whether the name begins with `STACK_`.
+fn has_prefix(stack: &str, name: &str) -> bool {
+    without_prefix(stack, name).is_some()
 }
 
 fn without_prefix<'a>(stack: &str, name: &'a str) -> Option<&'a str> {
     name.strip_prefix(stack)?.strip_prefix('_')
 }
 
-/// Returns whether a name begins with `STACK_`, and not with the prefix of a stack that has a longer name. A `*` in it
-/// stands for unknown text.
+/// Returns whether a name begins with `STACK_`, and not with the prefix of a stack that has a longer name. `name` may
+/// be a pattern.
 pub(super) fn may_take_name(tables: &Tables, stack: &str, name: &str) -> bool {
     let Some(rest) = without_prefix(stack, name) else {
         return false;
@@ -69,18 +100,25 @@ pub(super) fn may_take_name(tables: &Tables, stack: &str, name: &str) -> bool {
     if !rest.contains('_') {
         return true;
     }
-    let name = name.to_ascii_lowercase();
-    let claims = |other: &str| {
-        let prefix = other.to_ascii_lowercase() + "_";
-        name.starts_with(&prefix) || name.split_once('*').is_some_and(|(known, _)| prefix.starts_with(known))
-    };
     let stacks_in_roles = tables
         .users()
         .flat_map(|user| user.rights.roles.keys())
         .map(String::as_str);
-    let mut stacks = tables
+    let stacks = tables
         .services()
         .filter_map(|service| service.spec.stack())
         .chain(stacks_in_roles);
-    !stacks.any(|other| other.len() > stack.len() && claims(other))
+    let mut longer_stacks = stacks.filter(|other| other.len() > stack.len());
+    !longer_stacks.any(|other| could_have_prefix(other, name))
+}
+
+/// Returns whether a name, or some expansion of a pattern, begins with `STACK_`. Ignores case.
+fn could_have_prefix(stack: &str, name: &str) -> bool {
+    let prefix = stack.to_ascii_lowercase() + "_";
+    let name = name.to_ascii_lowercase();
+    // For example, `shop_*_data` can expand to a name that begins with `shop_eu_`.
+    let wildcard_can_complete_prefix = name
+        .split_once('*')
+        .is_some_and(|(fixed_start, _)| prefix.starts_with(fixed_start));
+    name.starts_with(&prefix) || wildcard_can_complete_prefix
 }

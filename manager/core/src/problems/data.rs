@@ -9,7 +9,7 @@ use shoal_proto::model::{Activity, BackupRecord, ProblemSubject, Rule, SubjectKi
 
 use super::check::{Check, Key, subject};
 use super::nodes::loss;
-use crate::allowances::ownership::stack_of_user;
+use crate::allowances::ownership::VolumeOwner;
 use crate::backups;
 use crate::names::{node_name, utc};
 use crate::store::Tables;
@@ -38,7 +38,10 @@ fn owning_stack<'a>(tables: &'a Tables, service: &str) -> Option<&'a str> {
         Some(service) => service.spec.stack(),
         None => tables
             .service_volume_records(service)
-            .find_map(|record| stack_of_user(tables, record.user.as_ref()?)),
+            .filter_map(|record| record.user.as_ref())
+            .map(|user| VolumeOwner::of(tables, user))
+            .find(|owner| *owner != VolumeOwner::Unknown)
+            .and_then(VolumeOwner::stack),
     };
     stack.filter(|stack| !stack.is_empty())
 }
