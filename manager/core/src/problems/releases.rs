@@ -19,8 +19,11 @@ use crate::predicates::{has_failed, update_state};
 use crate::reconcile::readiness::last_failed_task;
 use crate::store::Tables;
 
+/// A lower bound on a task's creation time that excludes no task.
+const SINCE_ANY_TIME: Timestamp = Timestamp(0);
+
 /// Reports the service's last release if it has failed: as part of a stack, or else as an update that was rolled back.
-pub(super) fn check(check: &mut Check<'_>, service: &Service) {
+pub(super) fn check_service(check: &mut Check<'_>, service: &Service) {
     if let Some(revision) = last_revision(check.tables, service)
         && let Some(failure) = &revision.failure
         && failure.service == service.spec.name
@@ -46,11 +49,11 @@ fn check_rollback(check: &mut Check<'_>, service: &Service) {
     if !reason.is_rollback() || !is_new_failure(check, status.started_at) {
         return;
     }
-    if service
+    let is_other_service_at_fault = service
         .spec
         .stack()
-        .is_some_and(|stack| was_reverted_for_other_service(check, stack, name))
-    {
+        .is_some_and(|stack| was_reverted_for_other_service(check, stack, name));
+    if is_other_service_at_fault {
         return;
     }
     let kind = if reason == UpdateReason::CanaryFailed {
@@ -59,14 +62,18 @@ fn check_rollback(check: &mut Check<'_>, service: &Service) {
         "update"
     };
     let title = format!("The {kind} of service {name} failed and was rolled back");
-    let failure = match last_failed_task(check.tables, service, Timestamp::default()) {
-        Some(task) if task.spec_version != service.spec_version => describe_failure(task),
-        Some(_) | None => String::new(),
-    };
+    let failure = describe_abandoned_task(check.tables, service).unwrap_or_default();
     let cause = format!("It had the image {}. {failure}", status.abandoned_image);
     let fix = format!("Run `shoal explain {name}` to see why, and `shoal service logs {name}`.");
     let finding = check.add(Rule::ReleaseFailed, &title, &cause, &fix);
     finding.problem.since = status.started_at;
+}
+
+/// Describes the service's last failed task, unless it ran the spec that the rollback has restored.
+fn describe_abandoned_task(tables: &Tables, service: &Service) -> Option<String> {
+    let task = last_failed_task(tables, service, SINCE_ANY_TIME)?;
+    let ran_abandoned_spec = task.spec_version != service.spec_version;
+    ran_abandoned_spec.then(|| describe_failure(task))
 }
 
 /// Returns whether a failure at this time is recent, and happened after the swarm began to record problems.
@@ -96,7 +103,8 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     } = revision;
     let outcome = match state {
         RevisionState::Reverting | RevisionState::Reverted => "failed and was reverted",
-        // A canary that was started by a direct request fails a revision that was only recorded.
+        // A change outside a deploy, such as `service update`, creates a `Recorded` revision. If that change starts a
+        // canary that fails, the revision gets a failure but keeps its state.
         RevisionState::Failed | RevisionState::Recorded => "failed",
         RevisionState::Applying | RevisionState::Monitoring | RevisionState::Succeeded | RevisionState::Superseded => {
             return;
@@ -144,11 +152,13 @@ pub(super) fn check_stack(check: &mut Check<'_>, stack: &str) {
 
 /// Returns whether an atomic release of the service has succeeded after `since`. Such a release reverts on failure, so
 /// its success shows that the service is stable.
-pub(super) fn has_proven(tables: &Tables, service: &Service, since: Timestamp) -> bool {
-    last_revision(tables, service).is_some_and(|last| {
-        let has_succeeded = last.policy.is_atomic && last.state == RevisionState::Succeeded && last.since > since;
-        has_succeeded && tables.entry_named(last.id, &service.spec.name).is_some()
-    })
+pub(super) fn has_passed_atomic_release(tables: &Tables, service: &Service, since: Timestamp) -> bool {
+    let Some(revision) = last_revision(tables, service) else {
+        return false;
+    };
+    let has_succeeded_since = revision.state == RevisionState::Succeeded && revision.since > since;
+    let includes_service = tables.entry_named(revision.id, &service.spec.name).is_some();
+    revision.policy.is_atomic && has_succeeded_since && includes_service
 }
 
 /// The sentences that a finding gains if a release may have caused it.
@@ -165,11 +175,10 @@ pub(super) fn suspected_release(tables: &Tables, service: &Service, now: Timesta
         earlier,
         at,
     } = last_release(tables, service)?;
-    let failed = tables.service_tasks(service.id).filter(|task| has_failed(task));
-    let was_failing = failed
-        .map(|task| task.status.timestamp)
-        .any(|failed_at| failed_at < at && at.since(failed_at) < EXIT_RECENT);
-    if earlier.task == service.spec.task || was_failing || now.since(at) >= RELEASE_SUSPECTED {
+    let has_changed_tasks = earlier.task != service.spec.task;
+    let is_recent = now.since(at) < RELEASE_SUSPECTED;
+    let is_suspect = has_changed_tasks && is_recent && !was_failing_before(tables, service, at);
+    if !is_suspect {
         return None;
     }
     let changes = changes(earlier, &service.spec);
@@ -177,6 +186,13 @@ pub(super) fn suspected_release(tables: &Tables, service: &Service, now: Timesta
         cause: format!("This began after {name} at {} ({changes}).", utc(at)),
         fix: format!("To undo that release, run `shoal {undo_command}`."),
     })
+}
+
+/// Returns whether a task of the service failed shortly before a release.
+fn was_failing_before(tables: &Tables, service: &Service, released_at: Timestamp) -> bool {
+    let failed = tables.service_tasks(service.id).filter(|task| has_failed(task));
+    let mut failure_times = failed.map(|task| task.status.timestamp);
+    failure_times.any(|failed_at| failed_at < released_at && released_at.since(failed_at) < EXIT_RECENT)
 }
 
 /// The deploy or the update that gave a service its spec.

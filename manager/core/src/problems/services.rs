@@ -132,7 +132,7 @@ impl Availability<'_> {
             self.check_tasks(check);
         }
         self.check_pause(check);
-        releases::check(check, self.service);
+        releases::check_service(check, self.service);
         if check.findings.is_empty() {
             self.check_tasks(check);
         }
@@ -155,7 +155,7 @@ impl Availability<'_> {
         exits >= CRASH_LOOP_EXITS
             && slot_exits > 1
             && is_recent(check, last_exit)
-            && !releases::has_proven(check.tables, self.service, last_exit)
+            && !releases::has_passed_atomic_release(check.tables, self.service, last_exit)
     }
 
     fn loop_severity(&self) -> Severity {
