@@ -6,7 +6,8 @@ use shoal_engine::events::now;
 use shoal_proto::grpc::Departure;
 use shoal_worker_core::StateUpdate;
 
-use super::{Membership, MembershipRequest, WorkerHandle};
+use super::handle::WorkerHandle;
+use super::membership::{Membership, MembershipRequest};
 use crate::WorkerError;
 use crate::executor::{TaskShutdown, chain, task_of};
 use crate::state::StateFiles;
