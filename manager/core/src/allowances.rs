@@ -43,7 +43,8 @@ pub(crate) fn is_allowed(tables: &Tables, stack: &str, kind: Allowance, value: &
 /// checks the volume's label.
 #[must_use]
 pub fn may_mount_volume(tables: &Tables, stack: &str, name: &str) -> bool {
-    ownership::may_use_volume(tables, stack, name) || is_allowed(tables, stack, Allowance::Volume, name)
+    let is_own = ownership::may_use_volume(tables, stack, name, ownership::Wildcard::AnyText);
+    is_own || is_allowed(tables, stack, Allowance::Volume, name)
 }
 
 /// Parses a port or a range of ports, such as `8000-8099`.

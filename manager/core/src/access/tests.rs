@@ -883,6 +883,26 @@ fn a_volume_and_its_services_name_stay_with_the_stack_that_used_them() {
 }
 
 #[test]
+fn a_volume_template_must_not_reach_another_stacks_volume() {
+    let may_mount = |swarm: &Swarm, source: &str| {
+        let spec = ServiceSpec {
+            name: "shop_new".to_owned(),
+            ..web(|spec| volume(spec, source, "", ""))
+        };
+        let request = ControlRequest::CreateService { spec: Box::new(spec) };
+        swarm.check("deployer", request).is_some()
+    };
+    let mut swarm = Swarm::new();
+    swarm.leave_volume("shop", "shop_db", "shop_1_data");
+    assert!(may_mount(&swarm, "shop_{{.Node.Hostname}}_data"));
+    swarm.leave_volume("shop_eu", "shop_eu_db", "shop_eu_data");
+    assert!(!may_mount(&swarm, "shop_{{.Node.Hostname}}_data"));
+    assert!(may_mount(&swarm, "shop_{{.Task.Slot}}_data"));
+    swarm.leave_volume("shop_2", "shop_2_db", "shop_2_data");
+    assert!(!may_mount(&swarm, "shop_{{.Task.Slot}}_data"));
+}
+
+#[test]
 fn a_deployer_can_roll_back_past_a_removed_secret_only_with_one_that_it_may_use() {
     let mut swarm = Swarm::new();
     let kind = SecretOrConfigKind::Secret;

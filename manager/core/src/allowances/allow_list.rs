@@ -19,7 +19,7 @@ use shoal_syntax::label::{
 };
 use shoal_syntax::namespaces::{Namespaces, Owner};
 
-use super::ownership::{may_name_service, may_take_name, may_use_volume};
+use super::ownership::{Wildcard, may_name_service, may_take_name, may_use_volume};
 use super::{capability, is_allowed};
 use crate::labels::backups::{Settings, bind_source};
 use crate::labels::routes::effective_routes;
@@ -504,7 +504,12 @@ impl<'a> AllowList<'a> {
         for field in ["{{.Task.Slot}}", "{{.Task.ID}}", "{{.Node.ID}}", "{{.Node.Hostname}}"] {
             name = name.replace(field, "*");
         }
-        !name.contains('{') && may_use_volume(self.tables, self.stack, &name)
+        let wildcard = if source.contains(".Node.Hostname") {
+            Wildcard::AnyText
+        } else {
+            Wildcard::SlotOrId
+        };
+        !name.contains('{') && may_use_volume(self.tables, self.stack, &name, wildcard)
     }
 
     pub(crate) fn network(&mut self, spec: &NetworkSpec) {

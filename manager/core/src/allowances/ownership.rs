@@ -7,9 +7,10 @@
 //! A volume's name may be a template, such as `shop_data_{{.Task.Slot}}`. The allow-list turns it into a *pattern* by
 //! writing `*` for each field that differs between tasks: `shop_data_*`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{VolumeRecord, VolumeUser};
+use shoal_proto::model::{NodeId, VolumeRecord, VolumeUser};
 
 use crate::store::Tables;
 
@@ -45,16 +46,45 @@ impl<'a> VolumeOwner<'a> {
     }
 }
 
-/// Returns whether the stack may mount a volume without an allowance. `name` may be a pattern.
-pub(super) fn may_use_volume(tables: &Tables, stack: &str, name: &str) -> bool {
+/// What the `*` in a pattern can stand for.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Wildcard {
+    AnyText,
+    /// A slot number, the node's ID, or a task's random ID.
+    SlotOrId,
+}
+
+impl Wildcard {
+    /// Returns whether a new task on `node` could expand the wildcard to the beginning of `text`.
+    fn can_begin(self, text: &str, node: NodeId) -> bool {
+        match self {
+            Self::AnyText => true,
+            Self::SlotOrId => {
+                text.starts_with(|first: char| first.is_ascii_digit()) || text.starts_with(&node.to_string())
+            }
+        }
+    }
+}
+
+/// Returns whether the stack may mount a volume without an allowance. If `name` is a pattern, that must also hold for
+/// every recorded volume to which it can expand.
+pub(super) fn may_use_volume(tables: &Tables, stack: &str, name: &str, wildcard: Wildcard) -> bool {
+    let may_use_exact = |name: &str| may_use(tables, stack, name, tables.named_volume_records(name));
     let Some((fixed_start, _)) = name.split_once('*') else {
-        return may_use(tables, stack, name, tables.named_volume_records(name));
+        return may_use_exact(name);
     };
     let fixed_end = name.rsplit('*').next().unwrap_or_default();
-    let matching = tables
+    let matching: Vec<&Arc<VolumeRecord>> = tables
         .volume_records()
-        .filter(|record| record.name.starts_with(fixed_start) && record.name.ends_with(fixed_end));
-    may_use(tables, stack, name, matching)
+        .filter(|record| record.name.starts_with(fixed_start) && record.name.ends_with(fixed_end))
+        .collect();
+    let expansions: BTreeSet<&str> = matching
+        .iter()
+        .filter(|record| wildcard.can_begin(&record.name[fixed_start.len()..], record.node))
+        .map(|record| record.name.as_str())
+        .collect();
+    let may_use_pattern = may_use(tables, stack, name, matching.iter().copied());
+    may_use_pattern && expansions.into_iter().all(may_use_exact)
 }
 
 /// Returns whether the stack may create a service with this name. The service would inherit the data of any earlier
