@@ -190,9 +190,20 @@ impl<'a> Signer<'a> {
         Ok(ca::replace_root(current, next)?)
     }
 
+    /// Asks the current root's external CAs in turn to cross-sign `next`. If all fail, returns the last one's error.
     async fn cross_sign_externally(&self, next: &RootCa) -> Result<String, SigningError> {
+        let mut last_error = SigningError::NoSigner;
+        for external_ca in self.external_cas_for(&self.authority.certificate_pem) {
+            match self.cross_sign_with(external_ca, next).await {
+                Ok(signed) => return Ok(signed),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    async fn cross_sign_with(&self, external_ca: &ExternalCa, next: &RootCa) -> Result<String, SigningError> {
         let current = &self.authority.certificate_pem;
-        let external_ca = self.external_cas_for(current).next().ok_or(SigningError::NoSigner)?;
         let certificate_request = RootSigner::read(&next.certificate_pem, &next.key_pem)?.cross_sign_request()?;
         let request = SignRequest {
             certificate_request,
@@ -237,5 +248,32 @@ fn node_request(request_pem: &str, issuance: &IssueParams) -> SignRequest {
         hosts,
         subject,
         profile: "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Labels;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn cross_signing_tries_the_next_external_ca_after_a_failure() {
+        let now = Timestamp(1_800_000_000_000_000_000);
+        let current = RootSigner::generate(now).unwrap().to_stored();
+        let next = RootSigner::generate(now).unwrap().to_stored();
+        // Neither is an HTTPS URL, so both fail without a connection.
+        let external = ["first", "second"].map(|url| ExternalCa {
+            url: url.to_owned(),
+            root_pem: current.certificate_pem.clone(),
+            options: Labels::new(),
+        });
+        let signer = Signer {
+            authority: &current,
+            external: &external,
+            client_cert: None,
+        };
+        let error = signer.cross_sign_externally(&next).await.unwrap_err();
+        assert!(error.to_string().contains("'second'"), "{error}");
     }
 }
