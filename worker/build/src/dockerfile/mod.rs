@@ -426,7 +426,9 @@ fn split_flags<'a>(keyword: &str, arguments: &'a str, escape: char) -> Result<(F
             return Err(BuildError::invalid(format!("duplicate flag specified: --{name}")));
         }
         let value = match value {
-            Some(value) => value.replace(['"', '\''], ""),
+            // A quote that remains in a pattern is part of a file's name, so it must survive the expansion.
+            Some(value) if name == "exclude" => words::escape_quotes(&words::unquote(value, escape), escape),
+            Some(value) => words::unquote(value, escape),
             None if matches!(name, "link" | "parents" | "unpack" | "keep-git-dir") => "true".to_owned(),
             None => return Err(BuildError::invalid(format!("missing a value on flag: --{name}"))),
         };

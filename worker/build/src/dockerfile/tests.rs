@@ -78,6 +78,17 @@ fn heredocs_are_found_anywhere_outside_quotes() {
 }
 
 #[test]
+fn an_excluded_name_may_contain_quotes() {
+    let parsed = instructions(r#"COPY --exclude="it's.txt" --exclude='a"b' --exclude=c\'d --exclude="*.md" . ."#);
+    let scope = Scope::new('\\', &[].into(), &[], &crate::budget::Budget::default());
+    let patterns: Vec<String> = parsed[0]
+        .flag_values("exclude")
+        .map(|value| scope.expand(value).unwrap())
+        .collect();
+    assert_eq!(patterns, ["it's.txt", "a\"b", "c'd", "*.md"]);
+}
+
+#[test]
 fn flag_values_may_be_quoted() {
     let parsed =
         instructions("RUN --mount=target=\"/a b\"\t--network='none' c --d\nHEALTHCHECK --timeout=\"1s\" CMD e");

@@ -38,6 +38,36 @@ pub(crate) fn word_ranges(text: &str, escape: char) -> Vec<Range<usize>> {
     words
 }
 
+/// Removes one level of quotes from a word. Variables, and escapes of anything but a quote, are left for
+/// [`Scope::expand`].
+pub(super) fn unquote(word: &str, escape: char) -> String {
+    let mut output = String::new();
+    let mut quote = None;
+    let mut chars = word.chars();
+    while let Some(char) = chars.next() {
+        if char == escape && quote != Some('\'') {
+            let escaped = chars.next();
+            if !matches!(escaped, Some('"' | '\'')) {
+                output.push(escape);
+            }
+            output.extend(escaped);
+        } else if quote == Some(char) {
+            quote = None;
+        } else if quote.is_none() && matches!(char, '"' | '\'') {
+            quote = Some(char);
+        } else {
+            output.push(char);
+        }
+    }
+    output
+}
+
+/// Escapes each quote, so that [`Scope::expand`] keeps it.
+pub(super) fn escape_quotes(text: &str, escape: char) -> String {
+    text.replace('"', &format!("{escape}\""))
+        .replace('\'', &format!("{escape}'"))
+}
+
 /// The variables that an instruction sees, and the Dockerfile's escape character.
 #[derive(Debug, Clone)]
 pub(crate) struct Scope {
