@@ -109,7 +109,7 @@ fn reverse_name(zones: &Zones, asker: Asker<'_>, question: &Query) -> Option<Nam
 
 fn may_be_service(name: &str) -> bool {
     let is_single_label = !name.trim_end_matches('.').contains('.');
-    is_single_label || name.starts_with("tasks.")
+    is_single_label || name.to_ascii_lowercase().starts_with("tasks.")
 }
 
 /// Returns whether an upstream response is NXDOMAIN.
@@ -406,6 +406,7 @@ pub(super) mod tests {
         };
         assert_eq!(code("web."), Some(ResponseCode::ServFail));
         assert_eq!(code("tasks.web."), Some(ResponseCode::ServFail));
+        assert!(may_be_service("Tasks.Web."));
         assert_eq!(code("example.org."), None);
     }
 
