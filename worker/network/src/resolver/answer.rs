@@ -190,6 +190,7 @@ pub(super) fn relay(query: &[u8], response: Vec<u8>, transport: Transport) -> Ve
     };
     let mut answer = reply.begin();
     answer.metadata.response_code = response.metadata.response_code;
+    answer.metadata.truncation = response.metadata.truncation;
     answer.add_answers(response.answers);
     reply.finish(answer)
 }
@@ -432,6 +433,20 @@ pub(super) mod tests {
         assert!(is_answer_to(&request, &whole[..100]), "a server may cut a record off");
         assert!(!is_answer_to(&query("tasks.wet.", RecordType::A), &whole));
         assert_eq!(summary(decoded(relay(&request, whole, Transport::Udp))), (30, true));
+    }
+
+    #[test]
+    fn a_shortened_upstream_response_stays_truncated() {
+        let request = query("example.org.", RecordType::A);
+        let record = Record::from_rdata(Name::root(), 60, RData::A(A::new(192, 0, 2, 1)));
+        let mut response = Message::response(0, OpCode::Query);
+        response.metadata.truncation = true;
+        response.add_answer(record.clone());
+        response.additionals = vec![record; 60];
+        let relayed = decoded(relay(&request, response.to_vec().unwrap(), Transport::Udp));
+        assert!(relayed.additionals.is_empty());
+        assert_eq!(relayed.answers.len(), 1);
+        assert!(relayed.metadata.truncation);
     }
 
     #[test]
