@@ -92,12 +92,25 @@ impl AskingTask {
     }
 
     /// Returns whether a service is the task's own, or belongs to its stack.
-    fn owns(&self, service: &str) -> bool {
-        service == self.service
-            || self
-                .stack_prefix
-                .as_ref()
-                .is_some_and(|prefix| service.starts_with(prefix))
+    ///
+    /// The prefix alone cannot tell: `shop_staging_db` may belong to `shop` or to `shop_staging`. But a service has its
+    /// name in the stack file as an alias, here `staging_db` or `db`. The prefix decides only without such an alias.
+    fn owns(&self, zone: &Zone, service: &str) -> bool {
+        if service == self.service {
+            return true;
+        }
+        let Some(prefix) = &self.stack_prefix else {
+            return false;
+        };
+        let Some(name_in_own_stack) = service.strip_prefix(prefix) else {
+            return false;
+        };
+        if zone.has_alias(service, name_in_own_stack) {
+            return true;
+        }
+        let mut possible_names = service.match_indices('_').map(|(index, _)| &service[index + 1..]);
+        let is_in_other_stack = possible_names.any(|name| zone.has_alias(service, name));
+        !is_in_other_stack
     }
 }
 
@@ -135,11 +148,11 @@ impl Zones {
     fn candidate(&self, network: NetworkId, task: &AskingTask, alias: &str, full_name: &str) -> Option<Candidate<'_>> {
         let zone = self.swarm.get(&network)?;
         let services = zone.services.get(alias)?;
-        if !services.iter().any(|service| task.owns(service)) {
+        if !services.iter().any(|service| task.owns(zone, service)) {
             return None;
         }
         let is_service_name = services.iter().any(|service| service == full_name);
-        let is_shared = !services.iter().all(|service| task.owns(service));
+        let is_shared = !services.iter().all(|service| task.owns(zone, service));
         let kind = match (is_service_name, is_shared) {
             (true, false) => NameKind::ServiceName,
             (true, true) => NameKind::SharedServiceName,
@@ -151,6 +164,12 @@ impl Zones {
 }
 
 impl Zone {
+    fn has_alias(&self, service: &str, alias: &str) -> bool {
+        self.services
+            .get(alias)
+            .is_some_and(|services| services.iter().any(|other| other == service))
+    }
+
     /// Resolves a name of the task's own service.
     ///
     /// A task gets no load-balanced traffic until it is ready, so until then the name leads to the task itself first.
@@ -261,6 +280,29 @@ mod tests {
             ["10.0.1.2", "10.0.1.3"]
         );
         assert_eq!(found(&[other], "db"), None);
+    }
+
+    #[test]
+    fn a_stack_with_a_longer_name_is_another_stack() {
+        let staging = TestService {
+            network: 1,
+            name: "shop_staging_db",
+            alias: "db",
+            vip_byte: 2,
+            ready_tasks: &[],
+        };
+        let own = TestService {
+            name: "shop_db",
+            vip_byte: 3,
+            ..staging
+        };
+        assert_eq!(found(&[staging, own], "db").unwrap(), ["10.0.1.3"]);
+        assert_eq!(found(&[staging], "db"), None);
+        let own_with_underscore = TestService {
+            alias: "staging_db",
+            ..staging
+        };
+        assert_eq!(found(&[own_with_underscore], "staging_db").unwrap(), ["10.0.1.2"]);
     }
 
     #[test]
