@@ -126,6 +126,11 @@ impl<'a> Pools<'a> {
                 candidates.join(", ")
             ));
         };
+        if is_ipv4 && !is_host_address(subnet, address) {
+            return Err(format!(
+                "address {address} is reserved on network {name}: use an address in {subnet} other than its first and last"
+            ));
+        }
         let is_held =
             |other: IpAddr| self.tables.addresses().is_held(id, other) || self.allocated.contains(&(id, other));
         let mut same_tail = network.subnets().filter_map(|subnet| subnet.with_tail_of(address));
@@ -201,6 +206,13 @@ fn allocatable_range(network: &Network, subnet: Cidr) -> Option<AddressRange> {
     (first <= last).then_some(AddressRange { subnet, first, last })
 }
 
+/// Returns whether the address is in the subnet, and is neither its first nor its last.
+pub(super) fn is_host_address(subnet: Cidr, address: IpAddr) -> bool {
+    let (first, last) = subnet.bounds();
+    let is_at = |bits| subnet.address_from_bits(bits) == Some(address);
+    subnet.contains(address) && !is_at(first) && !is_at(last)
+}
+
 /// Returns the addresses in `shoal.virtual-ips`.
 pub(super) fn chosen_ips(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
     label::entries(&spec.labels, VIRTUAL_IPS)
@@ -231,5 +243,33 @@ fn number_of(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => u32::from(address).into(),
         IpAddr::V6(address) => address.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{Id, Meta, NetworkSpec};
+
+    use super::*;
+
+    #[test]
+    fn the_network_and_broadcast_addresses_cannot_be_claimed() {
+        let address = |last: u8| IpAddr::from([10, 1, 0, last]);
+        let network = Network {
+            id: NetworkId::from_random(1),
+            meta: Meta::default(),
+            spec: NetworkSpec::default(),
+            subnet: Some(Cidr {
+                address: address(0),
+                prefix: 29,
+            }),
+            extra_subnets: Vec::new(),
+            vni: None,
+        };
+        let tables = Tables::default();
+        let mut pools = Pools::new(&tables);
+        assert!(pools.claim(&network, address(0)).is_err());
+        assert!(pools.claim(&network, address(7)).is_err());
+        assert!(pools.claim(&network, address(6)).is_ok());
     }
 }

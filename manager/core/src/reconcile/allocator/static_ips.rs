@@ -4,11 +4,11 @@
 
 use std::net::IpAddr;
 
-use shoal_proto::model::{Cidr, EndpointMode, Network, ServiceSpec};
+use shoal_proto::model::{EndpointMode, Network, ServiceSpec};
 use shoal_syntax::label::{self, LabelError, VIRTUAL_IPS};
 
 use super::overlays;
-use super::pool::{Pools, chosen_ips};
+use super::pool::{Pools, chosen_ips, is_host_address};
 use crate::store::Tables;
 
 /// Returns the address that the spec chooses on this network, if any.
@@ -20,13 +20,6 @@ pub(crate) fn chosen_ip(spec: &ServiceSpec, network: &Network) -> Option<IpAddr>
 /// it may differ when the network is created again.
 fn has_configured_subnet(network: &Network, address: IpAddr) -> bool {
     network.spec.ipam.iter().any(|config| config.subnet.contains(address))
-}
-
-/// Returns whether the address is in the subnet, and is neither its first nor its last.
-fn is_host_address(subnet: Cidr, address: IpAddr) -> bool {
-    let (first, last) = subnet.bounds();
-    let is_at = |bits| subnet.address_from_bits(bits) == Some(address);
-    subnet.contains(address) && !is_at(first) && !is_at(last)
 }
 
 /// Fails unless the service has, or can get, each address that it chooses.
