@@ -84,8 +84,22 @@ fn job_named<'a>(tables: &'a Tables, name: &str) -> Option<&'a Arc<Service>> {
     tables.service_named(name).filter(|job| job.spec.is_one_off())
 }
 
+/// Returns the name of the job for a service's `pre_start` steps. A shortened name includes a hash of the service's
+/// full name, because the part that is cut off may be all that distinguishes two stacks.
 fn hook_name(parent: &str) -> String {
-    job_name(parent, "pre-start")
+    let name = format!("{parent}-pre-start");
+    if name.len() <= SERVICE_NAME_LENGTH {
+        return name;
+    }
+    job_name(parent, &format!("{:08x}-pre-start", fnv1a(parent)))
+}
+
+/// The 32-bit FNV-1a hash. Unlike the standard library's hash, it is the same in every build.
+fn fnv1a(text: &str) -> u32 {
+    const OFFSET_BASIS: u32 = 0x811c_9dc5;
+    const PRIME: u32 = 0x0100_0193;
+    text.bytes()
+        .fold(OFFSET_BASIS, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(PRIME))
 }
 
 /// Returns `PARENT-SUFFIX`, shortened to a valid service name. A long name loses its beginning, because that is what
@@ -210,4 +224,19 @@ fn make_anonymous(mount: &mut Mount) {
 /// Returns the registry's host, or on Docker Hub the account.
 fn registry(image: &str) -> Option<&str> {
     image.split_once('/').map(|(first, _)| first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_service_names_in_two_stacks_get_different_jobs() {
+        let service = "a".repeat(55);
+        let in_shop = hook_name(&format!("shop_{service}"));
+        let in_blog = hook_name(&format!("blog_{service}"));
+        assert_ne!(in_shop, in_blog);
+        assert_eq!(in_shop.len(), SERVICE_NAME_LENGTH);
+        assert_eq!(hook_name("shop_web"), "shop_web-pre-start");
+    }
 }
