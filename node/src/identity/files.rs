@@ -116,14 +116,15 @@ impl CertificateFiles {
     /// Atomically replaces the stored credentials. If `encryption` is set, the private key is encrypted with it.
     ///
     /// # Errors
-    /// On failure, the previous credentials remain on disk.
+    /// On failure, either the previous or the new credentials are on disk, and never a mix of both.
     pub fn store(&self, credentials: &Credentials, encryption: Option<&DataKeys>) -> Result<(), FilesError> {
         let key = match encryption {
             Some(keys) => keys.encrypt_pem(&credentials.key_pem)?,
             None => credentials.key_pem.0.clone(),
         };
+        // An earlier call may have failed and left `.old` behind, which would block the first rename.
+        self.finish_swap()?;
         let fresh = self.sibling("new");
-        remove_tree(&fresh)?;
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)

@@ -220,6 +220,18 @@ mod tests {
     }
 
     #[test]
+    fn the_remains_of_a_failed_store_do_not_block_the_next() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = CertificateFiles::new(directory.path());
+        files.store(&enrolled(Role::Worker, None).credentials, None).unwrap();
+        let live = directory.path().join("certificates");
+        copy(&live, &live.with_extension("old"));
+        let renewed = enrolled(Role::Worker, None).credentials;
+        files.store(&renewed, None).unwrap();
+        assert_eq!(files.load(None).unwrap().unwrap().key_pem, renewed.key_pem);
+    }
+
+    #[test]
     fn a_damaged_or_missing_file_is_named_in_the_error() {
         let directory = tempfile::tempdir().unwrap();
         Keystore::create(directory.path(), &enrolled(Role::Manager, None)).unwrap();
