@@ -46,6 +46,12 @@ pub async fn check_added(client: &Client, added: &[IpAddr]) -> Result<(), Error>
             });
         }
         if started.elapsed() >= FLOATING_PROBE_TIME {
+            for entry in status.addresses.iter().filter(|entry| !entry.fault.is_empty()) {
+                note(&format!(
+                    "WARNING: {} is not served yet: {}",
+                    entry.address, entry.fault
+                ));
+            }
             for entry in status.addresses.iter().filter(|entry| !entry.warning.is_empty()) {
                 note(&format!(
                     "WARNING: {} may be unreachable: {}",

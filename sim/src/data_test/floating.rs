@@ -270,10 +270,30 @@ fn an_address_in_use_is_probed_again_after_the_loss_of_its_holder_and_leader() {
 }
 
 #[test]
-fn a_command_does_not_hide_another_machine_on_the_lan() {
-    let (mut lan, _) = in_use_at_the_leader("true");
+fn a_command_does_not_lift_the_probe_unless_the_address_is_stated_to_be_routed() {
+    const ROUTED: &str = "shoal.floating.routed";
+    let (mut lan, holder) = in_use_at_the_leader("true");
+    let probes = |lan: &Lan| matches!(lan.role(holder), Some(FloatingRole::Hold { terms, .. }) if terms.probes_first);
+    lan.label(ROUTED, "203.0.113.1").unwrap();
+    lan.run_for(1);
+    assert!(probes(&lan));
+    let fault = lan.status().addresses.remove(0).fault.unwrap();
+    assert!(
+        fault.contains("in use by a printer") && fault.contains(ROUTED),
+        "{fault}"
+    );
+
+    lan.label(ROUTED, ADDRESS).unwrap();
+    lan.run_for(1);
+    assert!(!probes(&lan));
+    let view = lan.status().addresses.remove(0);
+    assert_eq!((view.fault, view.warning), (None, None));
+
+    // Now the address is held without a probe or a statement, as after an upgrade.
+    lan.label(ROUTED, "").unwrap();
     // A problem is listed once it has lasted for this long.
-    lan.run_for(3);
+    lan.run_for(4);
+    assert!(!probes(&lan));
     let cause = lan.problem(Rule::FloatingAddressDown).unwrap();
     assert!(cause.contains("a printer answers for it too"), "{cause}");
 }

@@ -16,9 +16,9 @@ use shoal_proto::model::{
     Availability, FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingStatus,
     HealthReport, Meta, Node, NodeId, NodeState, Timestamp,
 };
-use shoal_syntax::label::PUBLIC_ADDRESS;
+use shoal_syntax::label::{FLOATING_ROUTED, PUBLIC_ADDRESS};
 
-use super::reach::{can_probe, hold_terms, is_on_link, routing_warning};
+use super::reach::{hold_terms, is_answer_a_fault, is_on_link, routing_warning};
 use super::runs::Runs;
 use super::{advertised_address, command, published_hosts, records, settings};
 use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER, SILENT_HOLDER_PATIENCE};
@@ -186,11 +186,12 @@ impl Controller {
             let next = self.best_successor(successors, &holders, contact);
             let id = floating_id(address);
             let stored: Option<&FloatingAddress> = tables.floating_address(id).map(AsRef::as_ref);
+            let is_routed = settings.routed.contains(&address);
             if let Some(next) = next {
                 // The record of a removed holder counts too, because its host may still have the address.
                 let is_untaken = self.is_untaken(stored);
                 let mut terms = hold_terms(tables, address, next, &candidates, is_untaken);
-                let has_other_owner = stored.is_some() && is_untaken;
+                let has_other_owner = stored.is_some() && is_untaken && !is_routed;
                 terms.probes_first |= has_other_owner;
                 holders.insert(address, next);
                 // A holder that never took the address has no connections, so it gets no handover.
@@ -214,9 +215,9 @@ impl Controller {
             {
                 // The holder stays. Only its terms, the result of its probe, or its handover may change.
                 let mut terms = hold_terms(tables, address, record.holder, &candidates, record.terms.probes_first);
-                // A command that is set later does not lift the probe, whose result may not have been reported yet.
-                terms.probes_first = record.terms.probes_first;
-                let has_other_owner = self.is_untaken(stored);
+                // Only the user's statement lifts the probe, whose result may not have been reported yet.
+                terms.probes_first = record.terms.probes_first && !is_routed;
+                let has_other_owner = self.is_untaken(stored) && !is_routed;
                 let updated = FloatingAddress {
                     terms,
                     has_other_owner,
@@ -402,9 +403,13 @@ impl Controller {
             return Some(format!("its holder {holder} is unreachable"));
         }
         if let Some(owner) = self.conflict(record)
-            && (record.terms.probes_first || can_probe(tables, record.address))
+            && is_answer_a_fault(tables, record)
         {
-            return Some(format!("{holder} finds it in use by {owner}"));
+            let fault = format!("{holder} finds it in use by {owner}");
+            return Some(match settings(tables).command {
+                Some(_) => format!("{fault}; {}", router_advice()),
+                None => fault,
+            });
         }
         self.errors
             .get(&record.holder)
@@ -415,12 +420,13 @@ impl Controller {
     fn doubtful_conflict(&self, tables: &Tables, record: &FloatingAddress) -> Option<String> {
         let other = self.conflict(record)?;
         let is_on_holders_lan = is_on_link(tables.node(record.holder)?, record.address);
-        let is_reported_as_fault = record.terms.probes_first || can_probe(tables, record.address);
-        if is_reported_as_fault || !is_on_holders_lan {
+        let is_routed = settings(tables).routed.contains(&record.address);
+        if is_answer_a_fault(tables, record) || is_routed || !is_on_holders_lan {
             return None;
         }
         Some(format!(
-            "{other} answers for it too; unless that is the provider's router, remove the address"
+            "{other} answers for it too; {}, and otherwise remove it",
+            router_advice()
         ))
     }
 
@@ -450,6 +456,10 @@ fn candidates_for<'a>(tables: &Tables, serving: &[&'a Node], address: IpAddr, ha
         candidates.retain(|node| is_on_link(node, address));
     }
     candidates
+}
+
+fn router_advice() -> String {
+    format!("if that is your cloud's router, list the address in the swarm's label {FLOATING_ROUTED}")
 }
 
 fn describe(node: &Node) -> Option<FloatingNode> {

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{Cidr, HoldTerms, Node, NodeId};
+use shoal_proto::model::{Cidr, FloatingAddress, HoldTerms, Node, NodeId};
 
 use super::settings;
 use crate::limits::EXPIRING_ADDRESS_REMAINS;
@@ -41,11 +41,23 @@ pub(super) fn hold_terms(
     }
 }
 
-/// Returns whether an answer to a probe comes from the address's owner. In a cloud, and for an address of another
-/// subnet, a router may answer instead. Nodes before format version 17 report only their IPv4 subnets.
+/// Returns whether an answer to a probe counts as coming from the address's owner. A router may answer for an address of
+/// another subnet. On a node's own subnet, only the user can tell a cloud's router from an owner.
 pub(super) fn can_probe(tables: &Tables, address: IpAddr) -> bool {
-    let may_be_on_link = address.is_ipv6() || tables.nodes().any(|node| is_on_link(node, address));
-    may_be_on_link && settings(tables).command.is_none()
+    let settings = settings(tables);
+    if settings.routed.contains(&address) {
+        return false;
+    }
+    // Nodes before format version 17 report only their IPv4 subnets.
+    let may_be_on_unreported_link = address.is_ipv6() && settings.command.is_none();
+    may_be_on_unreported_link || tables.nodes().any(|node| is_on_link(node, address))
+}
+
+/// Returns whether an answer to the holder's probe is a fault. It is only doubtful for an address that was taken without
+/// a probe and has a command, because that is how a cloud's swarm from before format version 17 looks.
+pub(super) fn is_answer_a_fault(tables: &Tables, record: &FloatingAddress) -> bool {
+    let is_on_a_lan = can_probe(tables, record.address) && settings(tables).command.is_none();
+    record.terms.probes_first || is_on_a_lan
 }
 
 /// Warns of an address that nothing is known to route to its holder.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use shoal_proto::model::Labels;
-use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_COMMAND, FLOATING_PAUSED, LabelError};
+use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_COMMAND, FLOATING_PAUSED, FLOATING_ROUTED, LabelError};
 
 use crate::limits::{FLOATING_ADDRESSES_MAX, FLOATING_COMMAND_BYTES};
 
@@ -12,6 +12,8 @@ pub(crate) const FLOATING_PREFIX: &str = "shoal.floating.";
 #[derive(Default)]
 pub(crate) struct FloatingSettings<'a> {
     pub(crate) addresses: Vec<IpAddr>,
+    /// The user has stated that whatever answers a probe for one of these is a router.
+    pub(crate) routed: Vec<IpAddr>,
     pub(crate) command: Option<&'a str>,
     pub(crate) is_paused: bool,
 }
@@ -43,6 +45,11 @@ impl<'a> FloatingSettings<'a> {
             }
             addresses.push(address);
         }
+        let mut routed = Vec::new();
+        for entry in label::list(labels, FLOATING_ROUTED)? {
+            let invalid = |_| LabelError::invalid(FLOATING_ROUTED, entry, "use an IP address without a prefix length");
+            routed.push(entry.parse().map_err(invalid)?);
+        }
         let command = labels.get(FLOATING_COMMAND).map(String::as_str);
         let is_invalid =
             |text: &str| text.trim().is_empty() || text.len() > FLOATING_COMMAND_BYTES || text.contains('\0');
@@ -53,6 +60,7 @@ impl<'a> FloatingSettings<'a> {
         let is_paused = label::boolean(labels, FLOATING_PAUSED)?.unwrap_or(false);
         Ok(Self {
             addresses,
+            routed,
             command,
             is_paused,
         })

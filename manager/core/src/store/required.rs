@@ -290,7 +290,10 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
 
 fn for_stored_cluster(cluster: &Cluster) -> FormatVersion {
     let labels = &cluster.spec.labels;
-    if !cluster.routes.is_empty() || labels.contains_key(label::DNS_PROVIDERS) {
+    if labels.contains_key(label::FLOATING_ROUTED) {
+        // An older manager would find the floating labels invalid, and release every address.
+        V17
+    } else if !cluster.routes.is_empty() || labels.contains_key(label::DNS_PROVIDERS) {
         V16
     } else if encrypts_by_default(&cluster.spec) || labels.contains_key(label::FLOATING_COMMAND) {
         // An older manager that joined later would create unencrypted networks, or show the floating addresses' command

@@ -266,6 +266,8 @@ table! {
     FLOATING_COMMAND = "shoal.floating.command", [Swarm], User, Refused, 15/1, COMMAND;
     /// Releases those addresses, and stops that command and `shoal.dns.publish`. Restoring a backup sets it.
     FLOATING_PAUSED = "shoal.floating.paused", [Swarm], User, Refused, 15/1, Boolean;
+    /// The floating addresses for which a cloud's router answers. They are taken without a probe.
+    FLOATING_ROUTED = "shoal.floating.routed", [Swarm], User, Refused, 17/1, List("IP addresses");
     /// Encrypts new overlay networks, unless they say otherwise.
     ENCRYPT_NETWORKS = "shoal.encrypt-networks", [Swarm], User, Refused, 15/1, Boolean;
 }
