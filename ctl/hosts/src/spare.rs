@@ -162,12 +162,21 @@ impl Snapshot {
             verdict.announce(format!("{name} has data here, so it stops and waits for this host"));
             return;
         }
+        if mounts_local_volume(service) {
+            verdict.announce(format!(
+                "{name} reads a local volume, so it stops and waits if only this host has the data"
+            ));
+        }
         let Some(loss) = loss else { return };
         // `before` and `after` count the service's tasks with and without this host.
         let would_stop = loss.after == 0;
         if would_stop && !self.is_confined(service, node) {
             let message = format!("without {host}, service {name} would stop: {}", loss.reason);
-            verdict.refuse(message, &loss.remedy);
+            let hint = match loss.remedy.as_str() {
+                "" => "make room for it on another node, or scale it to zero",
+                remedy => remedy,
+            };
+            verdict.refuse(message, hint);
         } else {
             let kept = loss.after;
             let all = counted(loss.before, "task");
@@ -312,10 +321,20 @@ pub(crate) fn has_local_data(service: &Service) -> bool {
     has_home(service) || container.is_some_and(|container| container.mounts.iter().any(writes_local_data))
 }
 
+/// Returns whether the service has replicas that mount a named volume of their host.
+fn mounts_local_volume(service: &Service) -> bool {
+    let container = service.spec.task_template.container_spec.as_ref();
+    service.spec.mode.global.is_none()
+        && container.is_some_and(|container| container.mounts.iter().any(is_local_volume))
+}
+
 /// Returns whether a task can write through the mount to something that only its own host has.
 fn writes_local_data(mount: &Mount) -> bool {
+    writes_to_host(mount) || (is_local_volume(mount) && !mount.read_only)
+}
+
+fn is_local_volume(mount: &Mount) -> bool {
     match mount.kind {
-        Some(MountType::Bind) => writes_to_host(mount),
         Some(MountType::Volume) | None => {
             let options = mount.volume_options.as_ref();
             let driver = options.and_then(|options| options.driver_config.as_ref());
@@ -323,9 +342,9 @@ fn writes_local_data(mount: &Mount) -> bool {
             let kind = driver.and_then(|driver| driver.options.get("type"));
             let is_share = kind.is_some_and(|kind| kind.starts_with("nfs") || kind == "cifs");
             let is_named = !mount.source.is_empty();
-            !mount.read_only && is_named && !is_plugin && !is_share
+            is_named && !is_plugin && !is_share
         }
-        Some(MountType::Tmpfs | MountType::Npipe | MountType::Cluster | MountType::Image) => false,
+        Some(MountType::Bind | MountType::Tmpfs | MountType::Npipe | MountType::Cluster | MountType::Image) => false,
     }
 }
 

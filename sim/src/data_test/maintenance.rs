@@ -177,6 +177,24 @@ fn a_database_restarts_in_place_during_maintenance_and_an_update_adds_no_second_
 }
 
 #[test]
+fn a_reader_starts_beside_the_written_volume_and_waits_for_it_during_a_reboot() {
+    let mut swarm = Swarm::new(0, Some(service("data")), "reader");
+    let home = containers(&swarm)[0];
+    let mut reader = service("data");
+    reader.name = "reader".to_owned();
+    reader.task.container.mounts[0].read_only = true;
+    deploy(&mut swarm, reader);
+    assert_eq!(containers(&swarm), [home, home]);
+    begin_maintenance(&mut swarm, home);
+    shut_down(&mut swarm, home);
+    swarm.run_for(seconds(20));
+    assert_eq!(containers(&swarm), []);
+    boot_and_end(&mut swarm, home);
+    swarm.run_for(seconds(10));
+    assert_eq!(containers(&swarm), [home, home]);
+}
+
+#[test]
 fn a_standby_takes_over_only_when_the_maintenance_is_ended() {
     let mut swarm = start(0, labelled(AUTOMATIC), "standby");
     let home = swarm.writers()[0];

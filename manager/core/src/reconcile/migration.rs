@@ -193,7 +193,11 @@ fn leaves_before_reboot(tables: &Tables, service: &Service, task: &Task) -> bool
 
 /// Returns whether the task waits for its node during a reboot, because it has data there.
 pub(crate) fn has_local_data(tables: &Tables, service: &Service, task: &Task) -> bool {
-    service.spec.has_home() || writes_local_data(&task.spec) || !records::needed_by(tables, task).is_empty()
+    let reads_data_here = records::node_of_read_data(tables, task).is_some_and(|node| task.node == Some(node));
+    service.spec.has_home()
+        || writes_local_data(&task.spec)
+        || reads_data_here
+        || !records::needed_by(tables, task).is_empty()
 }
 
 /// Keeps the tasks that a reboot must wait for: those that are stopping, and those that another node can take.

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{Id, NodeId, Task, TaskId, TaskState, Timestamp, VolumeRecord, VolumeUser};
+use shoal_proto::model::{Id, NodeId, ServiceMode, Task, TaskId, TaskState, Timestamp, VolumeRecord, VolumeUser};
 
 use super::upgrade;
 use crate::names::{display_name, node_name};
 use crate::plan::tasks::new_task;
-use crate::store::mounts::{has_local_volumes, is_mounted};
+use crate::store::mounts::{has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, SlotKey, Tables};
 
 /// A list of volume records.
@@ -63,6 +63,33 @@ pub(crate) fn needed_by(tables: &Tables, task: &Task) -> Records {
     let mut records = slot_data(tables, task);
     records.retain(|record| is_mounted(tables, task, record));
     records
+}
+
+/// Returns the only node that has data in the volumes which the task mounts read-only.
+///
+/// Returns `None` for replicas that already read copies on other nodes, because the user may keep those filled.
+pub(crate) fn node_of_read_data(tables: &Tables, task: &Task) -> Option<NodeId> {
+    let mut with_data = BTreeSet::new();
+    let mut read_on = BTreeSet::new();
+    for mount in local_mounts(&task.spec).filter(|mount| !mount.is_writable) {
+        let name = mount.name(task);
+        let written = tables.named_volume_records(&name).filter(|record| has_data(record));
+        with_data.extend(written.map(|record| record.node));
+        read_on.extend(
+            tables
+                .named_volume_records_of(&name, &task.service_name)
+                .map(|record| record.node),
+        );
+    }
+    with_data.retain(|node| tables.node(*node).is_some());
+    read_on.retain(|node| tables.node(*node).is_some());
+    let mode = &tables.service(task.service)?.spec.mode;
+    let has_replicas = matches!(mode, ServiceMode::Replicated { replicas: 2.. });
+    let is_spread = has_replicas && !read_on.is_subset(&with_data);
+    if is_spread || with_data.len() > 1 {
+        return None;
+    }
+    with_data.pop_first()
 }
 
 /// Returns one record for each copy of a volume that no service uses, and that the task's service may take over. A

@@ -165,14 +165,19 @@ fn failed_recently(task: &Task, now: Timestamp) -> bool {
 }
 
 /// Returns whether a move would leave data behind. That is so if the task writes to a named volume, stays on the node
-/// where it ran in Docker, needs a volume that its slot has written, or writes to host paths on an earlier home.
+/// where it ran in Docker, needs a volume that a task has written, or writes to host paths on an earlier home.
 fn has_data(tables: &Tables, task: &Task) -> bool {
     let writes = task.spec.container.mounts.iter().any(|mount| match &mount.kind {
         MountKind::Volume { source, .. } => !source.is_empty() && !mount.read_only,
         _ => false,
     });
     let is_migrated = task.service_labels.contains_key(SLOTS_ON);
-    writes || is_migrated || !records::needed_by(tables, task).is_empty() || earlier_home(tables, task).is_some()
+    let reads = records::node_of_read_data(tables, task).is_some();
+    writes
+        || reads
+        || is_migrated
+        || !records::needed_by(tables, task).is_empty()
+        || earlier_home(tables, task).is_some()
 }
 
 /// Returns the worst-placed task that is worth moving, and the index of its best destination.

@@ -71,6 +71,8 @@ enum Tie<'a> {
     Mounts,
     /// The anonymous volumes of the slot's last task, which this task takes over.
     AnonymousVolumes,
+    /// The volumes that the task only reads, and that another has written.
+    ReadVolumes,
     /// The home of the task's group.
     Home(&'a Home),
     /// The data from when the slot ran in Docker.
@@ -174,8 +176,8 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Finds the data of a slot that has neither a home nor a move. The first of these decides: its node in Docker, its
-    /// own volumes, its bind mounts and host paths, unused copies, its anonymous volumes, and its volumes that this
-    /// spec does not mount.
+    /// own volumes, its bind mounts and host paths, unused copies, its anonymous volumes, the volumes that it reads,
+    /// and its volumes that this spec does not mount.
     fn find_data(&self) -> Found<'a> {
         let slot_copies = self.relevant_copies(records::needed_by(self.tables, self.task));
         if let Some(found) = self.node_of_migration(&slot_copies) {
@@ -223,6 +225,9 @@ impl<'a> Search<'a, '_> {
                 ..DataNode::new(node, slot_copies, Tie::AnonymousVolumes)
             }));
         }
+        if let Some(found) = self.node_of_read_volumes() {
+            return Ok(Some(found));
+        }
         // Keep the slot's volumes on one node, in case a later spec mounts them together.
         let mut unmounted_copies = records::slot_data(self.tables, self.task);
         unmounted_copies.retain(|copy| self.tables.node(copy.node).is_some());
@@ -230,6 +235,19 @@ impl<'a> Search<'a, '_> {
             is_required: false,
             ..found
         }))
+    }
+
+    /// Returns the node with the data that the task only reads. Without a home, the task waits for that node only if its
+    /// slot has run there and will soon be able to again.
+    fn node_of_read_volumes(&self) -> Option<DataNode<'a>> {
+        let Self { tables, task, .. } = *self;
+        let node = tables.node(records::node_of_read_data(tables, task)?)?;
+        let last = records::last_started(tables, (task.service, Slot::of(task)));
+        let has_run_there = last.is_some_and(|last| last.node == Some(node.id));
+        Some(DataNode {
+            is_required: has_run_there && (is_awaited(node) || self.will_fit(node)),
+            ..DataNode::new(node, Records::new(), Tie::ReadVolumes)
+        })
     }
 
     /// Returns the node on which the slot ran in Docker, which the label [`SLOTS_ON`] lists as `SLOT=NODE`.
@@ -718,6 +736,7 @@ impl<'a> DataNode<'a> {
         match self.tie {
             Tie::Mounts => format!("its bind mounts are on {host}"),
             Tie::AnonymousVolumes => format!("its anonymous volumes are on {host}"),
+            Tie::ReadVolumes => format!("the volumes that it reads are on {host}"),
             Tie::Home(_) => format!("its home is {host}"),
             Tie::Migration => format!("its data from Docker is on {host}"),
         }
@@ -761,6 +780,7 @@ impl<'a> DataNode<'a> {
         let give_up = match self.tie {
             Tie::Home(home) => give_up_home(tables, home),
             Tie::Migration => format!("to start without that data, remove the label {SLOTS_ON}"),
+            Tie::ReadVolumes => "to start without that data, remove the mount".to_owned(),
             Tie::Mounts | Tie::AnonymousVolumes => advice::give_up(tables, &self.copies),
         };
         advice::join([Some(safe), recover, Some(give_up)])
@@ -786,7 +806,7 @@ impl<'a> DataNode<'a> {
         }
         let can_move = match self.tie {
             Tie::Home(home) => Group::of(tables, &home.service).is_some_and(|group| group.paths().is_empty()),
-            Tie::AnonymousVolumes | Tie::Migration => false,
+            Tie::AnonymousVolumes | Tie::ReadVolumes | Tie::Migration => false,
             Tie::Mounts => true,
         };
         if !can_move {
