@@ -116,6 +116,14 @@ impl<'a> Retirement<'a> {
         let records = fetch_records(client, ACTION).await?;
         let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
         let mut problems = losses::data_problems(node, &records, &services, volumes);
+        if volumes == LocalVolumes::Move {
+            problems.extend(losses::target_problems(
+                node,
+                &list_nodes(client).await?,
+                &records,
+                &services,
+            ));
+        }
         let Some(NodeLogin { connection, daemon }) = &self.login else {
             return Ok(problems);
         };

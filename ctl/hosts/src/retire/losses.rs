@@ -4,7 +4,7 @@
 //! named volume that a task has used. Only the node's own daemon knows its other volumes, and its standalone
 //! containers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{
     ContainerSummary, FloatingStatus, Forecast, Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeRecord,
@@ -105,6 +105,54 @@ pub(super) fn data_problems(
     problems
 }
 
+/// Names the slots that cannot move, because each node that could run them has a volume with the name of one of theirs.
+pub(super) fn target_problems(
+    node: &Node,
+    nodes: &[Node],
+    records: &[VolumeRecord],
+    services: &[Service],
+) -> Vec<Error> {
+    let mut slots: BTreeMap<(&String, u64), Vec<&String>> = BTreeMap::new();
+    for record in records
+        .iter()
+        .filter(|record| record.node_id == node.id && is_movable(record))
+    {
+        slots
+            .entry((&record.service, record.slot))
+            .or_default()
+            .push(&record.name);
+    }
+    let mut problems = Vec::new();
+    for ((name, slot), volumes) in slots {
+        let service = services.iter().find(|service| service.spec.name == *name);
+        let is_target = |other: &&Node| {
+            let is_allowed = service.is_none_or(|service| constraints::allow(&service.spec, other));
+            other.id != node.id && takes_tasks(other) && is_allowed
+        };
+        let namesake_on = |target: &Node| {
+            records
+                .iter()
+                .find(|record| record.node_id == target.id && volumes.contains(&&record.name))
+        };
+        let mut targets = nodes.iter().filter(is_target);
+        let has_free_target = targets.clone().any(|target| namesake_on(target).is_none());
+        if !has_free_target && let Some(namesake) = targets.find_map(namesake_on) {
+            problems.push(Error::usage(
+                format!(
+                    "task {name}.{slot} cannot move: every possible node has a volume of the same name, such as {} on {}",
+                    namesake.name, namesake.hostname
+                ),
+                "compare them with `shoal volume ls --swarm`, and remove one that you do not need; or add a node",
+            ));
+        }
+    }
+    problems
+}
+
+fn takes_tasks(node: &Node) -> bool {
+    node.spec.availability == NodeAvailability::Active && node.status.state != NodeState::Down
+}
+
 /// A move takes along the data that a replica currently uses, unless it is on a host's device or directory.
 fn is_movable(record: &VolumeRecord) -> bool {
     record.current && record.written && record.slot != GLOBAL_SLOT && record.device.is_empty()
@@ -158,8 +206,6 @@ pub(super) fn constraint_problems(node: &Node, nodes: &[Node], services: &[Servi
     if node.status.state != NodeState::Ready || nodes.len() < 2 {
         return problems;
     }
-    let takes_tasks =
-        |node: &Node| node.spec.availability == NodeAvailability::Active && node.status.state != NodeState::Down;
     for Service { spec, .. } in services {
         let mut others = nodes.iter().filter(|other| other.id != node.id && takes_tasks(other));
         if constraints::allow(spec, node) && !others.any(|other| constraints::allow(spec, other)) {
@@ -307,6 +353,18 @@ mod tests {
             json!({"ID": id, "Description": {"Hostname": id}, "Status": {"State": "ready"}, "ManagerStatus": status}),
         )
         .unwrap()
+    }
+
+    #[test]
+    fn a_volume_needs_a_target_without_one_of_its_name() {
+        let nodes = [node("a", "reachable"), node("b", "reachable"), node("c", "reachable")];
+        let records: Vec<VolumeRecord> = from_value(json!([
+            {"Name": "db", "NodeID": "a", "Slot": 1, "Current": true, "Written": true},
+            {"Name": "db", "NodeID": "b"},
+        ]))
+        .unwrap();
+        assert_eq!(target_problems(&nodes[0], &nodes[..2], &records, &[]).len(), 1);
+        assert!(target_problems(&nodes[0], &nodes, &records, &[]).is_empty());
     }
 
     #[test]
