@@ -181,10 +181,11 @@ impl Ssh {
             "sudo" => {}
             "password" => self.find_password(&mut connection).await?,
             "terminal" => {
-                return Err(not_root(
-                    destination,
-                    "sudo needs a terminal, because of `requiretty` in sudoers",
-                ));
+                let user = greeting.user;
+                return Err(Error::Task {
+                    message: format!("cannot become root on {destination}: sudoers has `requiretty`"),
+                    hint: format!("add the line `Defaults:{user} !requiretty` with `sudo visudo`, or log in as root"),
+                });
             }
             _ => return Err(not_root(destination, "sudo is not installed")),
         }
