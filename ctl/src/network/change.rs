@@ -97,20 +97,28 @@ pub(super) async fn create(args: NetworkCreateArgs, client: &Client) -> Result<u
     Ok(EXIT_SUCCESS)
 }
 
-async fn is_of_swarm(client: &Client, network: &str) -> Result<bool, Error> {
+async fn find(client: &Client, network: &str) -> Result<Option<NetworkResource>, Error> {
     let call = client.get(format!("/networks/{network}"), "inspect the network");
-    let found: Option<NetworkResource> = call.fetch_if_found().await?;
-    Ok(found.is_some_and(|network| network.scope == "swarm"))
+    call.fetch_if_found().await
 }
 
 pub(super) async fn remove(args: NetworkRemoveArgs, client: &Client) -> Result<u8, Error> {
     let mut failures = Vec::new();
     for network in &args.networks {
-        if let Err(refusal) = client.require_own_host()
-            && !is_of_swarm(client, network).await?
-        {
-            failures.push(refusal);
-            continue;
+        if let Err(refusal) = client.require_own_host() {
+            match find(client, network).await? {
+                Some(found) if found.scope == "swarm" => {}
+                None if args.force => {
+                    shoal_console::streams::note(&format!(
+                        "WARNING: the swarm has no network {network}; the context's own host may have a local one"
+                    ));
+                    continue;
+                }
+                Some(_) | None => {
+                    failures.push(refusal);
+                    continue;
+                }
+            }
         }
         match client
             .delete(format!("/networks/{network}"), "remove the network")
