@@ -50,7 +50,7 @@ eventually colleague swarm maintenance --cancel
 step "reboot the worker"
 manager_boot=$(boot_id host1)
 worker_boot=$(boot_id host2)
-colleague node reboot --yes --run 'touch /root/ran' host2
+colleague node reboot --yes --monitor 2s --run 'touch /root/ran' host2
 [ "$(boot_id host2)" != "$worker_boot" ] || fail "host2 has not rebooted"
 equal "$(boot_id host1)" "$manager_boot"
 on host2 test -e /root/ran

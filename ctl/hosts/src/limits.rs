@@ -30,7 +30,9 @@ pub(crate) const RUN_RENEWAL: Duration = Duration::from_secs(5);
 pub(crate) const RUN_FAREWELL: Duration = Duration::from_secs(5);
 /// How much longer than `--timeout` an installation may take, because the host checks twice whether a daemon answers.
 pub(crate) const ROLLBACK_TIME: Duration = Duration::from_secs(120);
-/// How long a resumed upgrade watches an upgraded daemon before it goes on. That is about the time of two turns.
-pub(crate) const RESUMED_UPGRADE_WATCH: Duration = Duration::from_secs(30);
+/// The pause between checks of the finished hosts. Each opens an SSH session on every one of them.
+pub(crate) const MONITOR_INTERVAL: Duration = Duration::from_secs(2);
+/// How long before a run repeated exits mark a service as unstable. Rarer exits seldom fall into a monitoring period.
+pub(crate) const UNSTABLE_SERVICE_WINDOW: Duration = Duration::from_secs(300);
 /// The fewest managers that tolerate the loss of one.
 pub(crate) const TOLERANT_MANAGERS: usize = 3;

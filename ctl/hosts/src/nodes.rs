@@ -1,6 +1,6 @@
 //! The requests and questions about one node that several procedures have in common.
 
-use shoal_api::types::{ContainerSummary, Node, NodeSpec, Reachability, Task};
+use shoal_api::types::{ContainerSummary, Node, NodeSpec, Reachability, Service, Task};
 use shoal_client::{Client, Filters};
 use shoal_console::error::Error;
 
@@ -34,6 +34,15 @@ pub(crate) async fn list_tasks(client: &Client, node: &Node) -> Result<Vec<Task>
 pub(crate) async fn task_history(client: &Client, node: &Node) -> Result<Vec<Task>, Error> {
     let filters = Filters::from([("node".to_owned(), [(node.id.clone(), true)].into())]);
     client.get("/tasks", "list the tasks").filters(&filters).fetch().await
+}
+
+/// Lists the services with their task counts.
+pub(crate) async fn list_services(manager: &Client) -> Result<Vec<Service>, Error> {
+    manager
+        .get("/services", "list the services")
+        .query("status", "true")
+        .fetch()
+        .await
 }
 
 /// Changes a node's spec, unless that makes no difference. After a concurrent update, it reads the spec again and

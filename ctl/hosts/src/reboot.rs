@@ -11,7 +11,7 @@ use std::io;
 
 use futures_util::future::join_all;
 use serde_json::Value;
-use shoal_api::types::{ContainerSummary, Node, NodeState, Task, TaskState};
+use shoal_api::types::{ContainerSummary, Node, NodeState, Service, Task, TaskState};
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
 use shoal_console::error::{Error, Operation};
@@ -26,8 +26,9 @@ use crate::connection::Connection;
 use crate::limits::REBALANCE_QUIET;
 use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
-use crate::nodes::{inspect_node, is_task, set_node, task_history};
-use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn, list_services};
+use crate::monitor::Next;
+use crate::nodes::{inspect_node, is_task, list_services, set_node, task_history};
+use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::spare::{Restart, absence, fails_on_node, is_in_maintenance};
 use crate::ssh::Ssh;
 use crate::waiting::{Progress, wait_until_stable};
@@ -86,7 +87,9 @@ impl Reboot {
                 if is_in_maintenance(&host.node) || rollout.maintenance.has_stopped_at(&host.node) {
                     host.work = Some("end the maintenance after its reboot".to_owned());
                 } else {
-                    rollout.problems.extend(failing_services(client, &host.node).await?);
+                    let tasks = task_history(client, &host.node).await?;
+                    let services = list_services(client).await?;
+                    rollout.problems.extend(failing_services(&host.node, &tasks, &services));
                 }
             } else {
                 host.work = Some(describe_work(command.as_deref()));
@@ -130,7 +133,7 @@ impl Reboot {
             let first_host = 0;
             self.rollout.begin(first_host).await?;
             self.rollout.run(act).await?;
-            runner::apply(Operation::Hosts, finish(&self.rollout)).await
+            runner::apply(Operation::Hosts, finish(&mut self.rollout)).await
         };
         let outcome = steps.await;
         self.rollout.end(outcome).await
@@ -181,11 +184,10 @@ pub async fn check_command_has_ended(client: &Client, node: &Node, without_login
 
 /// Returns an error for each service that fails on a rebooted node. The run may have broken it, and would then break it
 /// on the next hosts too.
-async fn failing_services(client: &Client, node: &Node) -> Result<Vec<Error>, Error> {
-    let tasks = task_history(client, node).await?;
+fn failing_services(node: &Node, tasks: &[Task], services: &[Service]) -> Vec<Error> {
     let mut problems = Vec::new();
-    for service in list_services(client).await? {
-        if fails_on_node(&service, &tasks) {
+    for service in services {
+        if fails_on_node(service, tasks) {
             let name = &service.spec.name;
             problems.push(Error::Task {
                 message: format!("service {name} fails on {}, which this run has rebooted", node.description.hostname),
@@ -196,7 +198,7 @@ async fn failing_services(client: &Client, node: &Node) -> Result<Vec<Error>, Er
             });
         }
     }
-    Ok(problems)
+    problems
 }
 
 fn describe_work(command: Option<&str>) -> String {
@@ -393,7 +395,7 @@ async fn await_boot(turn: &mut Turn<'_>, earlier_boot: &str) -> Result<(), Error
 }
 
 /// Lets the managers spread the tasks over the rebooted nodes, and then removes the labels that make them do so.
-async fn finish(rollout: &Rollout) -> Result<(), Error> {
+async fn finish(rollout: &mut Rollout) -> Result<(), Error> {
     let manager = rollout.manager_for(&rollout.hosts[0]);
     let poll = async || {
         let tasks: Vec<Task> = manager.get("/tasks", "list the tasks").fetch().await?;
@@ -408,6 +410,8 @@ async fn finish(rollout: &Rollout) -> Result<(), Error> {
     if let Err(error) = rebalancing.await {
         note(&format!("WARNING: {}", chain(&error)));
     }
+    // The last host has only now got its tasks back. If this fails, the labels let the same command resume the run.
+    rollout.check_finished(Next::Success).await?;
     for host in &rollout.hosts {
         remove_label(rollout, host, REBOOT_FROM).await?;
     }
@@ -441,6 +445,17 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn a_run_is_not_resumed_while_a_service_fails_on_a_rebooted_host() {
+        for (state, running, expected) in [("failed", 0, 1), ("failed", 1, 0), ("shutdown", 0, 0)] {
+            let task = from_value(json!({"ServiceID": "s", "Status": {"State": state}})).unwrap();
+            let status = json!({"RunningTasks": running, "DesiredTasks": 1});
+            let service = from_value(json!({"ID": "s", "ServiceStatus": status})).unwrap();
+            let problems = failing_services(&Node::default(), &[task], &[service]);
+            assert_eq!(problems.len(), expected, "{state} {running}");
+        }
+    }
 
     #[test]
     fn a_host_is_done_only_if_it_has_booted_since_it_was_labelled() {

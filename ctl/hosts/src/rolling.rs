@@ -7,6 +7,8 @@
 //! 3. Upgrade or reboot the host, and release the grant.
 //! 4. Wait until the services are healthy again.
 //!
+//! Before each turn and after the last, the module `monitor` checks that the finished hosts have stayed healthy.
+//!
 //! The managers record the command as a *run*. If it is repeated after a failure, it finds out from the hosts and their
 //! labels what is left to do.
 
@@ -14,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use shoal_api::types::{
-    LocalNodeState, Node, NodeAvailability, NodeState, Service, Survival, SystemInfo, UnlockRequest,
+    LocalNodeState, Node, NodeAvailability, NodeState, Survival, SystemInfo, Timestamp, UnlockRequest,
 };
 use shoal_client::Client;
 use shoal_client::limits::STABLE_FOR;
@@ -24,11 +26,13 @@ use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
 use shoal_syntax::human::counted;
 use shoal_syntax::label::MAINTENANCE;
+use time::OffsetDateTime;
 
 use crate::connection::Connection;
 use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
-use crate::nodes::{inspect_node, list_tasks, task_history};
+use crate::monitor::{FinishedHost, Monitor, Next};
+use crate::nodes::{inspect_node, list_services, list_tasks, task_history};
 use crate::runner;
 use crate::spare::{self, Restart, Snapshot, Verdict};
 use crate::ssh::Ssh;
@@ -40,13 +44,15 @@ pub struct RolloutOptions {
     pub locator: Locator,
     /// How long to wait for a host to return, or for tasks to move or start.
     pub timeout: Duration,
+    /// How long the finished hosts must stay healthy, after the first host and after the last.
+    pub monitor: Duration,
 }
 
 /// What a rollout will do, for the user to confirm.
 #[derive(Debug)]
 pub struct RolloutPlan {
     pub lines: Vec<String>,
-    /// The services that already lack tasks, and that no turn waits for.
+    /// The services that already lack tasks or keep exiting. The command does not stop for those.
     pub warnings: Vec<String>,
 }
 
@@ -58,7 +64,7 @@ pub(crate) struct RolloutHost {
     pub(crate) connection: Connection,
     /// A client of the host's own daemon.
     pub(crate) daemon: Client,
-    /// The plan's description of the work on this host. `None` skips the host.
+    /// The plan's description of the work on this host. `None` if the host is finished.
     pub(crate) work: Option<String>,
     /// The plan's notes on side effects of that work, other than those on the swarm's services.
     pub(crate) notes: Vec<String>,
@@ -68,6 +74,13 @@ impl RolloutHost {
     pub(crate) fn name(&self) -> &str {
         &self.node.description.hostname
     }
+
+    fn as_finished(&self) -> FinishedHost<'_> {
+        FinishedHost {
+            node: &self.node,
+            connection: &self.connection,
+        }
+    }
 }
 
 /// The hosts of one command.
@@ -75,6 +88,8 @@ impl RolloutHost {
 pub(crate) struct Rollout {
     /// In the order of their turns.
     pub(crate) hosts: Vec<RolloutHost>,
+    /// The names of the drained workers that are down, and get no turn.
+    pub(crate) left_out: Vec<String>,
     /// The plan is refused unless this is empty.
     pub(crate) problems: Vec<Error>,
     /// The key that unlocks a restarted manager. It is empty without autolock.
@@ -82,6 +97,7 @@ pub(crate) struct Rollout {
     pub(crate) ssh: Ssh,
     /// Records the run with the managers, and asks them for grants.
     pub(crate) maintenance: Maintenance,
+    monitor: Monitor,
     client: Client,
     restart: Restart,
     pub(crate) timeout: Duration,
@@ -113,6 +129,7 @@ impl Rollout {
         } else {
             unfinished_maintenance(&all, &selected)
         };
+        let mut left_out = Vec::new();
         let mut present = Vec::new();
         for node in selected {
             match spare::absence(&node) {
@@ -120,6 +137,7 @@ impl Rollout {
                 Some(_) if names.is_empty() && is_turned_off_worker(&node) => {
                     let name = &node.description.hostname;
                     note(&format!("WARNING: {name} is drained and down, so it is left out"));
+                    left_out.push(name.clone());
                 }
                 Some(absence) => {
                     let hint = "first bring it back, unlock it if it is locked, or retire it";
@@ -143,12 +161,19 @@ impl Rollout {
             }
         }
         let unlock_key = fetch_unlock_key(client).await?;
+        let began = match maintenance.resumed() {
+            Some(run) => run.created_at,
+            None => Timestamp(OffsetDateTime::now_utc()),
+        };
+        let monitor = Monitor::new(client, options.monitor, began).await?;
         Ok(Self {
             hosts,
+            left_out,
             problems,
             unlock_key,
             ssh,
             maintenance,
+            monitor,
             client: client.clone(),
             restart,
             timeout: options.timeout,
@@ -186,22 +211,27 @@ impl Rollout {
             }
         }
         Error::all(std::mem::take(&mut self.problems))?;
-        Ok(RolloutPlan {
-            lines,
-            warnings: snapshot.degraded_services(),
-        })
+        let mut warnings = snapshot.degraded_services();
+        warnings.extend(self.monitor.warnings(&snapshot.services));
+        Ok(RolloutPlan { lines, warnings })
     }
 
     /// Gives each host that has work its turn, and stops at the first that fails. `act` does the work, and must call
-    /// [`Turn::await_node`] after it has restarted the daemon.
+    /// [`Turn::await_node`] after it has restarted the daemon. Call [`Self::check_finished`] before reporting success.
     pub(crate) async fn run(
         &mut self,
         mut act: impl AsyncFnMut(&mut Turn<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         for position in 0..self.hosts.len() {
+            if self.hosts[position].work.is_none() {
+                self.mark_finished(position).await?;
+            }
+        }
+        for position in 0..self.hosts.len() {
             let host = &self.hosts[position];
-            let Some(work) = &host.work else { continue };
+            let Some(work) = host.work.clone() else { continue };
             let name = host.name().to_owned();
+            self.check_finished(Next::Host).await?;
             let started = Instant::now();
             print_line(&format!("{name}: {work}"))?;
             let steps = async {
@@ -213,7 +243,8 @@ impl Rollout {
                 };
                 act(&mut turn).await?;
                 turn.release().await?;
-                turn.await_services().await
+                turn.await_services().await?;
+                self.mark_finished(position).await
             };
             if let Err(error) = runner::apply(Operation::Hosts, steps).await {
                 note(&format!(
@@ -224,6 +255,21 @@ impl Rollout {
             print_line(&format!("{name}: healthy after {} s", started.elapsed().as_secs()))?;
         }
         Ok(())
+    }
+
+    async fn mark_finished(&mut self, position: usize) -> Result<(), Error> {
+        self.hosts[position].work = None;
+        let host = &self.hosts[position];
+        let manager = self.manager_for(host).clone();
+        self.monitor.add(&manager, &host.as_finished(), self.restart).await
+    }
+
+    /// Fails unless everything on the finished hosts has stayed healthy.
+    pub(crate) async fn check_finished(&mut self, next: Next) -> Result<(), Error> {
+        let manager = self.manager_for(&self.hosts[0]).clone();
+        let finished = self.hosts.iter().filter(|host| host.work.is_none());
+        let finished: Vec<_> = finished.map(RolloutHost::as_finished).collect();
+        runner::apply(Operation::Hosts, self.monitor.check(&manager, &finished, next)).await
     }
 
     /// Ends the run with the command's `outcome`, and returns that.
@@ -431,14 +477,6 @@ async fn snapshot(manager: &Client) -> Result<Snapshot, Error> {
         nodes: list_nodes(manager).await?,
         services: list_services(manager).await?,
     })
-}
-
-pub(crate) async fn list_services(manager: &Client) -> Result<Vec<Service>, Error> {
-    manager
-        .get("/services", "list the services")
-        .query("status", "true")
-        .fetch()
-        .await
 }
 
 /// Asks the managers what the loss of each host would cost.

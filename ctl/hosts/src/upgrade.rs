@@ -16,20 +16,19 @@ use shoal_api::types::SystemInfo;
 use shoal_client::Client;
 use shoal_client::swarm_backup::save_backup;
 use shoal_console::error::Error;
-use shoal_console::streams::note;
 use shoal_fs::chain;
 use shoal_syntax::maintenance::MaintenancePurpose;
 use time::OffsetDateTime;
 
-use crate::limits::{CONCURRENT_LOGINS_MAX, RESUMED_UPGRADE_WATCH, ROLLBACK_TIME, RUN_FAREWELL};
+use crate::limits::{CONCURRENT_LOGINS_MAX, ROLLBACK_TIME, RUN_FAREWELL};
 use crate::maintenance::Maintenance;
+use crate::monitor::{FIND_DAEMON, Next};
 use crate::package::{Package, Packages, version_numbers};
 use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::script;
 use crate::spare::Restart;
 use crate::upload::{Upgraded, Upload};
 
-const FIND_DAEMON: &str = include_str!("../scripts/find-daemon.sh");
 const VALIDATE_DAEMON: &str = include_str!("../scripts/validate-daemon.sh");
 const RUNS_INSTALLED_DAEMON: &str = include_str!("../scripts/runs-installed-daemon.sh");
 
@@ -69,6 +68,11 @@ impl Upgrade {
                 Ok(Preparation::Uploaded(upload)) => {
                     let version = &host.node.description.engine.engine_version;
                     host.work = Some(format!("install {} over {version}", upload.package.name));
+                    if version_numbers(version) == version_numbers(&upload.package.version) {
+                        host.notes.push(format!(
+                            "both are builds of {version}, so the package may be the older one"
+                        ));
+                    }
                     uploads.insert(host.node.id.clone(), *upload);
                 }
                 Err(problem) => rollout.problems.push(problem),
@@ -88,6 +92,12 @@ impl Upgrade {
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.rollout.problems.is_empty() && self.uploads.is_empty() && self.rollout.maintenance.resumed().is_none()
+    }
+
+    /// Returns the names of the hosts that are turned off, and keep their release.
+    #[must_use]
+    pub fn left_out(&self) -> &[String] {
+        &self.rollout.left_out
     }
 
     /// Checks that the swarm can tolerate the restart of each daemon, and returns the plan to show to the user.
@@ -126,73 +136,17 @@ impl Upgrade {
             .create(&directory)
             .map_err(Error::file("create", &directory))?;
         save_backup(&client, backup, rollout.unlock_key.clone()).await?;
-        let mut first_daemon = NewDaemon::of_resumed_run(&rollout).await?;
-        let upgrade_host = async |turn: &mut Turn<'_>| {
-            match uploads.remove(&turn.host().node.id) {
-                Some(upload) => install(turn, upload).await?,
-                None => turn.await_node().await?,
-            }
-            match &first_daemon {
-                Some(daemon) => daemon.check_still_runs(turn.rollout).await?,
-                None => first_daemon = Some(NewDaemon::of(turn.host()).await?),
-            }
-            Ok(())
+        let upgrade_host = async |turn: &mut Turn<'_>| match uploads.remove(&turn.host().node.id) {
+            Some(upload) => install(turn, upload).await,
+            None => turn.await_node().await,
         };
         let steps = async {
             rollout.begin(0).await?;
-            rollout.run(upgrade_host).await
+            rollout.run(upgrade_host).await?;
+            rollout.check_finished(Next::Success).await
         };
         let outcome = steps.await;
         rollout.end(outcome).await
-    }
-}
-
-/// The daemon of an upgraded host. The first one has run the longest, so it shows a release that crashes after a while.
-#[derive(PartialEq, Eq)]
-struct NewDaemon {
-    node_id: String,
-    /// The process's directory in /proc.
-    process: String,
-}
-
-impl NewDaemon {
-    /// Watches a host that the resumed run has upgraded, because that run may have stopped for a crashing daemon.
-    async fn of_resumed_run(rollout: &Rollout) -> Result<Option<Self>, Error> {
-        if rollout.maintenance.resumed().is_none() {
-            return Ok(None);
-        }
-        let Some(host) = rollout.hosts.iter().find(|host| host.work.is_none()) else {
-            return Ok(None);
-        };
-        note(&format!("{}: checking that its new daemon keeps running", host.name()));
-        let daemon = Self::of(host).await?;
-        tokio::time::sleep(RESUMED_UPGRADE_WATCH).await;
-        daemon.check_still_runs(rollout).await?;
-        Ok(Some(daemon))
-    }
-
-    async fn of(host: &RolloutHost) -> Result<Self, Error> {
-        let script = script::render(FIND_DAEMON, &[]) + "echo \"$DAEMON\"\n";
-        Ok(Self {
-            node_id: host.node.id.clone(),
-            process: host.connection.run("find the daemon", &script).await?,
-        })
-    }
-
-    async fn check_still_runs(&self, rollout: &Rollout) -> Result<(), Error> {
-        let Some(host) = rollout.hosts.iter().find(|host| host.node.id == self.node_id) else {
-            return Ok(());
-        };
-        if Self::of(host).await.is_ok_and(|now| now == *self) {
-            return Ok(());
-        }
-        Err(Error::Task {
-            message: format!(
-                "the new daemon on {} has not kept running since its upgrade",
-                host.name()
-            ),
-            hint: "`journalctl -u shoald` on that host shows why; if it has crashed, use a repaired package".to_owned(),
-        })
     }
 }
 

@@ -20,6 +20,9 @@ struct RollingFlags {
     /// How long to wait for a host to return, or for tasks to move or start
     #[arg(long, value_name = "duration", default_value = "15m")]
     timeout: PositiveNanoseconds,
+    /// How long daemons and tasks must keep running after the first host, and after the last
+    #[arg(long, value_name = "duration", default_value = "30s")]
+    monitor: PositiveNanoseconds,
 }
 
 impl RollingFlags {
@@ -28,6 +31,7 @@ impl RollingFlags {
         RolloutOptions {
             locator: self.locate.clone().into(),
             timeout,
+            monitor: Duration::from_nanos(self.monitor.0.unsigned_abs()),
         }
     }
 }
@@ -77,21 +81,25 @@ pub(crate) async fn upgrade(args: UpgradeArgs, endpoint: Endpoint) -> Result<u8,
         return Ok(EXIT_SUCCESS);
     };
     let mut upgrade = Upgrade::gather(&client, &args.packages.package, args.rolling.options()).await?;
+    let exceptions = match upgrade.left_out() {
+        [] => String::new(),
+        names => format!(", except for {}", names.join(", ")),
+    };
     if upgrade.is_done() {
-        print_line("Every host already runs this release.")?;
+        print_line(&format!("Every host already runs this release{exceptions}."))?;
         return Ok(EXIT_SUCCESS);
     }
     print_plan(&upgrade.plan().await?)?;
     if args.rolling.confirm.proceed()? {
         upgrade.apply().await?;
-        print_line("The swarm is upgraded.")?;
+        print_line(&format!("The swarm is upgraded{exceptions}."))?;
     }
     Ok(EXIT_SUCCESS)
 }
 
 /// Repairs the hosts whose daemons do not start, and connects. Returns `None` if a dry run ends at that repair.
 async fn connect_after_repair(args: &UpgradeArgs, endpoint: Endpoint) -> Result<Option<Client>, Error> {
-    let RolloutOptions { locator, timeout } = args.rolling.options();
+    let RolloutOptions { locator, timeout, .. } = args.rolling.options();
     let connection = Repair::find_manager(endpoint.clone()).await;
     let repair = Repair::gather(&endpoint, connection.as_ref().ok(), &args.packages.package, &locator).await?;
     let lines = repair.plan();
@@ -133,7 +141,11 @@ pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Erro
         note("WARNING: the swarm has two managers, so losing either one blocks all changes; promote a third");
     }
     print_line(&format!("Node {} is retired.", retirement.name()))?;
-    if !retirement.has_checked_host() {
+    if retirement.has_checked_host() {
+        note(
+            "Its volumes and the paths of current services were checked. Other files, such as a removed service's, were not.",
+        );
+    } else {
         note("WARNING: its host was not checked for data; if it still exists, look before you delete it");
     }
     Ok(EXIT_SUCCESS)

@@ -1,0 +1,110 @@
+//! Decides without I/O which exits of tasks count against a reboot or an upgrade.
+//!
+//! A task may exit once because its database was rebooting, so an exit alone is only a reason to monitor the finished
+//! hosts. The services that kept exiting before the run began say nothing about it, and are ignored.
+
+use std::collections::BTreeSet;
+
+use shoal_api::types::{RestartCondition, Service, Task, TaskState, Timestamp};
+
+use crate::limits::UNSTABLE_SERVICE_WINDOW;
+
+/// The exits that a run has already accounted for.
+#[derive(Debug, Default)]
+pub(crate) struct Exits {
+    /// The IDs of the services in which one slot has exited repeatedly just before the run.
+    unstable_services: BTreeSet<String>,
+    /// Task IDs.
+    seen: BTreeSet<String>,
+}
+
+impl Exits {
+    /// Starts from the swarm's `tasks`, for a run that `began` at this time.
+    pub(crate) fn new(tasks: &[Task], began: Timestamp) -> Self {
+        let just_before = Timestamp(began.0 - UNSTABLE_SERVICE_WINDOW)..began;
+        let mut exits = Self::default();
+        let mut slots = BTreeSet::new();
+        for task in tasks {
+            if !has_exited(task) || !just_before.contains(&task.status.timestamp) {
+                continue;
+            }
+            // A global service has one slot on each node, and all have the number 0.
+            let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
+            let is_first = slots.insert((&task.service_id, task.slot, node));
+            if !is_first {
+                exits.unstable_services.insert(task.service_id.clone());
+            }
+        }
+        exits
+    }
+
+    pub(crate) fn ignores(&self, service: &Service) -> bool {
+        self.unstable_services.contains(&service.id)
+    }
+
+    /// Returns the tasks whose exits count, and that no earlier call has returned.
+    pub(crate) fn take_new<'a>(&mut self, tasks: &'a [Task]) -> Vec<&'a Task> {
+        let mut new = Vec::new();
+        for task in tasks {
+            let counts = has_exited(task) && !self.unstable_services.contains(&task.service_id);
+            if counts && self.seen.insert(task.id.clone()) {
+                new.push(task);
+            }
+        }
+        new
+    }
+}
+
+/// Returns whether a task that is meant to keep running has ended by itself.
+fn has_exited(task: &Task) -> bool {
+    let policy = task.spec.restart_policy.as_ref();
+    let may_complete = policy.is_some_and(|policy| policy.condition != RestartCondition::Any);
+    let has_quit = task.status.state == TaskState::Complete && !may_complete;
+    let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    (has_failed || has_quit) && task.job_iteration.is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn minute(minute: u32) -> Timestamp {
+        from_value(json!(format!("2030-01-01T00:{minute:02}:00Z"))).unwrap()
+    }
+
+    fn task(state: &str, at: u32) -> Task {
+        let status = json!({"State": state, "Timestamp": minute(at)});
+        from_value(json!({"ID": at.to_string(), "ServiceID": "s", "Status": status})).unwrap()
+    }
+
+    #[test]
+    fn an_exit_counts_once_unless_the_task_was_stopped_or_may_end() {
+        let mut one_shot = task("complete", 1);
+        one_shot.spec.restart_policy = from_value(json!({"Condition": "on-failure"})).unwrap();
+        let mut job = task("failed", 2);
+        job.job_iteration = from_value(json!({"Index": 1})).unwrap();
+        let tasks = [
+            one_shot,
+            job,
+            task("shutdown", 3),
+            task("failed", 4),
+            task("complete", 5),
+        ];
+        let mut exits = Exits::default();
+        assert_eq!(exits.take_new(&tasks), [&tasks[3], &tasks[4]]);
+        assert!(exits.take_new(&tasks).is_empty());
+    }
+
+    #[test]
+    fn only_repeated_exits_just_before_the_run_excuse_a_service() {
+        let is_excused = |minutes: [u32; 2]| {
+            let mut exits = Exits::new(&minutes.map(|at| task("failed", at)), minute(30));
+            exits.take_new(&[task("failed", 40)]).is_empty()
+        };
+        assert!(is_excused([28, 29]));
+        assert!(!is_excused([1, 29]));
+        assert!(!is_excused([31, 32]), "the resumed run may have broken it");
+    }
+}
