@@ -1,14 +1,14 @@
-//! Tests two clients that reboot the hosts of one swarm, each without knowing of the other.
+//! Tests two clients that reboot, upgrade or retire the hosts of one swarm, each without knowing of the other.
 //!
-//! A *run* is one rolling reboot, which the swarm stores and which belongs to the client that has its token. Before
+//! A *run* is one such command, which the swarm stores and which belongs to the client that has its token. Before
 //! that client takes a host down, it needs the leader's permission, called a *grant*.
 
 use std::collections::BTreeMap;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, ControlReply, ControlRequest, MaintenancePurpose, MaintenanceRequest, MaintenanceView, NodeState,
-    RunState, Timestamp,
+    Availability, ControlError, ControlReply, ControlRequest, MaintenancePurpose, MaintenanceRequest, MaintenanceView,
+    NodeState, RunState, Timestamp,
 };
 use shoal_syntax::label::{MAINTENANCE, REBOOT_FROM};
 
@@ -35,11 +35,15 @@ fn current_run(swarm: &mut Swarm) -> Option<MaintenanceView> {
 
 /// Begins a reboot for the client `token`, or resumes the abandoned one.
 fn begin(swarm: &mut Swarm, token: &str) -> Result<ControlReply, ControlError> {
-    let abandoned = current_run(swarm).filter(|view| view.state == RunState::Abandoned);
+    begin_for(swarm, token, MaintenancePurpose::Reboot)
+}
+
+fn begin_for(swarm: &mut Swarm, token: &str, purpose: MaintenancePurpose) -> Result<ControlReply, ControlError> {
+    let abandoned = current_run(swarm).filter(|view| view.state == RunState::Abandoned && view.run.purpose == purpose);
     let request = MaintenanceRequest::Begin {
         token: token.to_owned(),
         owner: format!("{token}@laptop"),
-        purpose: MaintenancePurpose::Reboot,
+        purpose,
         arguments: "all".to_owned(),
         resumes: abandoned.map(|view| view.run.id),
     };
@@ -65,6 +69,7 @@ enum Phase {
     Begin,
     Choose,
     Evacuate(HostId),
+    Drain(HostId),
     AwaitReturn(HostId),
 }
 
@@ -72,6 +77,7 @@ enum Phase {
 struct Client {
     /// Empty for a client from before format version 17, which only sets labels.
     token: String,
+    purpose: MaintenancePurpose,
     phase: Phase,
     /// Its laptop sleeps until then.
     wakes_at: Timestamp,
@@ -83,10 +89,11 @@ impl Client {
     }
 }
 
-/// A reboot that has been started, and goes on without its client.
+/// A restart of a host or its daemon that has been started, and goes on without its client.
 #[derive(Debug, Clone, Copy)]
 enum Power {
     GoesDownAt(Timestamp),
+    DaemonRunsUntil(Timestamp),
     BootsAt(Timestamp),
 }
 
@@ -95,7 +102,8 @@ struct Team {
     swarm: Swarm,
     rng: SimRng,
     rebooting: BTreeMap<HostId, Power>,
-    reboots: usize,
+    /// Why each host was taken down.
+    outages: Vec<MaintenancePurpose>,
     refusals: usize,
 }
 
@@ -140,8 +148,24 @@ impl Team {
             maintain(&mut self.swarm, MaintenanceRequest::Renew { token: token.clone() })?;
         }
         match client.phase {
-            Phase::Begin if has_grants => begin(&mut self.swarm, &token).map(|_| Phase::Choose),
+            Phase::Begin if has_grants => begin_for(&mut self.swarm, &token, client.purpose).map(|_| Phase::Choose),
             Phase::Begin => Ok(Phase::Choose),
+            Phase::Choose if client.purpose == MaintenancePurpose::Upgrade => self.upgrade(&token),
+            Phase::Choose if client.purpose == MaintenancePurpose::Retirement => {
+                let worker = HostId(MANAGERS + self.rng.index(HOSTS - MANAGERS));
+                ask_for(&mut self.swarm, &token, worker)?;
+                let is_drained = self.swarm.set_availability(worker, Availability::Drain);
+                Ok(if is_drained {
+                    Phase::Drain(worker)
+                } else {
+                    Phase::Choose
+                })
+            }
+            Phase::Drain(host) if self.can_log_in(host) && !containers(&self.swarm).contains(&host) => {
+                self.rebooting.insert(host, Power::GoesDownAt(self.swarm.world.now()));
+                self.outages.push(client.purpose);
+                Ok(Phase::AwaitReturn(host))
+            }
             Phase::Choose => {
                 let host = self.choose_host();
                 if has_grants {
@@ -159,10 +183,14 @@ impl Team {
                 set_label(&mut self.swarm, host, REBOOT_FROM, Some(&boot))?;
                 let down_at = self.swarm.world.now() + self.rng.millis(0..15_000);
                 self.rebooting.insert(host, Power::GoesDownAt(down_at));
-                self.reboots += 1;
+                self.outages.push(client.purpose);
                 Ok(Phase::AwaitReturn(host))
             }
             Phase::AwaitReturn(host) if self.can_log_in(host) && self.is_ready(host) => {
+                // A retired host returns as its own replacement, so that the swarm keeps its size.
+                if client.purpose == MaintenancePurpose::Retirement {
+                    self.swarm.set_availability(host, Availability::Active);
+                }
                 if has_grants {
                     maintain(&mut self.swarm, MaintenanceRequest::Release { token })?;
                 } else {
@@ -170,8 +198,21 @@ impl Team {
                 }
                 Ok(Phase::Choose)
             }
-            waiting @ (Phase::Evacuate(_) | Phase::AwaitReturn(_)) => Ok(waiting),
+            waiting @ (Phase::Evacuate(_) | Phase::Drain(_) | Phase::AwaitReturn(_)) => Ok(waiting),
         }
+    }
+
+    /// Starts an installation, which restarts a host's daemon and leaves its containers running.
+    fn upgrade(&mut self, token: &str) -> Result<Phase, ControlError> {
+        let host = self.choose_host();
+        if !self.can_log_in(host) {
+            return Ok(Phase::Choose);
+        }
+        ask_for(&mut self.swarm, token, host)?;
+        let stop_at = self.swarm.world.now() + self.rng.millis(0..15_000);
+        self.rebooting.insert(host, Power::DaemonRunsUntil(stop_at));
+        self.outages.push(MaintenancePurpose::Upgrade);
+        Ok(Phase::AwaitReturn(host))
     }
 
     /// Mostly returns a host that someone has left in maintenance, as a command that is run again does.
@@ -208,11 +249,16 @@ impl Team {
                     let boot_at = now + self.rng.millis(3_000..30_000);
                     self.rebooting.insert(host, Power::BootsAt(boot_at));
                 }
+                Power::DaemonRunsUntil(time) if time <= now => {
+                    self.swarm.world.kill_daemon(host, false);
+                    let start_at = now + self.rng.millis(1_000..10_000);
+                    self.rebooting.insert(host, Power::BootsAt(start_at));
+                }
                 Power::BootsAt(time) if time <= now => {
                     self.swarm.world.boot(host);
                     self.rebooting.remove(&host);
                 }
-                Power::GoesDownAt(_) | Power::BootsAt(_) => {}
+                Power::GoesDownAt(_) | Power::DaemonRunsUntil(_) | Power::BootsAt(_) => {}
             }
         }
         let managers_away = self.rebooting.keys().filter(|host| host.0 < MANAGERS).count();
@@ -227,19 +273,27 @@ impl Team {
 
 #[test]
 fn clients_that_start_abandon_and_resume_at_random_never_cost_the_quorum_or_the_last_task() {
-    let mut reboots = 0;
+    use MaintenancePurpose::{Reboot, Retirement, Upgrade};
+    let mut outages = Vec::new();
     let mut refusals = 0;
-    for seed in seeds("0..4") {
+    for seed in seeds("0..8") {
+        let purposes = match seed % 8 {
+            4 | 5 => [Upgrade, Reboot],
+            6 => [Retirement, Upgrade],
+            7 => [Retirement, Reboot],
+            _ => [Reboot, Reboot],
+        };
         let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "two clients");
         let mut spec = web(1);
-        if seed % 4 >= 2 {
+        if matches!(seed % 8, 2 | 3) {
             spec.task.placement.constraints = vec!["node.role==worker".to_owned()];
         }
         deploy(&mut swarm, spec);
         // With odd seeds, the second client is an older one, which has no token.
         let second_token = if seed % 2 == 0 { "bob" } else { "" };
-        let mut clients = ["alice", second_token].map(|token| Client {
+        let mut clients = [("alice", purposes[0]), (second_token, purposes[1])].map(|(token, purpose)| Client {
             token: token.to_owned(),
+            purpose,
             phase: Phase::Begin,
             wakes_at: swarm.world.now(),
         });
@@ -247,7 +301,7 @@ fn clients_that_start_abandon_and_resume_at_random_never_cost_the_quorum_or_the_
             swarm,
             rng: SimRng::new(seed),
             rebooting: BTreeMap::new(),
-            reboots: 0,
+            outages: Vec::new(),
             refusals: 0,
         };
         for _ in 0..STEPS {
@@ -256,9 +310,14 @@ fn clients_that_start_abandon_and_resume_at_random_never_cost_the_quorum_or_the_
             }
             team.wait();
         }
-        reboots += team.reboots;
+        outages.extend(team.outages);
         refusals += team.refusals;
     }
+    assert!(
+        outages.contains(&Upgrade) && outages.contains(&Retirement),
+        "{outages:?}"
+    );
+    let reboots = outages.iter().filter(|purpose| **purpose == Reboot).count();
     assert!(reboots >= 8 && refusals >= 8, "{reboots} reboots, {refusals} refusals");
 }
 
