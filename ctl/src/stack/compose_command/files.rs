@@ -87,11 +87,7 @@ struct Copies<'a> {
 impl<'a> Copies<'a> {
     /// Finds the volumes that hold a local path or parts of it. Fails if there is none, or if one cannot be read.
     async fn find(client: &'a Client, project: &ProjectFlags, path: &Path, node: Option<&str>) -> Result<Self, Error> {
-        let reads_builds = false;
-        let mut stack: Stack = match edits::outline(project)? {
-            Some(stack) => stack,
-            None => project.load(&[], reads_builds)?,
-        };
+        let mut stack = load_mounts(project)?;
         let disk = LocalDisk::of(&stack);
         let source = stack.directory.join(path);
         let local = normalize(&source);
@@ -105,6 +101,7 @@ impl<'a> Copies<'a> {
         let intent = edits::only_edits();
         let services = stack_services(client, &stack.name).await?;
         let (mut swarm, asked) = facts::gather(client, &stack, &intent, services).await?;
+        let volumes = asked.copies;
         if !swarm.is_current() {
             return Err(Error::usage(
                 "some nodes are too old to read or edit a copy",
@@ -120,10 +117,10 @@ impl<'a> Copies<'a> {
             swarm: &swarm,
             disk: &disk,
         };
-        let mut updates = parts_of(input, &asked.copies, &local);
+        let mut updates = parts_of(input, &volumes, &local);
         // The path may lead through a symlink, so try again with the symlinks resolved.
         if updates.is_empty() {
-            updates = parts_of(input, &asked.copies, &disk.resolve(&local));
+            updates = parts_of(input, &volumes, &disk.resolve(&local));
         }
         updates.retain(|update| update.volume.on_nodes(&swarm).next().is_some());
         if updates.is_empty() {
@@ -134,6 +131,7 @@ impl<'a> Copies<'a> {
             ));
         }
         check_readable(&updates, &swarm)?;
+        // Another project directory may have claimed a path with the same spelling.
         for update in &updates {
             for path in update.paths.keys() {
                 check_namesake(input, path)?;
@@ -175,10 +173,9 @@ impl<'a> Copies<'a> {
             local: &local,
         };
         comparison.check_replacement(&found)?;
-        let mut named = update
-            .outermost_paths()
-            .filter_map(|path| found.get(&update.volume.key(path)));
-        if named.any(|state| state.kind == FileKind::Directory) {
+        // A directory may hold a database, whose files must not change under it. Replacing a single file is how the
+        // user resolves a conflict, so that needs no stop.
+        if names_directory(update, &found) {
             self.check_writers_are_stopped(update)?;
         }
         let outcome = comparison.replace(&found);
@@ -232,7 +229,8 @@ impl<'a> Copies<'a> {
         keep_owners(&comparison, &fetch.taken, &found);
         // This removes the staging directories.
         drop(downloads);
-        // The files get stamps only after this time. With those, `up` notices if they are put back from a backup.
+        // `local_files` records a file's change time only once that clock tick is over. Wait for it, so that `up` can
+        // notice a file that is later restored from a backup.
         tokio::time::sleep(FILE_TIME_RESOLUTION).await;
         // The copy gets no edits, only a new record of what the checkout has now.
         let local_after_fetch = self.disk.local_files(update, &record)?;
@@ -245,7 +243,8 @@ impl<'a> Copies<'a> {
             ));
         }
         let writers = update.running_writers(&self.swarm);
-        if !writers.is_empty() && fetch.taken.len() > 1 {
+        let may_be_inconsistent = !writers.is_empty() && fetch.taken.len() > 1;
+        if may_be_inconsistent {
             note(&format!(
                 "WARNING: {} ran meanwhile, so a database's files may be inconsistent",
                 writers.join(", ")
@@ -259,6 +258,26 @@ impl<'a> Copies<'a> {
             self.describe(update)
         ))
     }
+}
+
+/// Loads enough of the project to know its bind mounts.
+fn load_mounts(project: &ProjectFlags) -> Result<Stack, Error> {
+    // An outline is preferred, because it needs no values for the variables outside `volumes`.
+    if let Some(stack) = edits::outline(project)? {
+        return Ok(stack);
+    }
+    // With only `--project-name`, an outline ignores the Compose files in the current directory. The full loader finds
+    // them, or reports that there are none.
+    let reads_builds = false;
+    project.load(&[], reads_builds)
+}
+
+/// Returns whether the command works on a whole directory of the copy, and not only on single files.
+fn names_directory(update: &CopyUpdate, found: &RemoteFiles) -> bool {
+    update
+        .outermost_paths()
+        .filter_map(|path| found.get(&update.volume.key(path)))
+        .any(|state| state.kind == FileKind::Directory)
 }
 
 /// Forgets the copies on all other nodes than the one with this ID or host name.
@@ -335,30 +354,44 @@ impl Download {
 
     /// Returns the downloaded files, by their paths in the volume.
     fn list_files(&self, update: &CopyUpdate) -> Result<RemoteFiles, Error> {
-        let download_root = self.staging.join(DOWNLOAD);
-        let staging = Directory {
+        let mut tree = self.scan()?;
+        self.skip_non_utf8_names(&mut tree);
+        let path_in_volume = |staged: &Path| {
+            let mut path = update.volume.inner_path(&self.root);
+            path.extend(self.relative(staged));
+            path
+        };
+        let files = describe_tree(&tree, &path_in_volume, &SentRecord::default())?;
+        Ok(files.into_iter().map(|(path, file)| (path, file.state)).collect())
+    }
+
+    /// Lists the staged files.
+    fn scan(&self) -> Result<Tree, Error> {
+        // The staging directory stands in for the project's directory. A scan needs no stack name.
+        let directory = Directory {
             stack: String::new(),
             path: self.staging.clone(),
         };
-        let unreadable = |obstacle| Error::file("fetch", &self.root)(io::Error::other(obstacle));
-        let mut tree = Tree::scan(&staging, &download_root, &[]).map_err(unreadable)?;
-        let below_root = |path: &Path| path.strip_prefix(&download_root).unwrap_or(path).to_owned();
-        let not_utf8 = tree
+        Tree::scan(&directory, &self.staging.join(DOWNLOAD), &[])
+            .map_err(|reason| Error::file("fetch", &self.root)(io::Error::other(reason)))
+    }
+
+    fn skip_non_utf8_names(&self, tree: &mut Tree) {
+        let skipped = tree
             .entries
-            .extract_if(.., |(path, _)| below_root(path).to_str().is_none());
-        for (path, _) in not_utf8 {
+            .extract_if(.., |(staged, _)| self.relative(staged).to_str().is_none());
+        for (staged, _) in skipped {
+            let local = self.root.join(self.relative(&staged));
             note(&format!(
                 "WARNING: {} is not fetched, because its name is not UTF-8; rename it in a container",
-                self.root.join(below_root(&path)).display()
+                local.display()
             ));
         }
-        let name_of = |path: &Path| {
-            let mut name = update.volume.inner_path(&self.root);
-            name.extend(&below_root(path));
-            name
-        };
-        let files = describe_tree(&tree, &name_of, &SentRecord::default())?;
-        Ok(files.into_iter().map(|(path, file)| (path, file.state)).collect())
+    }
+
+    /// Returns a staged file's path within the download.
+    fn relative<'p>(&self, staged: &'p Path) -> &'p Path {
+        staged.strip_prefix(self.staging.join(DOWNLOAD)).unwrap_or(staged)
     }
 }
 
@@ -414,9 +447,10 @@ fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(
 }
 
 /// Gives the fetched files the owners that they have in the swarm, so that they can serve as a backup. Only root can do
-/// that, and anyone else is told. Files of root are left to the user, because a service that runs as root can read any.
+/// that, and other users get a note. Files of root are left to the user, because a service that runs as root can read
+/// any.
 fn keep_owners(comparison: &Comparison<'_>, taken: &[String], found: &RemoteFiles) {
-    let mut changed = Vec::new();
+    let mut chown_failed = Vec::new();
     // The reverse order gives a directory away only after its entries.
     for path in taken.iter().rev() {
         let Some(state) = found.get(path) else { continue };
@@ -426,13 +460,13 @@ fn keep_owners(comparison: &Comparison<'_>, taken: &[String], found: &RemoteFile
             continue;
         }
         if lchown(&local, Some(state.uid), Some(state.gid)).is_err() {
-            changed.push(path);
+            chown_failed.push(path);
         }
     }
-    if !changed.is_empty() {
+    if !chown_failed.is_empty() {
         note(&format!(
             "You own {} here. Only the swarm's copy records the original owners; fetch as root to keep them in a backup",
-            comparison.list(&changed)
+            comparison.list(&chown_failed)
         ));
     }
 }
