@@ -9,10 +9,10 @@
 
 // tidy: allow remove-tree: a staging directory has no mounts, and `shoal_fs::remove_tree` needs Linux
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -36,6 +36,8 @@ use crate::staging::STAGING_PREFIX;
 
 /// The name of a download in its staging directory.
 const DOWNLOAD: &str = "download";
+/// The permission bit that lets a directory's owner add and remove entries.
+const OWNER_WRITE: u32 = 0o200;
 
 #[derive(Args, Debug)]
 pub(super) struct PathArgs {
@@ -338,7 +340,7 @@ impl Download {
             root.parent().unwrap_or(root)
         };
         let staging = parent.join(format!("{STAGING_PREFIX}{:016x}", random_number()));
-        fs::create_dir_all(&staging).map_err(Error::file("create", &staging))?;
+        with_writable_parent(&staging, || fs::create_dir_all(&staging)).map_err(Error::file("create", &staging))?;
         Ok(Self {
             root: root.to_owned(),
             staging,
@@ -397,7 +399,7 @@ impl Download {
 
 impl Drop for Download {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.staging) {
+        if let Err(error) = remove_staging(&self.staging) {
             note(&format!(
                 "WARNING: failed to remove {}: {error}",
                 self.staging.display()
@@ -427,20 +429,37 @@ fn set_aside(comparison: &Comparison<'_>, paths: &[String]) -> Result<(), Error>
         let aside = directory.join(path);
         let parent = aside.parent().unwrap_or(&directory);
         fs::create_dir_all(parent).map_err(Error::file("create", parent))?;
-        fs::rename(&local, &aside).map_err(Error::file("move", &local))?;
+        with_writable_parent(&local, || move_file(&local, &aside)).map_err(Error::file("move", &local))?;
     }
     Ok(())
+}
+
+/// Moves a file or a symlink, even to another file system.
+fn move_file(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => copy_and_remove(from, to),
+        outcome => outcome,
+    }
+}
+
+fn copy_and_remove(from: &Path, to: &Path) -> io::Result<()> {
+    if from.is_symlink() {
+        symlink(fs::read_link(from)?, to)?;
+    } else {
+        fs::copy(from, to)?;
+    }
+    fs::remove_file(from)
 }
 
 /// Deletes the files that the copy no longer has from the checkout, and moves the downloaded ones into it.
 fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(), Error> {
     // The reverse order deletes the entries of a directory before the directory.
     for path in fetch.deleted.iter().rev().map(|path| update.volume.local_path(path)) {
-        remove_entry(&path).map_err(Error::file("delete", &path))?;
+        with_writable_parent(&path, || remove_entry(&path)).map_err(Error::file("delete", &path))?;
     }
     for path in fetch.taken.iter().map(|path| update.volume.local_path(path)) {
         if let Some(staged) = downloads.iter().find_map(|download| download.staged(&path)) {
-            take_entry(&staged, &path).map_err(Error::file("write", &path))?;
+            with_writable_parent(&path, || take_entry(&staged, &path)).map_err(Error::file("write", &path))?;
         }
     }
     Ok(())
@@ -469,6 +488,43 @@ fn keep_owners(comparison: &Comparison<'_>, taken: &[String], found: &RemoteFile
             comparison.list(&chown_failed)
         ));
     }
+}
+
+/// Runs `change`, which creates or removes `path`. If the parent directory is read-only, as in Go's module cache, it is
+/// made writable for that time.
+fn with_writable_parent(path: &Path, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let parent = path.parent().unwrap_or(path);
+    let original = make_writable(parent);
+    let outcome = change();
+    if let Some(original) = original {
+        fs::set_permissions(parent, original)?;
+    }
+    outcome
+}
+
+/// Tries to make a directory writable for its owner. Returns its original permissions if they were changed.
+fn make_writable(directory: &Path) -> Option<Permissions> {
+    let original = directory.metadata().ok()?.permissions();
+    if original.mode() & OWNER_WRITE != 0 {
+        return None;
+    }
+    fs::set_permissions(directory, Permissions::from_mode(original.mode() | OWNER_WRITE)).ok()?;
+    Some(original)
+}
+
+/// Removes a staging directory, which may contain read-only directories.
+fn remove_staging(staging: &Path) -> io::Result<()> {
+    let mut pending = vec![staging.to_owned()];
+    while let Some(directory) = pending.pop() {
+        make_writable(&directory);
+        for entry in fs::read_dir(&directory)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                pending.push(entry.path());
+            }
+        }
+    }
+    with_writable_parent(staging, || fs::remove_dir_all(staging))
 }
 
 fn is_directory(path: &Path) -> bool {
@@ -501,8 +557,53 @@ fn take_entry(staged: &Path, local: &Path) -> io::Result<()> {
                 "it is no longer a directory in the swarm, but has files here that were not sent; move them elsewhere",
             ));
         }
-        return fs::rename(staged, local);
+        return with_writable_parent(staged, || fs::rename(staged, local));
     }
     fs::create_dir_all(local)?;
     fs::set_permissions(local, metadata.permissions())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_only_directory_is_fetched_and_keeps_its_mode() {
+        let checkout = tempfile::tempdir().unwrap();
+        let local = checkout.path().join("cache");
+        let download = Download::new(&local).unwrap();
+        let staged = download.staged(&local).unwrap();
+        fs::create_dir(&staged).unwrap();
+        fs::write(staged.join("taken"), "new").unwrap();
+        fs::write(staged.join("left"), "").unwrap();
+        fs::set_permissions(&staged, Permissions::from_mode(0o555)).unwrap();
+
+        take_entry(&staged, &local).unwrap();
+        let file = local.join("taken");
+        with_writable_parent(&file, || {
+            // Root could write in any case, so check the mode too.
+            assert_eq!(local.metadata()?.mode() & 0o777, 0o755);
+            take_entry(&staged.join("taken"), &file)
+        })
+        .unwrap();
+        drop(download);
+
+        assert_eq!(fs::read_to_string(file).unwrap(), "new");
+        assert_eq!(local.metadata().unwrap().mode() & 0o777, 0o555);
+        assert!(!staged.exists());
+        make_writable(&local);
+    }
+
+    #[test]
+    fn a_move_by_copying_keeps_files_and_symlinks() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        fs::write(path("file"), "edit").unwrap();
+        symlink("file", path("link")).unwrap();
+        copy_and_remove(&path("file"), &path("moved-file")).unwrap();
+        copy_and_remove(&path("link"), &path("moved-link")).unwrap();
+        assert_eq!(fs::read_to_string(path("moved-file")).unwrap(), "edit");
+        assert_eq!(fs::read_link(path("moved-link")).unwrap(), Path::new("file"));
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
+    }
 }
