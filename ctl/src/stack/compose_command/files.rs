@@ -475,10 +475,14 @@ fn keep_owners(comparison: &Comparison<'_>, taken: &[String], found: &RemoteFile
         let Some(state) = found.get(path) else { continue };
         let local = comparison.update.volume.local_path(path);
         let has_same_owner = local.symlink_metadata().is_ok_and(|file| file.uid() == state.uid);
-        if state.uid == 0 || has_same_owner {
+        let needs_owner = state.uid != 0 && !has_same_owner;
+        // A service may read a file through its group alone, such as one of `root:app` with mode 0640.
+        let needs_group = state.gid != 0;
+        if !needs_owner && !needs_group {
             continue;
         }
-        if lchown(&local, Some(state.uid), Some(state.gid)).is_err() {
+        let outcome = lchown(&local, needs_owner.then_some(state.uid), Some(state.gid));
+        if needs_owner && outcome.is_err() {
             chown_failed.push(path);
         }
     }
