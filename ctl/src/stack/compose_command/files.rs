@@ -245,7 +245,13 @@ impl<'a> Copies<'a> {
             ));
         }
         let writers = update.running_writers(&self.swarm);
-        let may_be_inconsistent = !writers.is_empty() && fetch.taken.len() > 1;
+        // A single file that the user has named is usually a configuration file with a conflict.
+        let may_be_database = match fetch.taken.len() {
+            0 => false,
+            1 => names_directory(update, &found),
+            _ => true,
+        };
+        let may_be_inconsistent = may_be_database && !writers.is_empty();
         if may_be_inconsistent {
             note(&format!(
                 "WARNING: {} ran meanwhile, so a database's files may be inconsistent",
