@@ -25,34 +25,40 @@ pub(crate) fn check_room(tables: &Tables, next: &[Task], node: &Node) -> Result<
 /// In a group, the task of an idle slot, such as a finished job, will not run beside the others. It must pass the
 /// filters, but takes no room.
 fn add_all(candidate: &mut Candidate<'_>, next: &[Task], added: &mut Added) -> Result<(), String> {
-    let Candidate { tables, node, .. } = *candidate;
-    let is_alone = next.len() == 1;
-    let is_needed = |task: &&Task| {
-        is_alone
-            || tables
-                .slot_tasks((task.service, Slot::of(task)))
-                .into_iter()
-                .any(|task| is_wanted(task))
-    };
-    let (needed, idle): (Vec<&Task>, Vec<&Task>) = next.iter().partition(is_needed);
-    for (index, task) in idle.iter().chain(&needed).enumerate() {
-        let takes_room = index >= idle.len();
-        let count = added.entry((task.service, node.id)).or_default();
-        candidate.service_tasks = tables.active_on(task.service, node.id) + *count;
-        if let Some(reason) = first_rejection(task, candidate) {
-            let name = if is_alone { "the task" } else { &task.service_name };
-            return Err(format!(
-                "{name} cannot run on {}: {}",
-                display_name(node),
-                reason.detail()
-            ));
-        }
-        if takes_room {
-            candidate.add_task(task);
-            *count += 1;
-        }
+    let is_group = next.len() > 1;
+    let is_idle = |task: &&Task| is_group && !slot_has_wanted_task(candidate.tables, task);
+    let (idle, needed): (Vec<&Task>, Vec<&Task>) = next.iter().partition(is_idle);
+    // Check the idle tasks first, before the others have used up the node's room.
+    for task in idle {
+        check_filters(candidate, task, added, is_group)?;
+    }
+    for task in needed {
+        check_filters(candidate, task, added, is_group)?;
+        candidate.add_task(task);
+        *added.entry((task.service, candidate.node.id)).or_default() += 1;
     }
     Ok(())
+}
+
+fn slot_has_wanted_task(tables: &Tables, next: &Task) -> bool {
+    let slot = (next.service, Slot::of(next));
+    tables.slot_tasks(slot).into_iter().any(|task| is_wanted(task))
+}
+
+/// Fails if a filter rejects the task on this node. In a group, the message names the task's service.
+fn check_filters(candidate: &mut Candidate<'_>, task: &Task, added: &Added, is_group: bool) -> Result<(), String> {
+    candidate.service_tasks = count_tasks(candidate.tables, added, task.service, candidate.node.id);
+    let Some(reason) = first_rejection(task, candidate) else {
+        return Ok(());
+    };
+    let name = if is_group { &task.service_name } else { "the task" };
+    let node = display_name(candidate.node);
+    Err(format!("{name} cannot run on {node}: {}", reason.detail()))
+}
+
+/// Counts a service's active tasks on a node, and those that are about to be added.
+fn count_tasks(tables: &Tables, added: &Added, service: ServiceId, node: NodeId) -> u64 {
+    tables.active_on(service, node) + added.get(&(service, node)).copied().unwrap_or(0)
 }
 
 /// Chooses the targets of several moves. Each choice counts against its node.
@@ -87,10 +93,10 @@ impl<'a> MoveTargets<'a> {
         source: NodeId,
         check: impl Fn(&Node) -> Result<(), String>,
     ) -> Result<NodeId, String> {
+        // For a group, the nodes are ranked by its first service.
         let service = next[0].service;
         for candidate in &mut self.nodes {
-            let chosen = self.chosen.get(&(service, candidate.node.id)).copied().unwrap_or(0);
-            candidate.service_tasks = self.tables.active_on(service, candidate.node.id) + chosen;
+            candidate.service_tasks = count_tasks(self.tables, &self.chosen, service, candidate.node.id);
         }
         self.nodes.sort_by_key(Candidate::rank);
         let mut first_reason = None;
