@@ -29,6 +29,34 @@ pub(super) struct Origin {
     pub(super) image: String,
 }
 
+/// How a message travels to the collector, which limits its size.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transport {
+    Stream,
+    /// One datagram for each message.
+    Datagram,
+    /// GELF over UDP, where a message can span several datagrams.
+    GelfChunks,
+}
+
+impl Transport {
+    fn of(format: LogFormat, address: &LogAddress) -> Self {
+        match address {
+            LogAddress::Tcp(_) | LogAddress::Unix(_) => Self::Stream,
+            LogAddress::Udp(_) if format == LogFormat::Gelf => Self::GelfChunks,
+            LogAddress::Udp(_) | LogAddress::Unixgram(_) => Self::Datagram,
+        }
+    }
+
+    fn can_carry(self, message: &[u8]) -> bool {
+        match self {
+            Self::Stream => true,
+            Self::Datagram => message.len() <= LOG_DATAGRAM_BYTES,
+            Self::GelfChunks => message.len() <= GELF_CHUNKS_MAX * GELF_CHUNK_BYTES,
+        }
+    }
+}
+
 pub(super) struct Message<'a> {
     pub(super) origin: &'a Origin,
     pub(super) record: &'a LogRecord,
@@ -36,44 +64,43 @@ pub(super) struct Message<'a> {
 
 impl Message<'_> {
     /// Encodes the line as datagrams, or as chunks of a stream.
-    pub(super) fn packets(&self, sink: &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
-        self.split(
-            String::from_utf8_lossy(&self.record.line).trim_end_matches(['\r', '\n']),
-            sink,
-        )
-    }
-
-    /// Encodes `text`. If the result is too large for a datagram transport, each half of the text becomes a separate
-    /// message, and is split again if necessary.
-    fn split(&self, text: &str, sink: &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
-        let packets = self.encode(text, sink)?;
-        let (_, address) = sink;
-        let fits = match address {
-            LogAddress::Tcp(_) | LogAddress::Unix(_) => true,
-            LogAddress::Udp(_) | LogAddress::Unixgram(_) => {
-                packets.len() <= GELF_CHUNKS_MAX && packets.iter().all(|packet| packet.len() <= LOG_DATAGRAM_BYTES)
-            }
-        };
-        if fits || text.len() <= LOG_PART_BYTES {
-            return Ok(packets);
-        }
-        let (first, second) = text.split_at(text.floor_char_boundary(text.len() / 2));
-        Ok([self.split(first, sink)?, self.split(second, sink)?].concat())
-    }
-
-    fn encode(&self, text: &str, (format, address): &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
+    pub(super) fn packets(&self, (format, address): &(LogFormat, LogAddress)) -> io::Result<Vec<Vec<u8>>> {
+        let line = String::from_utf8_lossy(&self.record.line);
+        let text = line.trim_end_matches(['\r', '\n']);
         let allows_empty_message = matches!(format, LogFormat::Journald | LogFormat::Fluentd);
         if text.is_empty() && !allows_empty_message {
             return Ok(Vec::new());
         }
-        Ok(match (format, address) {
-            (LogFormat::Journald, _) => vec![self.journald(text)],
-            (LogFormat::Fluentd, _) => vec![self.fluentd(text)?],
-            (LogFormat::Syslog { facility, header }, _) => {
-                vec![self.syslog(text, *facility, *header).map_err(io::Error::other)?.into()]
+        self.split(text, *format, Transport::of(*format, address))
+    }
+
+    /// Encodes `text` as packets. If a long text is too large for the transport, each half becomes a separate message,
+    /// and is split again if necessary.
+    fn split(&self, text: &str, format: LogFormat, transport: Transport) -> io::Result<Vec<Vec<u8>>> {
+        let message = self.encode(text, format, transport)?;
+        // If so short a text does not fit, the attributes are too large, and splitting would not help.
+        let is_too_short_to_split = text.len() <= LOG_PART_BYTES;
+        if transport.can_carry(&message) || is_too_short_to_split {
+            return Ok(match transport {
+                Transport::Stream | Transport::Datagram => vec![message],
+                Transport::GelfChunks => chunks(message, rand::random()),
+            });
+        }
+        let (first, second) = text.split_at(text.floor_char_boundary(text.len() / 2));
+        let mut packets = self.split(first, format, transport)?;
+        packets.extend(self.split(second, format, transport)?);
+        Ok(packets)
+    }
+
+    fn encode(&self, text: &str, format: LogFormat, transport: Transport) -> io::Result<Vec<u8>> {
+        Ok(match format {
+            LogFormat::Journald => self.journald(text),
+            LogFormat::Fluentd => self.fluentd(text)?,
+            LogFormat::Syslog { facility, header } => {
+                self.syslog(text, facility, header).map_err(io::Error::other)?.into()
             }
-            (LogFormat::Gelf, LogAddress::Udp(_)) => chunks(self.gelf(text).into(), rand::random()),
-            (LogFormat::Gelf, _) => vec![(self.gelf(text) + "\0").into()],
+            LogFormat::Gelf if transport == Transport::GelfChunks => self.gelf(text).into(),
+            LogFormat::Gelf => (self.gelf(text) + "\0").into(),
         })
     }
 
@@ -185,16 +212,20 @@ impl Message<'_> {
 }
 
 /// Splits a GELF message into chunks, unless it fits into one. Each begins with the magic bytes, the message's ID, its
-/// sequence number and the number of chunks. If that count overflows, it still exceeds [`GELF_CHUNKS_MAX`], so the
-/// caller splits the text instead.
+/// sequence number and the number of chunks. Returns no chunks if there would be more than collectors accept.
 fn chunks(message: Vec<u8>, id: [u8; 8]) -> Vec<Vec<u8>> {
-    let count = u8::try_from(message.len().div_ceil(GELF_CHUNK_BYTES)).unwrap_or(u8::MAX);
-    let chunk = |(part, number): (&[u8], u8)| [&GELF_CHUNK_MAGIC[..], &id, &[number, count], part].concat();
+    let count = message.len().div_ceil(GELF_CHUNK_BYTES);
     if count == 1 {
-        vec![message]
-    } else {
-        message.chunks(GELF_CHUNK_BYTES).zip(0..count).map(chunk).collect()
+        return vec![message];
     }
+    if count > GELF_CHUNKS_MAX {
+        return Vec::new();
+    }
+    let mut chunks = Vec::new();
+    for (number, part) in message.chunks(GELF_CHUNK_BYTES).enumerate() {
+        chunks.push([&GELF_CHUNK_MAGIC[..], &id, &[number as u8, count as u8], part].concat());
+    }
+    chunks
 }
 
 #[cfg(test)]
