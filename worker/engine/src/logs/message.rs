@@ -133,13 +133,13 @@ impl Message<'_> {
             ("SYSLOG_IDENTIFIER", self.tag()),
             ("IMAGE_NAME", image),
         ];
+        // An attribute must not give the entry a second text or severity.
+        let attributes = self
+            .attributes()
+            .filter(|(key, _)| !matches!(journal_field_name(key).as_str(), "MESSAGE" | "PRIORITY"));
         let mut packet = Vec::new();
-        for (key, value) in standard_fields.into_iter().chain(self.attributes()) {
-            // Field names have only capitals, digits and underscores. A leading underscore is reserved for journald.
-            let name = key
-                .to_ascii_uppercase()
-                .replace(|char: char| !char.is_ascii_alphanumeric(), "_");
-            packet.extend_from_slice(name.trim_start_matches('_').as_bytes());
+        for (key, value) in standard_fields.into_iter().chain(attributes) {
+            packet.extend_from_slice(journal_field_name(key).as_bytes());
             packet.push(b'\n');
             packet.extend_from_slice(&(value.len() as u64).to_le_bytes());
             packet.extend_from_slice(value.as_bytes());
@@ -211,6 +211,14 @@ impl Message<'_> {
     }
 }
 
+/// Field names have only capitals, digits and underscores. A leading underscore is reserved for journald.
+fn journal_field_name(key: &str) -> String {
+    let is_special = |char: char| !char.is_ascii_alphanumeric();
+    key.trim_start_matches(is_special)
+        .to_ascii_uppercase()
+        .replace(is_special, "_")
+}
+
 /// Splits a GELF message into chunks, unless it fits into one. Each begins with the magic bytes, the message's ID, its
 /// sequence number and the number of chunks. Returns no chunks if there would be more than collectors accept.
 fn chunks(message: Vec<u8>, id: [u8; 8]) -> Vec<Vec<u8>> {
@@ -235,13 +243,18 @@ mod tests {
     use super::*;
 
     fn encode(format: LogFormat, line: &str) -> Vec<Vec<u8>> {
+        encode_with_attribute(format, line, "a.b")
+    }
+
+    fn encode_with_attribute(format: LogFormat, line: &str, key: &str) -> Vec<Vec<u8>> {
         let origin = Origin {
             host: "h".into(),
             id: "0123456789abcdef".into(),
             name: "web".into(),
             image: "i".into(),
         };
-        let (details, line) = ([("a.b".to_owned(), "c".to_owned())].into(), line.to_owned().into());
+        let details = [(key.to_owned(), "c".to_owned())].into();
+        let line = line.to_owned().into();
         let record = LogRecord {
             stream: OutputStream::Stderr,
             time: Timestamp(1_500_000_000),
@@ -342,5 +355,13 @@ mod tests {
                 .iter()
                 .all(|chunk| usize::from(chunk[11]) <= GELF_CHUNKS_MAX)
         );
+    }
+
+    #[test]
+    fn a_journal_entry_has_one_message_and_one_priority() {
+        for (key, field) in [("message", "MESSAGE"), ("_priority", "PRIORITY")] {
+            let entry = encode_with_attribute(LogFormat::Journald, "hi", key).concat();
+            assert_eq!(String::from_utf8(entry).unwrap().matches(field).count(), 1);
+        }
     }
 }
