@@ -5,6 +5,7 @@ use std::time::Duration;
 use shoal_proto::model::{AUTOSCALE, ControlRequest, Rollback, STACK_LABEL, ServiceMode, ServiceSpec, TaskState};
 
 use super::swarm::{Swarm, service, waiting};
+use crate::network::HostId;
 
 const STOPPED: &str = "shoal.stopped";
 const SCHEDULE: &str = "shoal.schedule";
@@ -15,6 +16,30 @@ fn stop(spec: &mut ServiceSpec) {
 
 fn start(spec: &mut ServiceSpec) {
     spec.labels.remove(STOPPED);
+}
+
+fn db_waiting_for_volumes() -> ServiceSpec {
+    waiting("always")
+}
+
+fn running_slots(swarm: &Swarm) -> Vec<u64> {
+    let tasks = swarm.tables().unwrap().tasks();
+    tasks
+        .filter(|task| task.status.state == TaskState::Running)
+        .map(|task| task.slot)
+        .collect()
+}
+
+fn host_of_slot(swarm: &Swarm, slot: u64) -> HostId {
+    let task = swarm.tables().unwrap().tasks().find(|task| task.slot == slot).unwrap();
+    let host = swarm.world.hosts.iter().find(|host| Some(host.node) == task.node);
+    host.unwrap().id
+}
+
+fn wait_for_running_task(swarm: &mut Swarm) {
+    swarm.run_until("a task runs", |tables| {
+        tables.tasks().any(|task| task.status.state == TaskState::Running)
+    });
 }
 
 fn active_tasks(swarm: &Swarm) -> Option<usize> {
@@ -29,9 +54,10 @@ fn active_tasks(swarm: &Swarm) -> Option<usize> {
 
 #[test]
 fn a_stopped_service_returns_to_its_data_and_leaves_no_trace_in_the_history() {
-    let mut spec = waiting("always");
+    let mut spec = db_waiting_for_volumes();
     spec.labels.insert(STACK_LABEL.to_owned(), "s".to_owned());
-    let mut swarm = Swarm::new(1, Some(spec), "stop");
+    let seed = 1;
+    let mut swarm = Swarm::new(seed, Some(spec), "stop");
     let home = swarm.writers();
     swarm.update(stop);
     swarm.expect_writers(&[]);
@@ -47,46 +73,29 @@ fn a_stopped_service_returns_to_its_data_and_leaves_no_trace_in_the_history() {
 
 #[test]
 fn a_stopped_service_starts_in_the_slot_that_it_had() {
-    let running_slots = |swarm: &Swarm| -> Vec<u64> {
-        let tasks = swarm.tables().unwrap().tasks();
-        tasks
-            .filter(|task| task.status.state == TaskState::Running)
-            .map(|task| task.slot)
-            .collect()
-    };
     let mut spec = service("data-{{.Task.Slot}}");
     spec.mode = ServiceMode::Replicated { replicas: 2 };
     spec.task.restart.delay = Some(Duration::from_secs(60));
-    let mut swarm = Swarm::new(3, Some(spec), "slots");
-    swarm.run_while("both run", |swarm| running_slots(swarm).len() < 2);
-    let node = swarm
-        .tables()
-        .unwrap()
-        .tasks()
-        .find(|task| task.slot == 1)
-        .unwrap()
-        .node;
-    let host = swarm
-        .world
-        .hosts
-        .iter()
-        .find(|host| Some(host.node) == node)
-        .unwrap()
-        .id;
-    swarm.fail_containers(host);
-    swarm.run_while("the first has failed", |swarm| running_slots(swarm) != [2]);
+    let seed = 3;
+    let mut swarm = Swarm::new(seed, Some(spec), "slots");
+    swarm.wait_until("both run", |swarm| running_slots(swarm).len() >= 2);
+    // Fail slot 1 and scale down during its restart delay, so that only slot 2 remains. A start that chose the lowest
+    // free slot would get the wrong volume.
+    swarm.fail_containers(host_of_slot(&swarm, 1));
+    swarm.wait_until("the first has failed", |swarm| running_slots(swarm) == [2]);
     swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
     swarm.run_for(Duration::from_secs(2));
     swarm.update(stop);
-    swarm.run_while("the task ends", |swarm| !running_slots(swarm).is_empty());
+    swarm.wait_until("the task ends", |swarm| running_slots(swarm).is_empty());
     swarm.update(start);
-    swarm.run_while("a task runs", |swarm| running_slots(swarm).is_empty());
+    swarm.wait_until("a task runs", |swarm| !running_slots(swarm).is_empty());
     assert_eq!(running_slots(&swarm), [2]);
 }
 
 #[test]
 fn a_rollback_does_not_stop_a_service_that_an_update_has_started() {
-    let mut swarm = Swarm::new(4, Some(waiting("always")), "rollback");
+    let seed = 4;
+    let mut swarm = Swarm::new(seed, Some(db_waiting_for_volumes()), "rollback");
     swarm.update(stop);
     swarm.update(|spec| {
         start(spec);
@@ -125,7 +134,8 @@ fn no_mode_has_tasks_while_it_is_stopped() {
         (job.clone(), vec![]),
         (job, vec![(SCHEDULE, "* * * * *")]),
     ];
-    let mut swarm = Swarm::new(2, None, "modes");
+    let seed = 2;
+    let mut swarm = Swarm::new(seed, None, "modes");
     for (mode, labels) in cases {
         let mut spec = ServiceSpec {
             name: "db".to_owned(),
@@ -143,21 +153,16 @@ fn no_mode_has_tasks_while_it_is_stopped() {
         swarm
             .request(ControlRequest::CreateService { spec: Box::new(spec) })
             .unwrap();
-        let runs = |swarm: &mut Swarm| {
-            swarm.run_until("a task runs", |tables| {
-                tables.tasks().any(|task| task.status.state == TaskState::Running)
-            });
-        };
-        runs(&mut swarm);
+        wait_for_running_task(&mut swarm);
         let before = active_tasks(&swarm);
         swarm.update(stop);
-        swarm.run_while("the tasks end", |swarm| active_tasks(swarm) != Some(0));
+        swarm.wait_until("the tasks end", |swarm| active_tasks(swarm) == Some(0));
         let newest_task_at = |swarm: &Swarm| swarm.tables().unwrap().tasks().map(|task| task.meta.created_at).max();
         let newest_when_stopped = newest_task_at(&swarm);
         swarm.run_for(pause);
         assert!(newest_task_at(&swarm) <= newest_when_stopped, "{labels:?}");
         swarm.update(start);
-        runs(&mut swarm);
+        wait_for_running_task(&mut swarm);
         assert_eq!(active_tasks(&swarm), before, "{labels:?}");
         swarm
             .request(ControlRequest::RemoveService {
