@@ -1,6 +1,7 @@
 //! The proxy's threads: one answers the daemon, and the others accept and serve clients.
 
 use std::io::{self, Write};
+use std::net::{IpAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -147,21 +148,23 @@ impl Server {
     async fn answer(&mut self, mut channel: Channel) -> io::Result<()> {
         let proxy = Arc::clone(&self.acceptor.proxy);
         let mut listeners = channel.receive_descriptors().await?;
-        let mut records = RouteTable::default();
-        let urgent = Arc::clone(&proxy.table.load().urgent);
+        let mut routes = RouteTable::default();
+        // Between requests, a canary or a waking service can ask the daemon to sample the load at once.
+        let sample_wanted = Arc::clone(&proxy.table.load().urgent);
         loop {
+            // Wait only for the tag byte that precedes each request. Unlike `receive`, that is safe to cancel.
             tokio::select! {
-                tag = channel.next_tag() => tag?,
-                () = urgent.notified() => {
+                request_started = channel.next_tag() => request_started?,
+                () = sample_wanted.notified() => {
                     channel.send_urgent().await?;
                     continue;
                 }
             };
-            let reply = match channel.receive().await? {
+            let mut reply = match channel.receive().await? {
                 ProxyRequest::Apply(diff) if diff.is_empty() => Reply::default(),
                 ProxyRequest::Apply(diff) => {
-                    records.apply(diff);
-                    self.apply(&records);
+                    routes.apply(diff);
+                    self.replace_table(&routes);
                     self.listen(std::mem::take(&mut listeners))?;
                     Reply::default()
                 }
@@ -176,24 +179,25 @@ impl Server {
                     ..Reply::default()
                 },
             };
-            self.draining.retain(|(backend, _)| backend.requests.load(Relaxed) > 0);
-            let is_draining = self.draining.iter().any(|(_, since)| since.elapsed() < DRAIN_TIME);
-            let busy_tasks = self.draining.iter().map(|(backend, _)| backend.task).collect();
-            channel
-                .send(&Reply {
-                    is_draining,
-                    busy_tasks,
-                    ..reply
-                })
-                .await?;
+            self.report_draining(&mut reply);
+            channel.send(&reply).await?;
         }
     }
 
+    /// Forgets the backends that have drained, and reports the others in `reply`.
+    fn report_draining(&mut self, reply: &mut Reply) {
+        self.draining.retain(|(backend, _)| backend.requests.load(Relaxed) > 0);
+        reply.busy_tasks = self.draining.iter().map(|(backend, _)| backend.task).collect();
+        // Unlike `busy_tasks`, this expires, because it delays the node's confirmation of the whole route change.
+        reply.is_draining = self.draining.iter().any(|(_, since)| since.elapsed() < DRAIN_TIME);
+    }
+
     /// Replaces the route table, and starts to drain the backends that the new table lacks.
-    fn apply(&mut self, records: &RouteTable) {
+    fn replace_table(&mut self, routes: &RouteTable) {
         let table = &self.acceptor.proxy.table;
         let mut removed = Vec::new();
-        table.store(Arc::new(table.load().next(records, &mut removed)));
+        let rebuilt = table.load().rebuild(routes, &mut removed);
+        table.store(Arc::new(rebuilt));
         for backend in removed {
             self.draining.push((Arc::clone(&backend), Instant::now()));
             backend.retire();
@@ -232,9 +236,7 @@ impl Acceptor {
                 .acquire_owned()
                 .await
                 .map_err(io::Error::other)?;
-            let incoming = listener.accept().await;
-            let Ok((stream, address)) = incoming.and_then(|(stream, address)| Ok((stream.into_std()?, address.ip())))
-            else {
+            let Ok((stream, address)) = accept(&listener).await else {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
@@ -249,4 +251,10 @@ impl Acceptor {
         }
         Ok(())
     }
+}
+
+/// Accepts a client, and detaches its socket from this thread's runtime so that another thread can serve it.
+async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, IpAddr)> {
+    let (stream, address) = listener.accept().await?;
+    Ok((stream.into_std()?, address.ip()))
 }

@@ -186,7 +186,7 @@ impl Table {
     }
 
     /// Builds the next table. Adds the backends that it no longer has to `removed`.
-    pub(crate) fn next(&self, records: &RouteTable, removed: &mut Vec<Arc<Backend>>) -> Self {
+    pub(crate) fn rebuild(&self, records: &RouteTable, removed: &mut Vec<Arc<Backend>>) -> Self {
         let mut next = Self {
             settings: records.settings().cloned().unwrap_or_default(),
             urgent: Arc::clone(&self.urgent),
