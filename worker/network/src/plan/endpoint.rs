@@ -53,11 +53,14 @@ pub(crate) struct Interface {
 }
 
 /// The purpose of an interface.
+///
+/// The interface with the highest gateway priority gets the default route. Ties go to ingress, then the default bridge,
+/// then user-defined bridges, then macvlan and ipvlan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum InterfaceRole {
-    /// The default or gateway bridge. It has the default route unless there is an ingress interface.
+    /// The default or gateway bridge.
     Bridge { gateway: IpAddr },
-    /// A user-defined bridge. Unless it is internal, it has the default route if no interface has higher priority.
+    /// A user-defined bridge. An internal one never has the default route.
     Local {
         gateway: IpAddr,
         internal: bool,
@@ -67,13 +70,12 @@ pub(crate) enum InterfaceRole {
         #[serde(rename = "beside")]
         ipv6_gateway: Option<IpAddr>,
     },
-    /// A macvlan or ipvlan interface. As a last resort it has the default route, through the external network's
-    /// gateways.
+    /// A macvlan or ipvlan interface. Its gateways are those of the external network.
     Shared {
         sharing: LinkSharing,
         gateways: Vec<IpAddr>,
     },
-    /// The routing mesh. It always has the default route.
+    /// The routing mesh.
     Ingress {
         gateway: IpAddr,
         subnet: Cidr,
@@ -97,6 +99,9 @@ const FIRST_SHARED_TABLE: u8 = 101;
 /// The prefix lengths of IPv4 and IPv6 link-local addresses.
 const LINK_LOCAL_PREFIX_V4: u8 = 16;
 const LINK_LOCAL_PREFIX_V6: u8 = 64;
+
+/// The value of `addr_gen_mode` with which the kernel derives the link-local address from the MAC address.
+const ADDR_GEN_MODE_EUI64: &str = "0";
 
 /// The index of a container's first interface. Loopback is 1.
 const FIRST_INDEX: u32 = 2;
@@ -122,7 +127,7 @@ impl EndpointLayout {
     }
 }
 
-/// Chooses among the interfaces with a gateway: by gateway priority, then by role, then by position.
+/// Chooses among the interfaces with a gateway: by gateway priority, then by role, then by order in the list.
 fn preferred<'a>(interfaces: impl Iterator<Item = &'a Interface>) -> Option<&'a Interface> {
     interfaces
         .filter(|interface| gateway_rank(&interface.role).is_some())
@@ -233,7 +238,7 @@ pub(crate) fn interface_removal(layout: &EndpointLayout, interface: &Interface) 
     plan
 }
 
-/// Adds the ingress return-path rules to an existing namespace that previously relied on eBPF.
+/// Adds the ingress return-path rules to an existing namespace that previously relied on eBPF on the host.
 pub(crate) fn return_path_plan(layout: &EndpointLayout, reply_hook: ReplyHook) -> NetworkPlan {
     let mut plan = NetworkPlan::default();
     plan.host(Step::EnterNamespace {
@@ -462,7 +467,7 @@ impl Interface {
         if has_ipv6 && kernel_generates_link_local {
             plan.container(Step::SettingInside {
                 path: format!("ipv6/conf/{name}/addr_gen_mode"),
-                value: "0".to_owned(),
+                value: ADDR_GEN_MODE_EUI64.to_owned(),
             });
         }
         for setting in &self.options.settings {
@@ -481,7 +486,7 @@ impl Interface {
             });
             plan.container(Step::LinkLocalGenerated { name: name.clone() });
         }
-        let extra = self.options.extra_addresses.iter().map(|address| Cidr {
+        let link_local_addresses = self.options.extra_addresses.iter().map(|address| Cidr {
             address: *address,
             prefix: if address.is_ipv4() {
                 LINK_LOCAL_PREFIX_V4
@@ -489,7 +494,7 @@ impl Interface {
                 LINK_LOCAL_PREFIX_V6
             },
         });
-        for address in self.addresses().chain(extra) {
+        for address in self.addresses().chain(link_local_addresses) {
             plan.container(Step::Address {
                 link: name.clone(),
                 address,
@@ -527,11 +532,16 @@ impl Interface {
     }
 
     /// Adds source routing, so that replies to routing mesh requests leave through the ingress interface.
-    fn add_ingress_routes(&self, plan: &mut NetworkPlan, subnet: Cidr) {
+    fn add_ingress_routes(&self, plan: &mut NetworkPlan, first_subnet: Cidr) {
         let name = &self.name();
-        let subnets = std::iter::once(subnet).chain(self.ipv6);
-        // The gateways, subnets and addresses each have one item per IP family, in the same order.
-        for ((gateway, subnet), own_address) in self.gateways().into_iter().zip(subnets).zip(self.addresses()) {
+        // The gateways and the addresses each have one item per IP family, in the same order.
+        for (gateway, own_address) in self.gateways().into_iter().zip(self.addresses()) {
+            // The role names only the first address's subnet. That of the IPv6 address follows from its prefix.
+            let subnet = if own_address == self.address {
+                first_subnet.network()
+            } else {
+                own_address.network()
+            };
             plan.container(Step::Neighbour {
                 link: name.clone(),
                 address: gateway,
@@ -541,7 +551,7 @@ impl Interface {
             // interface. Each host chooses its own bridge subnet, which may overlap the client's.
             let on_link = Route {
                 table: INGRESS_TABLE,
-                ..Route::on_link(subnet.network(), name)
+                ..Route::on_link(subnet, name)
             };
             plan.container(Step::Route(on_link));
             plan.container(Step::Route(Route::default_via(gateway, name, INGRESS_TABLE)));
@@ -556,6 +566,8 @@ impl Interface {
         for transaction in container_rules(&self.name(), self.addresses().zip(self.gateways()), reply_hook) {
             plan.container(Step::Firewall(transaction));
         }
+        // Before Linux 5.16, nftables has no egress hook, so a tc program in the namespace sets the reply's MAC
+        // address. It is part of these rules, and separate from the eBPF program on the host.
         if reply_hook == ReplyHook::Ebpf {
             plan.container(Step::ReplyProgram { link: self.name() });
         }
