@@ -21,7 +21,7 @@ use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, Rout
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
-use nix::libc::{AF_INET6, EAFNOSUPPORT, EEXIST, EINVAL, ENETDOWN, ENODEV, EOPNOTSUPP, ESRCH};
+use nix::libc::{AF_INET6, EAFNOSUPPORT, EEXIST, EINVAL, ENETDOWN, ENODEV, ENOENT, EOPNOTSUPP, ESRCH};
 
 use super::attribute::{bytes, nest};
 use super::channel::{Channel, NetlinkRequest, Rejection};
@@ -207,7 +207,14 @@ impl RouteChannel {
             Step::RouteRemoved(route) => {
                 vec![request(RouteNetlinkMessage::DelRoute(self.route(route)?), 0, &[ESRCH])]
             }
-            Step::SourceRule { source, table } => vec![source_rule(*source, *table)],
+            Step::SourceRule { source, table } => {
+                let message = RouteNetlinkMessage::NewRule(source_rule(*source, *table));
+                vec![request(message, NLM_F_CREATE | NLM_F_EXCL, &[EEXIST])]
+            }
+            Step::SourceRuleRemoved { source, table } => {
+                let message = RouteNetlinkMessage::DelRule(source_rule(*source, *table));
+                vec![request(message, 0, &[ENOENT])]
+            }
             step => self.neighbour_requests(step)?,
         })
     }
@@ -338,18 +345,14 @@ fn port_settings(name: &str, options: Vec<InfoBridgePort>) -> LinkMessage {
     message
 }
 
-fn source_rule(source: IpAddr, table: u8) -> NetlinkRequest<RouteNetlinkMessage> {
+fn source_rule(source: IpAddr, table: u8) -> RuleMessage {
     let mut message = RuleMessage::default();
     message.header.family = family(source);
     message.header.src_len = if source.is_ipv4() { 32 } else { 128 };
     message.header.table = table;
     message.header.action = RuleAction::ToTable;
     message.attributes.push(RuleAttribute::Source(source));
-    request(
-        RouteNetlinkMessage::NewRule(message),
-        NLM_F_CREATE | NLM_F_EXCL,
-        &[EEXIST],
-    )
+    message
 }
 
 /// Starts a message about the interface `name`. `kind` is needed only to create the interface.
@@ -445,6 +448,7 @@ fn only_removes(step: &Step) -> bool {
         step,
         Step::LinkRemoved { .. }
             | Step::RouteRemoved(_)
+            | Step::SourceRuleRemoved { .. }
             | Step::ForwardRemoved { .. }
             | Step::TunnelRemoved { .. }
             | Step::NeighbourRemoved { .. }

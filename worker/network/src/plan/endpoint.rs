@@ -228,6 +228,7 @@ pub(crate) fn interface_removal(layout: &EndpointLayout, interface: &Interface) 
     });
     interface.add_host_route_removal(&mut plan);
     if interface.is_shared() {
+        interface.add_source_rule_removal(&mut plan);
         plan.container(Step::LinkRemoved { name: interface.name() });
     } else {
         plan.host(Step::LinkRemoved {
@@ -513,7 +514,7 @@ impl Interface {
     /// Adds source routing, so that replies from a macvlan or ipvlan address leave through that interface even if the
     /// default route does not.
     fn add_source_routes(&self, plan: &mut NetworkPlan) {
-        let table = FIRST_SHARED_TABLE + self.position() as u8;
+        let table = self.shared_table();
         for gateway in self.gateways() {
             let own_address = self
                 .addresses()
@@ -529,6 +530,28 @@ impl Interface {
                 table,
             });
         }
+    }
+
+    /// Removes the rules of [`Self::add_source_routes`]. Unlike the routes, they would outlive the interface.
+    fn add_source_rule_removal(&self, plan: &mut NetworkPlan) {
+        for own_address in self.addresses() {
+            let source = own_address.address;
+            let has_rule = self
+                .gateways()
+                .iter()
+                .any(|gateway| gateway.is_ipv4() == source.is_ipv4());
+            if has_rule {
+                plan.container(Step::SourceRuleRemoved {
+                    source,
+                    table: self.shared_table(),
+                });
+            }
+        }
+    }
+
+    /// Returns the routing table of a macvlan or ipvlan interface.
+    fn shared_table(&self) -> u8 {
+        FIRST_SHARED_TABLE + self.position() as u8
     }
 
     /// Adds source routing, so that replies to routing mesh requests leave through the ingress interface.

@@ -146,6 +146,10 @@ pub(crate) enum Step {
         source: IpAddr,
         table: u8,
     },
+    SourceRuleRemoved {
+        source: IpAddr,
+        table: u8,
+    },
     /// Adds a bridge FDB entry that sends frames for `mac` through this port.
     Forward {
         link: String,
@@ -358,6 +362,7 @@ impl fmt::Display for Step {
             Self::Route(route) => write!(out, "add route {route}"),
             Self::RouteRemoved(route) => write!(out, "delete route {route}"),
             Self::SourceRule { source, table } => write!(out, "add rule from {source} table {table}"),
+            Self::SourceRuleRemoved { source, table } => write!(out, "delete rule from {source} table {table}"),
             Self::Forward { link, mac } => write!(out, "add fdb {mac} dev {link}"),
             Self::ForwardRemoved { link, mac } => write!(out, "delete fdb {mac} dev {link}"),
             Self::Tunnel { link, mac, host } => write!(out, "add fdb {mac} dev {link} dst {host}"),
