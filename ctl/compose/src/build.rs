@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::document::{elements, entries, services, take};
 use super::file::truth;
-use super::merge::long_build;
+use super::merge::{long_build, map_to_list};
 use super::schema::BUILD;
 use super::scope::Scope;
 use super::{DataSource, decode_at, shape};
@@ -92,6 +92,9 @@ pub(super) fn read(
     let mut value = long_build(build);
     let ignored_keys = shape::normalize_at(&path, &mut value, &BUILD)?;
     scope.ignored.borrow_mut().extend(ignored_keys);
+    if let Some(hosts) = value.get_mut("extra_hosts") {
+        *hosts = map_to_list(hosts.take());
+    }
     let mut build: Build = decode_at(&path, value.clone())?;
     if service["image"].is_null() {
         service["image"] = default_image_name(scope.context.stack, name).into();
@@ -186,5 +189,22 @@ mod tests {
             assert_eq!((service.pull, &service.build), (pull, &None));
         }
         assert!(stack.ignored.is_empty());
+    }
+
+    #[test]
+    fn an_extra_host_can_have_several_addresses() {
+        let context = StackContext {
+            stack: "shop",
+            base: Base {
+                directory: Path::new("/shop"),
+                home: None,
+            },
+            dialect: Dialect::Project,
+            builds: true,
+        };
+        let text = "services: {web: {build: {context: ., extra_hosts: {a: [10.0.0.1, 10.0.0.2], b: 10.0.0.3}}}}";
+        let stack = read(parse(text).unwrap(), context).unwrap();
+        let build = stack.services[0].build.as_ref().unwrap();
+        assert_eq!(build.extra_hosts, ["a=10.0.0.1", "a=10.0.0.2", "b=10.0.0.3"]);
     }
 }

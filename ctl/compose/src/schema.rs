@@ -156,7 +156,7 @@ pub(super) const BUILD: Shape = Fields(&[
     ("network", Text),
     ("args", Either(&Variables, &TEXTS)),
     ("ssh", Either(&Variables, &TEXTS)),
-    ("extra_hosts", Either(&Variables, &TEXTS)),
+    ("extra_hosts", Either(&Named(&ONE_OR_MORE), &TEXTS)),
     ("labels", Either(&Variables, &TEXTS)),
     ("additional_contexts", Either(&Variables, &TEXTS)),
     ("cache_from", TEXTS),
