@@ -139,6 +139,7 @@ impl ComposeArgs {
         );
         let only_reads = match &self.command {
             Command::Config(args) => args.output.is_none(),
+            Command::Wait(args) => !args.down_project,
             Command::Events(_)
             | Command::Images(_)
             | Command::Logs(_)

@@ -18,7 +18,7 @@ use crate::stack::project::ProjectFlags;
 pub(super) struct WaitArgs {
     /// Then remove all services and networks of the stack
     #[arg(long)]
-    down_project: bool,
+    pub(super) down_project: bool,
     /// The services to wait for
     #[arg(required = true, value_name = "SERVICE")]
     services: Vec<String>,
