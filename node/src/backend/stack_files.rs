@@ -58,6 +58,7 @@ impl StackFilesBackend for StackFiles {
             let object = format!("volume {volume:?}, which `shoal stack allow` has not allowed stack {stack} to mount");
             return Err(ApiError::forbidden(Right::Administer.refusal(&caller.name, &object)));
         }
+        // `None` means that this node serves the request itself.
         if self.nodes.swarm.view().node == Some(node.id) {
             return Ok(None);
         }
@@ -120,12 +121,12 @@ impl StackFilesBackend for StackFiles {
     ) -> Result<BoxStream<'static, Result<Bytes, ApiError>>, ApiError> {
         let (files, permit) = self.open(stack, volume).await?;
         let path = path.to_owned();
-        let (walk, root_name) = blocking(move || {
+        let (walk, root_name, permit) = blocking(move || {
             let (directory, name) = files.locate(&path).map_err(files_error)?;
             let walk = Root::from(directory)
                 .walk(Path::new(name))
                 .map_err(|error| ApiError::from_source(&error))?;
-            Ok((walk, name.to_owned()))
+            Ok((walk, name.to_owned(), permit))
         })
         .await?;
         Ok(send_to_client(move |out| {
