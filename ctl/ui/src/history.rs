@@ -87,8 +87,8 @@ fn is_routine(event: &EventMessage) -> bool {
             attributes.get("state.new").map(String::as_str),
             Some("running" | "complete" | "shutdown" | "failed" | "rejected" | "orphaned")
         ),
-        // The events of a task's container are dropped, because they repeat the task's, and only for this node. Of
-        // other containers, only the life cycle is shown; the events of exec would reveal commands.
+        // The events of a task's container are dropped, because they repeat the task's and cover only this node.
+        // Of other containers, only the life cycle is shown; the events of exec would reveal commands.
         "container" => {
             attributes.contains_key("com.docker.swarm.task.id")
                 || !matches!(

@@ -39,7 +39,7 @@ pub(crate) struct Schedule {
 /// What happens when a run is due while an earlier one is still running.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Concurrency {
-    /// The new run waits, and is treated as missed.
+    /// The new run waits for the earlier one, and then starts late unless its start deadline has passed.
     #[default]
     Forbid,
     /// Both run.

@@ -113,6 +113,7 @@ fn split_address(port: &Value) -> Option<(&str, String)> {
         return None;
     }
     let address = port["host_ip"].as_str()?;
+    // The schema check has turned numbers into strings.
     let published = port["published"].as_str().unwrap_or_default();
     let target = port["target"].as_str().unwrap_or_default();
     let protocol = port["protocol"].as_str().unwrap_or("tcp");

@@ -134,7 +134,7 @@ pub struct AccessLogRequest {
     pub selection: AccessLogSelection,
 }
 
-/// The conditions that a logged request must meet. A field that is empty or `None` matches every request.
+/// The conditions that a logged request must meet. A field with its default value matches every request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default, deny_unknown_fields)]
 pub struct AccessLogSelection {
@@ -146,6 +146,7 @@ pub struct AccessLogSelection {
     pub path: String,
     /// An address or a subnet.
     pub client: String,
+    /// An empty set matches no request, which the permission check relies on.
     pub services: Option<BTreeSet<String>>,
 }
 

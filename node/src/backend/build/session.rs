@@ -63,11 +63,12 @@ pub(super) struct RequestSession {
 #[boxed_async]
 impl Session for RequestSession {
     async fn context(&self, name: Option<&str>, _paths: &[String]) -> Result<Arc<Context>, BuildError> {
+        let keep_git_dir = false;
         // A named context is identified by its URL. Without a name, the builder wants the main context.
         match name {
             Some(url) => self
                 .builder
-                .fetch_context(url, false, self.services())
+                .fetch_context(url, keep_git_dir, self.services())
                 .await
                 .map(Arc::new),
             None => Ok(Arc::clone(&self.context)),

@@ -83,7 +83,7 @@ impl TlsSources {
             ));
         }
         // The parser's error is discarded, because it may quote the private key.
-        let key = PrivateKeyDer::from_pem_slice(&read(&key_path)?);
+        let key = PrivateKeyDer::from_pem_slice(&read_pem(&key_path)?);
         let key = key.map_err(|_| invalid(&key_path, "it contains no unencrypted private key in PEM format"))?;
         let key = provider
             .key_provider
@@ -132,13 +132,13 @@ fn list(directories: &[PathBuf], extensions: &[&str]) -> Result<Vec<PathBuf>, Im
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ImageError> {
-    let bytes = read(path)?;
+    let bytes = read_pem(path)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let certificates = certificates.ok().filter(|certificates| !certificates.is_empty());
     certificates.ok_or_else(|| invalid(path, "it contains no certificate in PEM format"))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
+fn read_pem(path: &Path) -> Result<Vec<u8>, ImageError> {
     let mut bytes = Vec::new();
     let outcome =
         File::open(path).and_then(|file| file.take(limits::CERTIFICATE_BYTES_MAX + 1).read_to_end(&mut bytes));

@@ -48,7 +48,7 @@ enum Socket {
     Icmpv6(UdpSocket, SocketAddrV6),
 }
 
-/// Another host's claim to the address.
+/// Another host's claim to the address, ordered from the weakest to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Heard {
     Nothing,
