@@ -1,7 +1,7 @@
 //! `shoal compose kill`. As in Docker, a container that a signal has ended stays stopped, whatever its restart policy.
 
 use clap::Args;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use shoal_api::types::{RestartCondition, Service, Task};
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
@@ -116,15 +116,17 @@ async fn kill_service(
         .filter(|container| container.state == State::Running)
         .map(|container| container_id(&container.task))
         .collect();
-    let send = async |signal: &str| try_join_all(running.iter().map(|id| send_signal(client, id, signal))).await;
+    let send = async |signal: &str| signal_all(client, &running, signal).await;
     let restarts = restart_condition(service) != RestartCondition::None;
     match signal.to_uppercase().trim_start_matches("SIG") {
         "KILL" | "9" if restarts => {
             // Freeze the containers, mark the service as stopped, and then kill them. If they were killed before the
             // marking, they would restart. If they still ran during the marking, they would get a graceful shutdown.
-            send("SIGSTOP").await?;
-            let marked = mark_stopped(client, service).await;
-            // They must not stay frozen, even if the service could not be marked.
+            let marked = match send("SIGSTOP").await {
+                Ok(()) => mark_stopped(client, service).await,
+                Err(error) => Err(error),
+            };
+            // None must stay frozen, even if another could not be frozen or the service could not be marked.
             send(signal).await?;
             marked?;
             Ok(Effect::Ended)
@@ -151,4 +153,10 @@ async fn kill_service(
             Ok(Effect::MayStillRun)
         }
     }
+}
+
+/// Sends the signal to every container, even if that fails for some. Returns the first error.
+async fn signal_all(client: &Client, containers: &[&str], signal: &str) -> Result<(), Error> {
+    let outcomes = join_all(containers.iter().map(|id| send_signal(client, id, signal))).await;
+    outcomes.into_iter().collect()
 }
