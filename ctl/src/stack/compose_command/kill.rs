@@ -1,4 +1,5 @@
-//! `shoal compose kill`. As in Docker, a container that a signal has ended stays stopped, whatever its restart policy.
+//! `shoal compose kill`. As in Docker, a container that KILL, TERM, INT or QUIT has ended stays stopped, whatever its
+//! restart policy.
 
 use clap::Args;
 use futures_util::future::{join_all, try_join_all};
@@ -36,7 +37,10 @@ pub(super) async fn kill(args: KillArgs, project: &ProjectFlags, client: &Client
     };
     // Many programs reload their configuration at these signals.
     let signal = args.signal.to_uppercase();
-    if matches!(signal.trim_start_matches("SIG"), "HUP" | "1" | "USR1" | "USR2") {
+    if matches!(
+        signal.trim_start_matches("SIG"),
+        "HUP" | "1" | "USR1" | "10" | "USR2" | "12"
+    ) {
         edits::warn(client, project).await;
     }
     kill_services(
@@ -73,7 +77,8 @@ pub(super) async fn kill_services(
         if service_containers.is_empty() {
             continue;
         }
-        Screen::on_stderr(false).print_line(&format!("Sending {signal} to service {}", service.spec.name))?;
+        let quiet = false;
+        Screen::on_stderr(quiet).print_line(&format!("Sending {signal} to service {}", service.spec.name))?;
         match kill_service(client, service, &service_containers, signal).await {
             Ok(Effect::Ended) => ended.extend(service_containers.iter().map(|container| &container.task.id)),
             Ok(Effect::MayStillRun) => {}
