@@ -1,6 +1,6 @@
 //! Converts services, including their published ports and update settings.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::mem::discriminant;
 use std::net::IpAddr;
 
@@ -131,8 +131,6 @@ fn endpoint_spec(spec: types::EndpointSpec, errors: &mut ErrorCollector) -> Endp
 
 /// Keeps the current host address of each port for which an update sets none. Docker clients drop fields that they do
 /// not know, and that must not expose a port on all addresses. To bind all addresses, a client sets 0.0.0.0 explicitly.
-///
-/// A port whose published number changes keeps its address too. It is recognized by its target.
 pub fn keep_bindings(spec: &mut types::ServiceSpec, current: &EndpointSpec) {
     // A port without a published number is identified by its target.
     let key = |port: &types::PortConfig| {
@@ -144,34 +142,17 @@ pub fn keep_bindings(spec: &mut types::ServiceSpec, current: &EndpointSpec) {
             target,
         )
     };
-    let target_key = |port: &types::PortConfig| {
-        (
-            discriminant(&port.publish_mode),
-            discriminant(&port.protocol),
-            port.target_port,
-        )
-    };
-    let Some(endpoint) = &mut spec.endpoint_spec else {
-        return;
-    };
-    let requested_keys: HashSet<_> = endpoint.ports.iter().map(key).collect();
-
     // Several ports can have the same key. They take the current addresses in order.
-    let mut of_kept_ports: HashMap<_, VecDeque<String>> = HashMap::new();
-    let mut of_removed_ports: HashMap<_, VecDeque<String>> = HashMap::new();
+    let mut current_addresses: HashMap<_, VecDeque<String>> = HashMap::new();
     for port in current.ports.iter().cloned().map(api_port) {
-        let addresses = if requested_keys.contains(&key(&port)) {
-            of_kept_ports.entry(key(&port)).or_default()
-        } else {
-            of_removed_ports.entry(target_key(&port)).or_default()
-        };
-        addresses.push_back(port.host_ip);
+        current_addresses.entry(key(&port)).or_default().push_back(port.host_ip);
     }
-    for port in endpoint.ports.iter_mut().filter(|port| port.host_ip.is_empty()) {
-        let addresses = of_kept_ports
+    let ports = spec.endpoint_spec.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
+    for port in ports.filter(|port| port.host_ip.is_empty()) {
+        port.host_ip = current_addresses
             .get_mut(&key(port))
-            .or_else(|| of_removed_ports.get_mut(&target_key(port)));
-        port.host_ip = addresses.and_then(VecDeque::pop_front).unwrap_or_default();
+            .and_then(VecDeque::pop_front)
+            .unwrap_or_default();
     }
 }
 

@@ -158,30 +158,3 @@ fn errors_name_field_and_value() {
         assert!(message.contains(expected), "{body}: {message}");
     }
 }
-
-#[test]
-fn a_port_keeps_its_host_address_when_its_number_changes() {
-    let port = |published_port, host_ip: &str| types::PortConfig {
-        published_port,
-        target_port: 80,
-        publish_mode: types::PublishMode::Host,
-        host_ip: host_ip.to_owned(),
-        ..Default::default()
-    };
-    let current = EndpointSpec {
-        mode: EndpointMode::Vip,
-        ports: vec![port_config(port(8080, "127.0.0.1")).unwrap()],
-    };
-    let addresses_after = |ports| -> Vec<String> {
-        let mut spec = types::ServiceSpec {
-            endpoint_spec: Some(types::EndpointSpec { mode: None, ports }),
-            ..Default::default()
-        };
-        keep_bindings(&mut spec, &current);
-        let ports = spec.endpoint_spec.unwrap().ports;
-        ports.into_iter().map(|port| port.host_ip).collect()
-    };
-    assert_eq!(addresses_after(vec![port(9090, "")]), ["127.0.0.1"]);
-    assert_eq!(addresses_after(vec![port(9090, "0.0.0.0")]), ["0.0.0.0"]);
-    assert_eq!(addresses_after(vec![port(9090, ""), port(8080, "")]), ["", "127.0.0.1"]);
-}
