@@ -4,7 +4,7 @@
 //! running, and gets direct connections whatever its health. Only its routes and the state `Running` wait for the
 //! health check, and its reports say why it is not ready.
 
-use shoal_proto::model::{Task, TaskReason, TaskState, TaskStatus};
+use shoal_proto::model::{RestartCondition, Task, TaskReason, TaskState, TaskStatus};
 
 use crate::hooks::{POST_START_FAILED, PostStart};
 use crate::task::{ContainerPhase, TaskMachine, UNHEALTHY};
@@ -22,6 +22,15 @@ pub(crate) enum Traffic {
 impl TaskMachine {
     pub(crate) fn has_compose_life_cycle(&self) -> bool {
         self.task().is_some_and(Task::has_compose_life_cycle)
+    }
+
+    /// Returns whether the task is a started Compose container without a restart policy, which a reboot does not start
+    /// again. Global and leased tasks are exempt, because their services ask the swarm to keep them running.
+    pub(crate) fn ends_with_host(&self) -> bool {
+        let Some(task) = self.task() else { return false };
+        let is_replica = task.slot != 0 && task.job_iteration.is_none();
+        let runs_once = task.has_compose_life_cycle() && task.spec.restart.condition == RestartCondition::None;
+        is_replica && runs_once && !task.is_leased() && task.desired > TaskState::Ready
     }
 
     pub(crate) fn traffic(&self) -> Traffic {

@@ -24,6 +24,8 @@ use crate::{CoreLimits, EndpointPlan, JoinedTasks, NetworkNamespace, Operation};
 
 /// The status message of a task whose container has stopped for a host shutdown.
 pub(crate) const INTERRUPTED: &str = "stopped: its host is shutting down";
+/// The error of a task that [ends with its host](TaskMachine::ends_with_host). The managers recognize this text.
+const HOST_WENT_DOWN: &str = "task: its host went down";
 
 /// The next step of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +128,8 @@ pub(crate) fn decide(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     }
 }
 
-/// Stops a wanted task without ending it. Restart policies therefore never see a host shutdown.
+/// Stops a wanted task without ending it. Restart policies therefore never see a host shutdown. Only a Compose
+/// container that runs once is ended.
 fn decide_host_shutdown(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if matches!(machine.image, ImageStatus::Waiting(_)) {
         return Step::LeaveImage;
@@ -135,6 +138,7 @@ fn decide_host_shutdown(machine: &TaskMachine, context: &StepContext<'_>) -> Ste
         ContainerPhase::Running { .. } if !machine.interrupted => Step::Interrupt,
         ContainerPhase::Running { .. } => decide_stop(machine, context),
         ContainerPhase::Exited(exit) if !machine.interrupted => Step::End(machine.ending_by_exit(exit.as_ref())),
+        ContainerPhase::Exited(_) if machine.ends_with_host() => end_with_host(),
         ContainerPhase::Exited(_) if machine.status.message != INTERRUPTED => Step::ReportInterrupted,
         // A created container is removed, because it has a waiting process and holds its volumes.
         ContainerPhase::Created => match machine.retry.wait(context.now) {
@@ -145,12 +149,22 @@ fn decide_host_shutdown(machine: &TaskMachine, context: &StepContext<'_>) -> Ste
     }
 }
 
+/// Fails the task whatever its exit code, because its work may be unfinished.
+fn end_with_host() -> Step {
+    Step::End(Ending {
+        state: TaskState::Failed,
+        message: "started",
+        error: HOST_WENT_DOWN.to_owned(),
+    })
+}
+
 /// Chooses the next step of a task that should start or keep running.
 fn decide_up(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     let state = machine.status.state;
     match &machine.container {
         ContainerPhase::Exited(exit) => return Step::End(machine.ending_by_exit(exit.as_ref())),
         ContainerPhase::Running { .. } => return decide_running(machine, context),
+        ContainerPhase::Unusable if machine.was_cut_short && machine.ends_with_host() => return end_with_host(),
         ContainerPhase::Unusable if machine.was_cut_short && machine.task().is_some_and(must_not_repeat) => {
             let error = "its host went down, and a job with the restart condition none is not repeated".to_owned();
             return Step::End(Ending {

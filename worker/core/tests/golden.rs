@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, LocalNetwork, ROUTE, Revision, RouteCheck,
-    SecretOrConfigAssignment, SecretOrConfigId, TaskAssignment, TaskId, TaskState, Timestamp,
+    AddressFamilies, AssignmentDiff, AssignmentSet, Drained, Listening, LocalNetwork, ROUTE, RestartCondition,
+    Revision, RouteCheck, SecretOrConfigAssignment, SecretOrConfigId, TaskAssignment, TaskId, TaskState, Timestamp,
 };
 use shoal_syntax::label::{COMPOSE_CONTAINER, DEPENDS_ON, NAMESPACES, POST_START, PRE_STOP};
 use shoal_worker_core::{
@@ -223,6 +223,8 @@ impl Harness {
                 .container
                 .labels
                 .insert(COMPOSE_CONTAINER.to_owned(), value.to_owned());
+        } else if let Some(name) = change.strip_prefix("once=") {
+            Arc::make_mut(&mut assignment(set, name).task.spec).restart.condition = RestartCondition::None;
         } else if let Some(name) = change.strip_prefix("hooks=") {
             let task = &mut assignment(set, name).task;
             for key in [POST_START, PRE_STOP] {

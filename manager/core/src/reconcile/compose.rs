@@ -7,10 +7,13 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Service, Task, TaskState};
+use shoal_proto::model::{Availability, RestartCondition, Service, Task, TaskState};
 
-use crate::predicates::{accepts_tasks, is_live, is_stopping};
+use crate::predicates::{accepts_tasks, is_in_maintenance, is_live, is_stopping};
 use crate::store::{Slot, Tables};
+
+/// The status error with which a worker ends a container without a restart policy when its host goes down.
+const HOST_WENT_DOWN: &str = "task: its host went down";
 
 /// Returns the last of a slot's tasks that has had a container, if that has Compose's life cycle.
 pub(super) fn last_container<'a>(tasks: &[&'a Arc<Task>]) -> Option<&'a Arc<Task>> {
@@ -67,4 +70,26 @@ pub(super) fn holder_of_files<'a>(service: &Service, tasks: &[&'a Arc<Task>]) ->
     let has_successor = tasks.iter().any(|task| is_live(task));
     let is_scaled_away = last.desired == TaskState::Remove && !has_successor && !service.spec.is_stopped();
     if is_scaled_away { None } else { Some(last) }
+}
+
+/// Returns whether the task's worker is about to end it for good, because its host is shutting down and it has no
+/// restart policy. A drain or a planned reboot keeps the service running instead.
+pub(super) fn ends_with_host(tables: &Tables, task: &Task) -> bool {
+    let is_replica = task.slot != 0 && task.job_iteration.is_none();
+    let runs_once = task.spec.restart.condition == RestartCondition::None && task.has_compose_life_cycle();
+    if !is_replica || !runs_once || task.is_leased() {
+        return false;
+    }
+    let Some(node) = task.node.and_then(|node| tables.node(node)) else {
+        return false;
+    };
+    let has_started = matches!(task.status.state, TaskState::Starting | TaskState::Running);
+    let is_planned = node.spec.availability == Availability::Drain || is_in_maintenance(node);
+    has_started && node.status.is_shutting_down() && !is_planned
+}
+
+/// Returns whether the task has ended only because its node went down for maintenance.
+pub(super) fn ended_for_maintenance(tables: &Tables, task: &Task) -> bool {
+    let node = task.node.and_then(|node| tables.node(node));
+    task.status.error == HOST_WENT_DOWN && node.is_some_and(|node| is_in_maintenance(node))
 }

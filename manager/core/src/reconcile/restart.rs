@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskReason, TaskState, Timestamp, Version};
 
+use super::compose::{ended_for_maintenance, ends_with_host};
 use super::migration::{Migrations, is_paused, should_migrate};
 use super::restart_policy::may_restart;
 use super::unreachable::is_presumed_running;
@@ -133,7 +134,7 @@ impl SlotView<'_> {
             let displaced = is_on_evacuated_node(self.tables, task) && !should_migrate(self.tables, self.service, task);
             let is_completed_job = self.service.spec.mode.is_job() && task.status.state == TaskState::Complete;
             let is_presumed_to_run = is_presumed_running(self.tables, self.service, task);
-            let must_end = task.status.state.is_terminal() || displaced;
+            let must_end = task.status.state.is_terminal() || (displaced && !ends_with_host(self.tables, task));
             if !is_live(task) || is_completed_job || is_presumed_to_run || !must_end {
                 continue;
             }
@@ -166,7 +167,8 @@ impl SlotView<'_> {
         // A task that stops through no fault of its own is replaced whatever its restart policy says. The exception
         // is a Compose container that has already exited: it follows its policy, even if its node is evacuated.
         let has_run_once = task.has_compose_life_cycle() && exited_on_its_own(task);
-        let is_blameless = (displaced && !has_run_once) || stopped_with_owner(task);
+        let is_blameless =
+            (displaced && !has_run_once) || stopped_with_owner(task) || ended_for_maintenance(self.tables, task);
         let may_be_replaced =
             (is_blameless && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
         let is_unwanted = is_replaced || is_global_evacuation || is_of_ended_run;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use shoal_proto::model::{Availability, Service, Task, TaskState, Timestamp};
 use shoal_syntax::label::{self, RESCHEDULE_AFTER};
 
+use super::compose::ends_with_host;
 use super::liveness::grace_period;
 use crate::predicates::{is_disconnected, is_lost, may_overlap, may_start_first};
 use crate::store::Tables;
@@ -35,6 +36,7 @@ pub(super) fn is_presumed_running(tables: &Tables, service: &Service, task: &Tas
         && is_unreachable
         && (is_global || overlap_rule(service, &task.spec))
         && !has_group_lease
+        && !ends_with_host(tables, task)
 }
 
 /// Returns when a replacement for a task on an unreachable node should start.

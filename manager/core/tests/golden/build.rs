@@ -255,7 +255,9 @@ impl Fixture {
                 leased_until: words
                     .seconds("leased")?
                     .map_or(Timestamp(0), |time| Timestamp(0) + time),
-                departure: None,
+                departure: words
+                    .has("shutting-down")
+                    .then_some(shoal_proto::model::Departure::Shutdown),
                 since: words.seconds("since")?.map_or(self.now, |time| Timestamp(0) + time),
                 pressure: NodePressure {
                     memory: words.has("pressure"),

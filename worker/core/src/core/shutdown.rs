@@ -1,7 +1,8 @@
 //! Host shutdown: the core announces it, stops every task and starts nothing afterwards.
 //!
 //! A task that is still wanted is interrupted, not ended. If the managers replace it, it ends as shut down. Otherwise
-//! the core that runs after the reboot starts it again, with or without a manager.
+//! the core that runs after the reboot starts it again, with or without a manager. Only a Compose container
+//! without a restart policy ends with its host.
 
 use std::sync::Arc;
 use std::time::Duration;
