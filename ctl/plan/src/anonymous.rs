@@ -4,14 +4,19 @@
 
 use std::path::{Path, PathBuf};
 
-use shoal_api::types::{Mount, MountType, ServiceSpec, UpdateOrder};
+use shoal_api::types::{Mount, MountType, ReleaseRequest, ServiceSpec, TaskState, UpdateOrder};
 use shoal_compose::{STACK_LABEL, StackService};
 use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, FILL_FROM, SNAPSHOT_SKIP, WAIT_FOR_VOLUMES};
+use shoal_values::refusal::Refusal;
 
 use crate::directory::{name_for, normalize};
 use crate::facts::Input;
-use crate::intent::Meaning;
+use crate::intent::{Meaning, Names};
+use crate::select;
 use crate::spec::{container_mut, mounts, target_path, targets, volume_label};
+
+/// The end of each volume's name, which its node replaces with the slot's number.
+const SLOT: &str = "{{.Task.Slot}}";
 
 /// Replaces the service's anonymous volumes with named ones, and returns notes for the user.
 ///
@@ -53,7 +58,9 @@ pub(crate) fn name_volumes(
         if !is_nameable(mount) || skipped.contains(&target) {
             continue;
         }
-        if let Some(name) = deployed_named_volume(&service, &target, input) {
+        if let Some(name) = deployed_named_volume(&service, &target, input)
+            && !would_inherit(&service, input)
+        {
             notes.push(format!(
                 "WARNING: {service} gets an anonymous volume at {} in place of {name}, which keeps its data",
                 target.display()
@@ -74,6 +81,102 @@ pub(crate) fn name_volumes(
         stop_first(spec, written);
     }
     notes
+}
+
+/// Checks the anonymous volumes of a request to which [`crate::Plan::adapt`] has given its final mounts.
+///
+/// # Errors
+/// Fails if a container of `shoal compose` would find other data in one than it would under Compose.
+pub fn check_anonymous_volumes(input: Input<'_>, request: &ReleaseRequest) -> Result<(), Refusal> {
+    if input.intent.meaning != Meaning::Compose {
+        return Ok(());
+    }
+    for service in &request.services {
+        for mount in mounts(&service.spec).filter(|mount| volume_label(mount, ANONYMOUS).is_some()) {
+            check_replaced_volume(&service.spec.name, mount, input)?;
+        }
+        check_added_replicas(&service.spec, input)?;
+    }
+    Ok(())
+}
+
+/// Returns whether Compose would hand the volumes of the service's container on to the next one. Its `run` does not.
+fn would_inherit(service: &str, input: Input<'_>) -> bool {
+    let intent = input.intent;
+    intent.meaning == Meaning::Compose && intent.one_off.is_none() && !intent.renewed.contains(service)
+}
+
+/// Refuses an empty anonymous volume where Compose would keep the named one.
+fn check_replaced_volume(service: &str, mount: &Mount, input: Input<'_>) -> Result<(), Refusal> {
+    let Some(name) = deployed_named_volume(service, &target_path(mount), input) else {
+        return Ok(());
+    };
+    if !would_inherit(service, input) {
+        return Ok(());
+    }
+    let key = select::key(&input.stack.name, service);
+    Err(Refusal::new(
+        format!(
+            "service {key} would get an empty anonymous volume at {} in place of {name}",
+            mount.target
+        ),
+        format!(
+            "to keep the data, mount that volume in the files again; to start with all its anonymous volumes empty, run \
+             `shoal compose up --detach --renew-anon-volumes {key}`"
+        ),
+    ))
+}
+
+/// Refuses to give a new replica the volumes of a removed one. All slots share one generation, so the new replica
+/// cannot get other names while the rest keep theirs.
+fn check_added_replicas(spec: &ServiceSpec, input: Input<'_>) -> Result<(), Refusal> {
+    let swarm = input.swarm;
+    let Some(deployed) = swarm.service(&spec.name) else {
+        return Ok(());
+    };
+    let (Some(before), Some(after)) = (replicas(&deployed.spec), replicas(spec)) else {
+        return Ok(());
+    };
+    let is_added = |slot: u64| {
+        let mut tasks = swarm.tasks.iter().filter(|task| task.service_id == deployed.id);
+        before < slot
+            && slot <= after
+            && !tasks.any(|task| task.slot == slot && task.desired_state != TaskState::Remove)
+    };
+    let mut removals = Names::new();
+    let anonymous = mounts(spec).filter(|mount| volume_label(mount, ANONYMOUS).is_some());
+    for prefix in anonymous.filter_map(|mount| mount.source.strip_suffix(SLOT)) {
+        for record in swarm
+            .volumes
+            .iter()
+            .filter(|record| !record.missing && !record.node_removed)
+        {
+            let slot = record.name.strip_prefix(prefix).and_then(|slot| slot.parse().ok());
+            if slot.is_some_and(is_added) {
+                removals.insert(format!(
+                    "`shoal volume rm {}` on {}",
+                    record.name,
+                    swarm.hostname(&record.node_id)
+                ));
+            }
+        }
+    }
+    if removals.is_empty() {
+        return Ok(());
+    }
+    let name = &spec.name;
+    let key = select::key(&input.stack.name, name);
+    Err(Refusal::new(
+        format!("a new replica of service {key} would get the anonymous volume of a removed one"),
+        format!(
+            "to use that data again, first run `shoal service scale {name}={after}`; to delete it, run {}",
+            Vec::from_iter(removals).join(" and ")
+        ),
+    ))
+}
+
+fn replicas(spec: &ServiceSpec) -> Option<u64> {
+    Some(spec.mode.replicated.as_ref()?.replicas.unwrap_or(1))
 }
 
 /// Returns the named volume that the deployed service has at the target. Compose's `up` would hand it on to the next
@@ -159,7 +262,7 @@ fn volume_name(
         Some(latest) => latest,
         None => 0,
     };
-    with_generation(&stem, generation) + "-{{.Task.Slot}}"
+    format!("{}-{SLOT}", with_generation(&stem, generation))
 }
 
 fn with_generation(stem: &str, generation: u32) -> String {

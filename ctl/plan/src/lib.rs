@@ -55,6 +55,7 @@ mod successors;
 mod transfers;
 mod uses;
 
+pub use anonymous::check_anonymous_volumes;
 pub use claims::Claim;
 pub use copies::{CopyVolume, TOP, stack_of_copy};
 pub use directory::{Directory, normalize};

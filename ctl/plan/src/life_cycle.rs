@@ -13,7 +13,8 @@ use shoal_api::types::{
     TaskState,
 };
 use shoal_compose::{Dialect, Stack, StackService};
-use shoal_syntax::label::{CANARY, COMPOSE_CONTAINER, ROUTE, STOPPED};
+use shoal_syntax::label::{self, CANARY, COMPOSE_CONTAINER, DEPENDS_ON, ROUTE, STOPPED};
+use shoal_syntax::reason::TaskReason;
 use shoal_values::refusal::Refusal;
 
 use crate::container_names::CONTAINER_NAME_LABEL;
@@ -21,7 +22,7 @@ use crate::directory::short_digest;
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::{Intent, Meaning, Names, Recreate};
 use crate::spec::{container, container_mut, has_home, is_bind, source_path};
-use crate::{anonymous, image_time};
+use crate::{anonymous, image_time, select};
 
 impl Intent {
     /// Applies `--scale` to the project.
@@ -129,10 +130,10 @@ pub fn keep_mode(spec: &mut ServiceSpec, in_files: &StackService, deployed: &Ser
             ..ServiceMode::default()
         };
     }
-    // Or the service is deployed as a job, and the service that waits for it may only be in an inactive profile.
+    // Or the service is deployed as a job, and the service that waits for it is gone or in an inactive profile.
     let was_job = deployed.mode.replicated_job.is_some() && spec.mode.replicated.is_some();
     let may_have_inactive_dependent = stack.dialect == Dialect::Project && !stack.inactive_services.is_empty();
-    if was_job && may_have_inactive_dependent {
+    if was_job && (may_have_inactive_dependent || is_same_job(spec, in_files, deployed)) {
         spec.mode = deployed.mode.clone();
         spec.update_config.clone_from(&deployed.update_config);
         spec.rollback_config.clone_from(&deployed.rollback_config);
@@ -142,6 +143,21 @@ pub fn keep_mode(spec: &mut ServiceSpec, in_files: &StackService, deployed: &Ser
                 .clone_from(&deployed.task_template.restart_policy);
         }
     }
+}
+
+/// Returns whether the files still describe a deployed job of `shoal compose`: the same command, run to its end as often.
+fn is_same_job(spec: &ServiceSpec, in_files: &StackService, deployed: &ServiceSpec) -> bool {
+    let (Some(replicated), Some(job)) = (&spec.mode.replicated, &deployed.mode.replicated_job) else {
+        return false;
+    };
+    let (Some(new), Some(old)) = (container(spec), container(deployed)) else {
+        return false;
+    };
+    let policy = spec.task_template.restart_policy.as_ref();
+    let may_end = in_files.lacks_restart || policy.is_some_and(|policy| policy.condition != RestartCondition::Any);
+    let has_same_command = new.command == old.command && new.args == old.args;
+    let has_same_count = replicated.replicas.unwrap_or(1) == job.total_completions.unwrap_or(1);
+    ContainerIdentity::of(deployed).is_some() && may_end && has_same_command && has_same_count
 }
 
 /// Sets the life cycle of a service of the files. `spec` has its image and variables, but still the files' mounts.
@@ -331,4 +347,58 @@ pub(crate) fn restart_dependents(request: &mut ReleaseRequest, input: Input<'_>)
         }
     }
     notes
+}
+
+/// Lets the selected services start beside an unhealthy dependency that Compose would not insist on, because of
+/// `--no-deps` or `required: false`. The managers would fail the release for it. Returns a warning for each.
+pub(crate) fn skip_unhealthy_dependencies(request: &mut ReleaseRequest, input: Input<'_>) -> Vec<String> {
+    let mut notes = Vec::new();
+    if input.intent.meaning != Meaning::Compose {
+        return notes;
+    }
+    let mut unhealthy = Names::new();
+    for service in input.swarm.deployed_services() {
+        if stays_unhealthy(service, request, input.swarm) {
+            unhealthy.insert(service.spec.name.clone());
+        }
+    }
+    let stack = input.stack;
+    for spec in request.services.iter_mut().map(|service| &mut service.spec) {
+        let Some(in_files) = stack.services.iter().find(|in_files| in_files.spec.name == spec.name) else {
+            continue;
+        };
+        let mut entries = label::entries(&spec.labels, DEPENDS_ON);
+        let mut has_skipped = false;
+        for entry in &mut entries {
+            let Some(name) = entry.strip_suffix(":healthy") else {
+                continue;
+            };
+            let dependency = format!("{}_{}", stack.name, select::key(&stack.name, name));
+            let is_required = input.is_selected(&dependency) && !in_files.optional_dependencies.contains(&dependency);
+            if !is_required && unhealthy.contains(&dependency) {
+                notes.push(format!(
+                    "WARNING: {dependency} is unhealthy; until its next `up`, {} starts without waiting for it",
+                    spec.name
+                ));
+                *entry = name;
+                has_skipped = true;
+            }
+        }
+        if has_skipped {
+            let value = entries.join(",");
+            spec.labels.insert(DEPENDS_ON.to_owned(), value);
+        }
+    }
+    notes
+}
+
+/// Returns whether the service has an unhealthy container that the release neither recreates nor restarts.
+fn stays_unhealthy(service: &Service, request: &ReleaseRequest, swarm: &SwarmFacts) -> bool {
+    let name = &service.spec.name;
+    let released = request.services.iter().find(|released| released.spec.name == *name);
+    let is_recreated =
+        released.is_some_and(|released| ContainerIdentity::of(&released.spec) != ContainerIdentity::of(&service.spec));
+    let is_unhealthy = newest_tasks(service, swarm)
+        .any(|task| task.status.state <= TaskState::Running && task.status.reason == Some(TaskReason::Unhealthy));
+    is_unhealthy && !is_recreated && !request.options.recreate.contains(name)
 }

@@ -13,9 +13,9 @@ use shoal_compose::{Dialect, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
-    Deployment, HOMES_VERSION, Input, Intent, Meaning, Names, Plan, Recreate, SwarmFacts, check_old_swarm,
-    check_predecessors, forbid_creation, let_complete, may_have_predecessors, one_off, protected_secrets,
-    unedited_secrets,
+    Deployment, HOMES_VERSION, Input, Intent, Meaning, Names, Plan, Recreate, SwarmFacts, check_anonymous_volumes,
+    check_old_swarm, check_predecessors, forbid_creation, let_complete, may_have_predecessors, one_off,
+    protected_secrets, unedited_secrets,
 };
 
 use super::disk::LocalDisk;
@@ -160,6 +160,7 @@ impl Preparation<'_> {
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
         note_all(&plan.adapt(&mut prepared.request, &images));
+        check_anonymous_volumes(input, &prepared.request)?;
         let mut deployed: Vec<Service> = Vec::new();
         if may_have_predecessors(input, &prepared.request) {
             deployed = client.get("/services", "list the services").fetch().await?;

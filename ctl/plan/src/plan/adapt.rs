@@ -36,6 +36,7 @@ impl Plan<'_> {
         let mut notes = self.warn_of_unshared_writes();
         self.adapt_selected(request, &mounter, &mut notes);
         notes.extend(life_cycle::restart_dependents(request, input));
+        notes.extend(life_cycle::skip_unhealthy_dependencies(request, input));
         self.add_refreshed(request, &mounter, &mut notes);
         for service in &request.services {
             if let Some(warning) = life_cycle::warn_of_move(&service.spec, input.swarm) {

@@ -239,6 +239,7 @@ impl World {
         };
         one_off::check_dependency_settings(input, &self.request, &[]).map_err(|refusal| vec![refusal])?;
         self.notes.extend(plan.adapt(&mut self.request, &images));
+        check_anonymous_volumes(input, &self.request).map_err(|refusal| vec![refusal])?;
         let all = [self.swarm.services.as_slice(), &self.other_services].concat();
         let warnings = check_predecessors(input, &self.request, &all).map_err(|refusal| vec![refusal])?;
         self.notes.extend(warnings);

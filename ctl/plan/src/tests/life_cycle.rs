@@ -4,7 +4,8 @@ use std::path::Path;
 
 use shoal_api::types::{RestartCondition, Task, TaskState, UpdateOrder};
 use shoal_compose::DataSource;
-use shoal_syntax::label::{COMPOSE_CONTAINER, SENT_PATHS, STOPPED};
+use shoal_syntax::label::{COMPOSE_CONTAINER, DEPENDS_ON, SENT_PATHS, STOPPED};
+use shoal_syntax::reason::TaskReason;
 
 use super::fake::World;
 use crate::one_off::{add_template, choose_parent};
@@ -68,7 +69,8 @@ fn the_profile_of_a_dependent_changes_neither_the_mode_nor_the_container() {
     let waits = "depends_on: {app: {condition: service_completed_successfully}}";
     let active = format!("app: {{}}\nweb: {{{waits}}}");
     let inactive = format!("app: {{}}\nweb: {{{waits}, profiles: [extra]}}");
-    for (first, second) in [(&active, &inactive), (&inactive, &active)] {
+    let alone = "app: {}".to_owned();
+    for (first, second) in [(&active, &inactive), (&inactive, &active), (&active, &alone)] {
         let mut world = World::on_node();
         world.up(first);
         let before = world.spec("app").clone();
@@ -375,6 +377,53 @@ fn an_anonymous_volume_is_new_after_down_and_on_request() {
     world.down();
     world.intent = Intent::default();
     assert_eq!(name(&mut world), third);
+}
+
+#[test]
+fn a_new_replica_does_not_get_the_anonymous_volume_of_a_removed_one() {
+    let mut world = World::on_node();
+    let is_refused = |world: &mut World, scale: u32| {
+        let outcome = world.up(&format!("app: {{volumes: [/cache], scale: {scale}}}"));
+        outcome.ends_with("of a removed one")
+    };
+    assert!(!is_refused(&mut world, 2));
+    let second = mounts(world.spec("app"))
+        .next()
+        .unwrap()
+        .source
+        .replace("{{.Task.Slot}}", "2");
+    world.add_volume(&second);
+    assert!(!is_refused(&mut world, 3));
+    assert!(!is_refused(&mut world, 1));
+    assert!(is_refused(&mut world, 2));
+    world.swarm.volumes.retain(|record| record.name != second);
+    assert!(!is_refused(&mut world, 2));
+}
+
+#[test]
+fn an_unhealthy_dependency_is_skipped_only_if_it_is_optional_or_not_selected() {
+    let required = "db: {}\napp: {depends_on: {db: {condition: service_healthy}}}";
+    let optional = required.replace("healthy", "healthy, required: false");
+    let repaired = optional.replace("db: {}", "db: {command: other}");
+    for (services, selected, expected) in [
+        (required, None, "db:healthy"),
+        (required, Some(app()), "db"),
+        (optional.as_str(), None, "db"),
+        (repaired.as_str(), None, "db:healthy"),
+    ] {
+        let mut world = World::on_node();
+        world.up(required);
+        let mut task = Task {
+            service_id: "shop_db".to_owned(),
+            ..Task::default()
+        };
+        task.status.state = TaskState::Running;
+        task.status.reason = Some(TaskReason::Unhealthy);
+        world.swarm.tasks.push(task);
+        world.intent.selected = selected;
+        world.up(services);
+        assert_eq!(world.spec("app").labels[DEPENDS_ON], expected, "{services}");
+    }
 }
 
 /// Plans a run of `app` with its dependencies, and returns its parent or the refusal.

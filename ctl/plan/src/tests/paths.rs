@@ -570,9 +570,15 @@ fn a_sent_symlink_is_recorded_by_its_own_name() {
 }
 
 #[test]
-fn an_anonymous_volume_in_place_of_a_named_one_causes_a_warning() {
+fn an_anonymous_volume_in_place_of_a_named_one_must_be_asked_for() {
     let mut world = World::elsewhere();
     world.up("db: {volumes: [named:/d]}");
+    assert!(
+        world
+            .up("db: {volumes: [/d]}")
+            .ends_with("at /d in place of shop_named")
+    );
+    world.intent.renewed.insert("shop_db".to_owned());
     assert_ne!(world.up("db: {volumes: [/d]}"), "shop_named");
     assert!(world.says("in place of shop_named, which keeps its data"));
 }
