@@ -13,7 +13,7 @@ use crate::container::{CopyFlags, ExecFlags, Transfer};
 use crate::flags::LogFlags;
 use crate::flags::pair::variable;
 use crate::service::{copy_with_tasks, exec_in_task, print_logs};
-use crate::stack::containers::{Snapshot, container_id};
+use crate::stack::containers::{Snapshot, State, container_id};
 use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
 
@@ -207,6 +207,15 @@ pub(super) async fn exec(args: ExecArgs, project: &ProjectFlags, client: &Client
 
 pub(super) async fn copy(args: CopyArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     let transfer = Transfer::parse(&args.source, &args.destination, "SERVICE")?;
+    if !transfer.is_upload
+        && let Some(container) = exited_container(client, project, transfer.container, args.index.as_deref()).await?
+    {
+        let transfer = Transfer {
+            container: &container,
+            ..transfer
+        };
+        return transfer.run(&args.flags, client).await;
+    }
     let reference = reference(client, project, transfer.container, args.index).await?;
     copy_with_tasks(
         client,
@@ -217,6 +226,27 @@ pub(super) async fn copy(args: CopyArgs, project: &ProjectFlags, client: &Client
         &args.flags,
     )
     .await
+}
+
+/// Returns the ID of the first container that the key and the index name, if all of them have exited.
+async fn exited_container(
+    client: &Client,
+    project: &ProjectFlags,
+    key: &str,
+    index: Option<&str>,
+) -> Result<Option<String>, Error> {
+    let deployed = Deployed::fetch(client, project, &[key.to_owned()]).await?.require()?;
+    let services = deployed.selected();
+    let snapshot = Snapshot::fetch(client, &deployed.stack).await?;
+    let mut containers = snapshot.containers(&services);
+    if let Some(index) = index {
+        containers.retain(|container| snapshot.index(container.service, &container.task) == index);
+    }
+    if containers.iter().any(|container| container.state != State::Exited) {
+        return Ok(None);
+    }
+    let mut ids = containers.iter().map(|container| container_id(&container.task));
+    Ok(ids.find(|id| !id.is_empty()).map(str::to_owned))
 }
 
 /// Returns `SERVICE` or `SERVICE.INDEX`, the form in which the commands of `shoal service` name a task.

@@ -136,6 +136,7 @@ fn an_unhealthy_container_can_be_repaired_and_its_dependent_started() {
         );
     }
     project.shoal("compose run --rm --no-deps app true").ok();
+    project.shoal("compose up -d --no-deps --force-recreate app").ok();
     let optional = UNHEALTHY_FILE.replace("service_healthy", "service_healthy, required: false");
     project.write("compose.yaml", &optional.replace("IMAGE", &image));
     project.shoal("compose up -d").ok();
@@ -161,7 +162,13 @@ fn up_fails_for_a_migration_beside_a_running_app_and_for_a_missing_program() {
         project.write("compose.yaml", &file.replace("IMAGE", &image));
         project.shoal("compose up -d")
     };
-    up(&MIGRATION_FILE.replace("COMMAND", "[sh, -c, 'exit 0']")).ok();
+    up(&MIGRATION_FILE.replace("COMMAND", "[sh, -c, 'echo migrated >/report']")).ok();
+    assert_eq!(
+        project
+            .shell("shoal compose cp migrate:/report report && cat report")
+            .ok(),
+        "migrated"
+    );
     for (file, reason) in [
         (MIGRATION_FILE.replace("COMMAND", "[sh, -c, 'sleep 1; exit 3']"), "(3)"),
         (
