@@ -62,12 +62,12 @@ pub(crate) struct Claims<'a> {
 impl<'a> Claims<'a> {
     /// Takes the claim that best matches the checkout as its own, if the match is close enough for the command.
     pub(crate) fn new(all: &'a [Claim], checkout: Checkout<'a>, meaning: Meaning) -> Self {
-        let needed = match meaning {
+        let least_likeness = match meaning {
             Meaning::Swarm => Likeness::Similar,
             Meaning::Compose => Likeness::SameServices,
         };
         let matches = all.iter().map(|claim| checkout.likeness(&claim.marks)).zip(0..);
-        let best = matches.filter(|(likeness, _)| *likeness >= needed).max();
+        let best = matches.filter(|(likeness, _)| *likeness >= least_likeness).max();
         Self {
             all,
             own: best.map(|(_, index)| index),

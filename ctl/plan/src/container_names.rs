@@ -14,7 +14,7 @@ use crate::spec::most_tasks;
 /// The label in which a service with Compose's life cycle has its `container_name`.
 pub(crate) const CONTAINER_NAME_LABEL: &str = "shoal-container-name";
 
-/// Returns the `container_name` that the files give a service, if the command enforces it.
+/// Returns the `container_name` that the Compose files give a service, if the command enforces it.
 fn wanted_name<'a>(input: Input<'a>, spec: &ServiceSpec) -> Option<&'a String> {
     let is_for_one_off_task = input.intent.one_off.as_ref() == Some(&spec.name);
     if input.intent.meaning != Meaning::Compose || is_for_one_off_task || !input.is_selected(&spec.name) {

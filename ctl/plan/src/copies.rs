@@ -52,7 +52,7 @@ pub fn stack_of_copy(volume: &str) -> Option<&str> {
 }
 
 impl CopyVolume {
-    /// Returns the volume that this release of Shoal makes for a local path.
+    /// Returns the volume that this version of Shoal makes for a local path.
     pub(crate) fn new(directory: &Directory, root: &Path) -> Self {
         let prefix = format!("{}{INFIX}", directory.stack);
         let name = name_for(&prefix, &directory.relative(root).to_string_lossy(), "copy");
@@ -110,7 +110,7 @@ impl CopyVolume {
         self.layout != Layout::OldDirectory || self.root != path
     }
 
-    /// Returns whether a release before format version 17 has made the volume.
+    /// Returns whether a client from before format version 17 has made the volume.
     pub(crate) fn is_old(&self) -> bool {
         self.layout != Layout::Recorded
     }
@@ -148,6 +148,12 @@ impl CopyVolume {
             .iter()
             .flat_map(|service| mounts(&service.spec))
             .filter(|mount| mount.source == self.name)
+    }
+
+    /// Returns whether a deployed service mounts exactly this local path from the volume.
+    pub(crate) fn has_deployed_mount(&self, path: &Path, swarm: &SwarmFacts) -> bool {
+        self.deployed_mounts(swarm)
+            .any(|mount| self.mounted_path(mount) == path)
     }
 
     /// Returns the local path that a mount of this volume stands for.

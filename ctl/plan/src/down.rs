@@ -1,11 +1,11 @@
 //! Decides what `down` and `compose rm` remove: which services, which of their networks, secrets and configs, and which
 //! volumes.
 //!
-//! A command touches only what its files name, because other files may describe other services of the same stack. Without
-//! files, the stack's label decides. `--volumes` never deletes a volume that holds a *project path*, which is a
-//! bind-mounted path such as `./data` that was copied to the swarm.
+//! A command touches only what its Compose files name, because other files may describe other services of the same
+//! stack. Without files, the stack's label decides. `--volumes` never deletes a volume that holds a *project path*,
+//! which is a bind-mounted path such as `./data` that was copied to the swarm.
 //!
-//! "The files" are the command's Compose files. A volume is *unlisted* if no node lists it, and only the managers'
+//! A volume is *unlisted* if no node lists it, and only the managers'
 //! records know it.
 
 use std::collections::BTreeMap;
@@ -38,8 +38,8 @@ pub struct Down {
 pub enum Target {
     /// `shoal down`: all of the stack.
     Stack,
-    /// `shoal compose down`: the named services and those that depend on them, or else all that the files select. An
-    /// orphan is a service of the stack that the files do not define.
+    /// `shoal compose down`: the named services and those that depend on them, or else all that the Compose files
+    /// select. An orphan is a service of the stack that the Compose files do not define.
     Project { named: Names, removes_orphans: bool },
     /// `shoal compose rm`: exactly these, and none of their named volumes.
     Services(Names),
@@ -55,7 +55,7 @@ pub struct Deletes {
     pub project_files: bool,
 }
 
-/// What the given files say.
+/// What the given Compose files say.
 #[derive(Clone, Debug, Default)]
 pub struct Files {
     /// The services of all profiles.
@@ -65,7 +65,7 @@ pub struct Files {
     pub volumes: Vec<DeclaredVolume>,
 }
 
-/// An entry of the files' `volumes`.
+/// An entry of the Compose files' `volumes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclaredVolume {
     /// Its name in the swarm, which may be a template.
@@ -94,7 +94,7 @@ pub enum KeepReason {
     NotInFiles,
     InUse,
     ProjectPath,
-    /// It also holds paths that the files do not mount. See [`crate::NamedPaths::cover`].
+    /// It also holds paths that the Compose files do not mount. See [`crate::NamedPaths::cover`].
     OtherPaths,
     EarlierAnonymous,
 }
@@ -116,8 +116,8 @@ impl Down {
             Target::Stack => true,
             Target::Services(names) => names.contains(name),
             Target::Project { named, removes_orphans } => {
-                // A service of an inactive profile is in the files, and so is no orphan.
-                let is_orphan = !self.is_in_files(name);
+                // A service of an inactive profile is in the Compose files, and so is no orphan.
+                let is_orphan = !self.is_in_compose_files(name);
                 let is_asked_for = if named.is_empty() {
                     self.is_selected(name)
                 } else {
@@ -154,7 +154,7 @@ impl Down {
         }
     }
 
-    fn is_in_files(&self, service: &String) -> bool {
+    fn is_in_compose_files(&self, service: &String) -> bool {
         self.files.as_ref().is_none_or(|files| files.services.contains(service))
     }
 
@@ -216,7 +216,7 @@ impl Down {
             return kind_by_labels(&volume.labels);
         }
         // An unlisted volume has lost its labels with its data. Its kind is inferred from the removed services' mounts,
-        // from the files, or else from its name.
+        // from the Compose files, or else from its name.
         let mut matching_mounts = removed
             .iter()
             .flat_map(volume_mounts)
@@ -236,7 +236,7 @@ impl Down {
         }
     }
 
-    /// Returns whether the volume belongs to this project: by its label, or else by what the files say.
+    /// Returns whether the volume belongs to this project: by its label, or else by what the Compose files say.
     fn owns(&self, volume: &NodeVolume, kind: Kind) -> bool {
         let project_label = volume
             .labels
@@ -261,7 +261,8 @@ impl Down {
         }
     }
 
-    /// Returns the files' declaration of the volume. If several fit, an external one wins, and then a selected one.
+    /// Returns the Compose files' declaration of the volume. If several fit, an external one wins, and then a selected
+    /// one.
     fn declaration(&self, volume: &NodeVolume) -> Option<&DeclaredVolume> {
         let declarations = self.files.iter().flat_map(|files| &files.volumes);
         declarations
@@ -300,19 +301,19 @@ impl Down {
 
     fn is_target(&self, service: &String) -> bool {
         match &self.target {
-            Target::Stack => self.is_in_files(service),
+            Target::Stack => self.is_in_compose_files(service),
             Target::Project { named, .. } if named.is_empty() => self.is_selected(service),
             Target::Project { named, .. } | Target::Services(named) => named.contains(service),
         }
     }
 
-    /// Returns `None` if the anonymous volume is deleted. That is so if a removed service of the files mounts it now,
-    /// or if one of the command's services had it earlier and the command deletes earlier volumes too.
+    /// Returns `None` if the anonymous volume is deleted. That is so if a removed service of the Compose files mounts
+    /// it now, or if one of the command's services had it earlier and the command deletes earlier volumes too.
     fn reason_to_keep_anonymous(&self, volume: &NodeVolume, removed: &[Service]) -> Option<KeepReason> {
         // As in Compose, an orphan's volumes stay even if the orphan goes.
         let is_mounted_now = removed
             .iter()
-            .any(|service| self.is_in_files(owning_service(&service.spec)) && mounts(service, volume));
+            .any(|service| self.is_in_compose_files(owning_service(&service.spec)) && mounts(service, volume));
         if is_mounted_now {
             return None;
         }

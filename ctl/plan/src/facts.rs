@@ -38,7 +38,7 @@ impl std::fmt::Debug for Input<'_> {
 }
 
 impl Input<'_> {
-    /// Returns whether the command releases this service's definition in the files.
+    /// Returns whether the command deploys this service as the Compose files define it.
     pub(crate) fn is_selected(&self, service: &str) -> bool {
         let is_active = self.stack.services.iter().any(|active| active.spec.name == service);
         let is_asked_for = self

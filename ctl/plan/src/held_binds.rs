@@ -56,7 +56,7 @@ pub(crate) struct Holder<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct HeldBinds {
     binds: Vec<HeldBind>,
-    /// The other checkout from which the stack was released.
+    /// The other checkout from which the stack was deployed.
     earlier_directory: Option<PathBuf>,
 }
 
@@ -107,11 +107,11 @@ impl HeldBinds {
         self.binds.iter()
     }
 
-    /// Looks for the other checkout from which the stack was released, given the project's `paths` in this one.
+    /// Looks for the other checkout from which the stack was deployed, given the project's `paths` in this one.
     ///
     /// A directory *explains* a bind if one of the project's paths would have that source in it: `/srv/v1` explains
-    /// `/srv/v1/data` if the project mounts `./data`. Only the binds that the files no longer name count. This stores
-    /// the directory that explains the most recent one. In a tie, the directory that explains more binds wins.
+    /// `/srv/v1/data` if the project mounts `./data`. Only the binds that the Compose files no longer name count. This
+    /// stores the directory that explains the most recent one. In a tie, the directory that explains more binds wins.
     pub(crate) fn find_earlier_directory(
         &mut self,
         directory: &Directory,
@@ -133,7 +133,7 @@ impl HeldBinds {
         self.earlier_directory = best;
     }
 
-    /// Returns the binds outside this checkout that the files do not name, each with the age of its latest use.
+    /// Returns the binds outside this checkout that the Compose files do not name, each with the age of its latest use.
     fn unexplained_binds(
         &self,
         directory: &Directory,

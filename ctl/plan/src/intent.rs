@@ -39,7 +39,7 @@ pub enum Builds {
     Missing,
 }
 
-/// Which version of its image a deployed service gets, if the files name the same image as before.
+/// Which version of its image a deployed service gets, if the Compose files name the same image as before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ImageUpdates {
     /// `up`: the version that the command builds, or that the registry has.
@@ -55,10 +55,10 @@ pub enum ImageUpdates {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Intent {
     pub meaning: Meaning,
-    /// The services to release, with their dependencies. The others are neither changed nor pruned. `None` selects all.
+    /// The services to deploy, with their dependencies. The others are neither changed nor pruned. `None` selects all.
     pub selected: Option<Names>,
-    /// The services that the command starts by other means than this release. They get the checkout's edits of their
-    /// files even if they have exited.
+    /// The services that the command starts without redefining them, as `restart` does. They get the checkout's edits
+    /// of their files even if they have exited.
     pub started: Names,
     /// For `compose run`: the selected service that only lends its settings to a one-off task. See [`crate::one_off`].
     pub one_off: Option<String>,

@@ -64,6 +64,17 @@ pub(crate) enum Likeness {
     SameDirectory,
 }
 
+/// How a directory's place in Git compares with the marked one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum GitMatch {
+    /// One of the two is not in a working tree.
+    Unknown,
+    Same,
+    /// The paths from the root of the working tree differ. The repositories may differ too.
+    OtherPosition,
+    OtherRepository,
+}
+
 /// A project directory on the client's machine.
 #[derive(Clone, Copy)]
 pub(crate) struct Checkout<'a> {
@@ -79,19 +90,12 @@ impl<'a> Checkout<'a> {
         if self.has_identity(marks) {
             return Likeness::SameDirectory;
         }
-        let mut is_at_other_position = false;
-        let mut is_in_other_repository = false;
-        if let Some(position) = git::position(self.disk, self.path)
-            && let Some(marked) = &marks.git
-        {
-            is_at_other_position = position.path != marked.path;
-            is_in_other_repository = !position.is_in_repository_of(marked);
-            if !is_at_other_position && !is_in_other_repository {
-                return Likeness::SameGitPosition;
-            }
+        let in_git = self.compare_git_position(marks);
+        if in_git == GitMatch::Same {
+            return Likeness::SameGitPosition;
         }
         // If the marked directory is still at its position, this one is not the result of moving it.
-        if is_at_other_position
+        if in_git == GitMatch::OtherPosition
             && let Some(marked_path) = self.at_git_position(marks)
             && self.at(&marked_path).has_file_of_same_name(marks)
         {
@@ -109,7 +113,7 @@ impl<'a> Checkout<'a> {
         let has_similar_file = marks.files.is_empty() || self.has_file_of_same_name(marks);
         // Paths that their directory has given up get empty marks, which no checkout may match.
         let is_abandoned = *marks == Marks::default();
-        let differs_in_git = is_at_other_position || is_in_other_repository;
+        let differs_in_git = matches!(in_git, GitMatch::OtherPosition | GitMatch::OtherRepository);
         let is_elsewhere = self.nesting() != marks.nesting || differs_in_git || self.is_beside(marks);
         if !has_similar_file || is_elsewhere || is_abandoned {
             Likeness::Other
@@ -117,6 +121,22 @@ impl<'a> Checkout<'a> {
             Likeness::SameServices
         } else {
             Likeness::Similar
+        }
+    }
+
+    fn compare_git_position(self, marks: &Marks) -> GitMatch {
+        let Some(marked) = &marks.git else {
+            return GitMatch::Unknown;
+        };
+        let Some(position) = git::position(self.disk, self.path) else {
+            return GitMatch::Unknown;
+        };
+        if position.path != marked.path {
+            GitMatch::OtherPosition
+        } else if position.is_in_repository_of(marked) {
+            GitMatch::Same
+        } else {
+            GitMatch::OtherRepository
         }
     }
 

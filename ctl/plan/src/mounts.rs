@@ -93,7 +93,7 @@ impl Mounter<'_> {
         }
     }
 
-    /// Records the path as the files spell it, so that a later command follows a symlink to its new target.
+    /// Records the path as the Compose files spell it, so that a later command follows a symlink to its new target.
     fn sent_path(&self, bind: &Mount) -> SentPath {
         let path = &source_path(bind);
         let relative = Directory::of(self.input.stack).relative(path);

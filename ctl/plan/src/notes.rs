@@ -1,4 +1,4 @@
-//! Words the lines that tell the user where each path of the project lives, and why.
+//! Formats the lines that tell the user where each path of the project lives, and why.
 
 use std::path::Path;
 

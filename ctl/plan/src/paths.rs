@@ -104,10 +104,7 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
     }
     let mut refusals = Vec::new();
     for (path, refusal) in problems {
-        let is_mounted = uses
-            .all
-            .iter()
-            .any(|used| used.is_released && path.starts_with(&used.path));
+        let is_mounted = uses.deployed_by_command().any(|used| path.starts_with(&used.path));
         if is_mounted {
             refusals.push(refusal);
         }
@@ -212,7 +209,7 @@ impl Decider<'_> {
 
     /// Chooses for a path that no service can write to as a whole.
     fn choose_for_read_only(&self, path: &Path) -> Result<Storage, Refusal> {
-        // What services wrote earlier is still the path's data, unless the user has since released it as immutable.
+        // What services wrote earlier is still the path's data, unless the user has since deployed it as immutable.
         let was_made_immutable = self.deployed_as_immutable.contains(path);
         if !was_made_immutable
             && let Some(holder) = self.exact_bind(path)

@@ -87,7 +87,7 @@ impl SecretName {
     }
 }
 
-/// Returns the entries for a service that the files define.
+/// Returns the entries for a service that the Compose files define.
 pub(crate) fn declared(input: Input<'_>, spec: &ServiceSpec) -> SentPaths {
     let mut entries = SentPaths::new();
     for name in SecretName::used_by(spec) {
@@ -133,7 +133,7 @@ pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecr
 ///
 /// In Compose, each container reads the file that it was created with. In a swarm, all services get the latest version
 /// of a secret the next time that they are updated, so a test's password could reach production. `prunes` says that the
-/// release removes the services that are not in the files.
+/// release removes the services that are not in the Compose files.
 #[must_use]
 pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName, &ServiceSpec> {
     let Input {

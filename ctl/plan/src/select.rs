@@ -1,4 +1,4 @@
-//! Selects some of a project's services by their names in the files, with their dependencies.
+//! Selects some of a project's services by their names in the Compose files, with their dependencies.
 //!
 //! A service's *key* is its name in the Compose files, such as `db`. Its *full name* has the stack's prefix: `shop_db`.
 
@@ -10,7 +10,7 @@ use shoal_values::refusal::Refusal;
 
 pub use crate::intent::Names;
 
-/// Returns the name that a service has in the files.
+/// Returns the name that a service has in the Compose files.
 pub fn key<'a>(stack: &str, name: &'a str) -> &'a str {
     name.strip_prefix(stack)
         .and_then(|rest| rest.strip_prefix('_'))
@@ -39,8 +39,8 @@ pub fn resolve(stack: &str, keys: &[String], known: &Names) -> Result<Names, Ref
     Ok(if keys.is_empty() { known.clone() } else { names })
 }
 
-/// Like [`resolve`], among the services of the files. A service of an inactive profile is selected only if a key names
-/// it.
+/// Like [`resolve`], among the services of the Compose files. A service of an inactive profile is selected only if a
+/// key names it.
 pub fn named(stack: &Stack, keys: &[String]) -> Result<Names, Refusal> {
     let mut known: Names = stack.services.iter().map(|service| service.spec.name.clone()).collect();
     if !keys.is_empty() {
@@ -82,7 +82,7 @@ pub fn extend(names: &mut Names, needs: &dyn Fn(&str) -> Vec<String>) {
     }
 }
 
-/// Adds the services that these depend on in the files, directly or not.
+/// Adds the services that these depend on in the Compose files, directly or not.
 pub fn add_dependencies(stack: &Stack, names: &mut Names) {
     extend(names, &|name| {
         find(stack, name)
@@ -121,7 +121,7 @@ fn build_dependencies(stack: &Stack, name: &str) -> Vec<String> {
     names
 }
 
-/// Lets the services start without the dependencies that are neither deployed nor released with them.
+/// Lets the services start without the dependencies that are neither in the swarm nor deployed with them.
 pub fn drop_absent_dependencies(part: &mut Stack, whole: &Stack, deployed: &[Service]) {
     let is_absent = |name: &String| {
         find(whole, name).is_some()

@@ -65,7 +65,7 @@ pub(crate) fn checkout(input: Input<'_>) -> String {
     short_digest(&identity(input))
 }
 
-/// Returns whether this checkout has released the service, or the service does not say which one has. In Compose, a
+/// Returns whether this checkout has deployed the service, or the service does not say which one has. In Compose, a
 /// container keeps the paths of the directory from which it was created.
 pub(crate) fn is_from_this_checkout(input: Input<'_>, spec: &ServiceSpec) -> bool {
     spec.labels

@@ -1,7 +1,8 @@
 //! Lets `shoal compose` send edits to the services that a command does not redefine.
 //!
-//! Compose shows an edit to every container at once, even to one whose definition has since changed in the files. A
-//! service therefore has a label with the paths of its immutable copies, from which its bind mounts can be restored.
+//! Compose shows an edit to every container at once, even to one whose definition has since changed in the Compose
+//! files. A service therefore has a label with the paths of its immutable copies, from which its bind mounts can be
+//! restored.
 //!
 //! An *immutable copy* is the config, secret or image that carries a read-only path of the project. A service is
 //! *refreshed* by turning those back into bind mounts, and planning them again with the present files.
@@ -34,7 +35,7 @@ impl Refreshed {
         spec::binds(&self.spec).filter(|mount| self.sent.contains_key(&mount.target))
     }
 
-    /// Returns whether the service was released with a read-only mount of the path at the target.
+    /// Returns whether the service was deployed with a read-only mount of the path at the target.
     pub(crate) fn is_read_only(&self, input: Input<'_>, target: &str, path: &Path) -> bool {
         let has_copy = self.sent.get(target).is_some_and(|sent| sent.local_path(input) == path);
         // A writable file is an immutable copy too if its services cannot share a volume.
@@ -167,7 +168,7 @@ fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
     input.disk.fingerprint(&sent.local_path(input)) != sent.fingerprint
 }
 
-/// Returns the services that get this checkout's edits, although the command does not release their definitions.
+/// Returns the services that get this checkout's edits, although the command does not redefine them.
 fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
     let mut refreshed = Vec::new();
     for service in input.swarm.deployed_services() {
@@ -231,7 +232,8 @@ fn declared_paths(input: Input<'_>, service: &str) -> SentPaths {
 /// Returns whether a path from a service's label may be read and sent.
 ///
 /// Whoever may update a service can write its labels, and must not choose which of this user's files are sent. A path
-/// therefore counts only if the files mount it, or if the service has the key that only this checkout can derive for it.
+/// therefore counts only if the Compose files mount it, or if the service has the key that only this checkout can
+/// derive for it.
 fn may_send(input: Input<'_>, sent: &SentPath) -> bool {
     let path = sent.local_path(input);
     let is_declared = input.stack.binds.iter().any(|bind| normalize(&bind.source) == path);

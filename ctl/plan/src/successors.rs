@@ -23,7 +23,7 @@ use crate::spec::{container, is_bind, mounts, source_path, subpath, target_path,
 /// Returns whether [`check_predecessors`] needs the swarm's services.
 #[must_use]
 pub fn may_have_predecessors(input: Input<'_>, request: &ReleaseRequest) -> bool {
-    released(request).any(|spec| is_new_writer(input, spec) || container_names::new_name(input, spec).is_some())
+    requested_specs(request).any(|spec| is_new_writer(input, spec) || container_names::new_name(input, spec).is_some())
 }
 
 /// Compares the request's services with the `deployed` ones and with each other. Returns warnings to print.
@@ -40,9 +40,9 @@ pub fn check_predecessors(
         .iter()
         .map(|service| &service.spec)
         .filter(|spec| stays_untouched(input, request, spec));
-    let after_release: Vec<&ServiceSpec> = untouched.chain(released(request)).collect();
+    let after_release: Vec<&ServiceSpec> = untouched.chain(requested_specs(request)).collect();
     let mut warnings = Vec::new();
-    for new in released(request) {
+    for new in requested_specs(request) {
         container_names::check_replicas(input, new)?;
         for &other in after_release.iter().filter(|other| other.name != new.name) {
             warnings.extend(check_name(input, new, other)?);
@@ -52,18 +52,18 @@ pub fn check_predecessors(
     Ok(warnings)
 }
 
-fn released(request: &ReleaseRequest) -> impl Iterator<Item = &ServiceSpec> {
+fn requested_specs(request: &ReleaseRequest) -> impl Iterator<Item = &ServiceSpec> {
     request.services.iter().map(|service| &service.spec)
 }
 
 /// Returns whether the release neither changes nor removes a deployed service.
 fn stays_untouched(input: Input<'_>, request: &ReleaseRequest, spec: &ServiceSpec) -> bool {
-    let is_released = released(request).any(|released| released.name == spec.name);
-    let is_pruned = request.prune && stack_of(spec) == Some(&input.stack.name) && !is_in_files(input, spec);
-    !is_released && !is_pruned && !spec.labels.contains_key(ONE_OFF_OF)
+    let is_requested = requested_specs(request).any(|requested| requested.name == spec.name);
+    let is_pruned = request.prune && stack_of(spec) == Some(&input.stack.name) && !is_in_compose_files(input, spec);
+    !is_requested && !is_pruned && !spec.labels.contains_key(ONE_OFF_OF)
 }
 
-fn is_in_files(input: Input<'_>, spec: &ServiceSpec) -> bool {
+fn is_in_compose_files(input: Input<'_>, spec: &ServiceSpec) -> bool {
     let is_active = input.stack.services.iter().any(|active| active.spec.name == spec.name);
     is_active || input.stack.inactive_services.contains(&spec.name)
 }
@@ -107,9 +107,10 @@ fn holds_container_name(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpec
     has_swarm_life_cycle && key_equals_name && shared_mount(input, new, other).is_some()
 }
 
-/// Warns if `other` keeps running although the files lack it, and `new` would run the same program on the same data.
+/// Warns if `other` keeps running although the Compose files lack it, and `new` would run the same program on the same
+/// data.
 fn warn_of_second_writer(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
-    let is_left_running = !is_in_files(input, other) && !other.labels.contains_key(STOPPED);
+    let is_left_running = !is_in_compose_files(input, other) && !other.labels.contains_key(STOPPED);
     if !is_new_writer(input, new) || !is_left_running || !runs_same_program(new, other) {
         return None;
     }
@@ -234,7 +235,7 @@ fn key_of(spec: &ServiceSpec) -> Option<&str> {
 fn removal_advice(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpec) -> String {
     let command = match stack_of(other).zip(key_of(other)) {
         Some((stack, _)) if *stack != input.stack.name => format!("`shoal compose -p {stack} down`"),
-        Some((_, key)) if is_in_files(input, other) => format!("`shoal compose down {key}`"),
+        Some((_, key)) if is_in_compose_files(input, other) => format!("`shoal compose down {key}`"),
         Some(_) if input.intent.meaning == Meaning::Compose => "`up` with --remove-orphans".to_owned(),
         Some(_) => "`up` with --prune".to_owned(),
         None => format!("`shoal service rm {}`", other.name),

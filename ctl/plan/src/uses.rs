@@ -29,7 +29,7 @@ pub(crate) struct PathUse<'a> {
     pub(crate) may_create: bool,
     /// `None` for a service of an inactive profile that is not deployed.
     pub(crate) spec: Option<&'a ServiceSpec>,
-    /// The command gives the service this mount. Other uses only influence where the path lives.
+    /// The command deploys the service with this mount. Other mounts only influence where the path is stored.
     pub(crate) is_released: bool,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct PathUse<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Uses<'a> {
     pub(crate) all: Vec<PathUse<'a>>,
-    /// The normalized sources of the files' other bind mounts.
+    /// The normalized sources of the Compose files' other bind mounts.
     pub(crate) host_paths: Vec<PathBuf>,
     /// Maps a mount's normalized source to the project path that it names. The two differ if a symlink was followed.
     paths: BTreeMap<PathBuf, PathBuf>,
@@ -51,23 +51,23 @@ struct Candidate<'a> {
     is_writable: bool,
     may_create: bool,
     spec: Option<&'a ServiceSpec>,
-    is_released: bool,
+    is_deployed_by_command: bool,
 }
 
 impl<'a> Candidate<'a> {
-    fn of(mount: &'a Mount, spec: &'a ServiceSpec, is_released: bool) -> Self {
+    fn of(mount: &'a Mount, spec: &'a ServiceSpec, is_deployed_by_command: bool) -> Self {
         Self {
             source: Path::new(&mount.source),
             is_writable: !mount.read_only,
             may_create: creates_source(mount),
             spec: Some(spec),
-            is_released,
+            is_deployed_by_command,
         }
     }
 }
 
 impl<'a> Uses<'a> {
-    /// Sorts the bind mounts of the files and of the `refreshed` services into project paths and host paths.
+    /// Sorts the bind mounts of the Compose files and of the `refreshed` services into project paths and host paths.
     pub(crate) fn collect(input: Input<'a>, held: &HeldBinds, refreshed: &'a [Refreshed]) -> Self {
         let defined: Vec<&ServiceSpec> = input.stack.services.iter().map(|service| &service.spec).collect();
         let candidates = candidates(input, &defined, refreshed);
@@ -97,7 +97,7 @@ impl<'a> Uses<'a> {
                 is_writable: candidate.is_writable,
                 may_create: candidate.may_create,
                 spec: candidate.spec,
-                is_released: candidate.is_released,
+                is_released: candidate.is_deployed_by_command,
             });
         }
         if is_client_on_node {
@@ -118,6 +118,11 @@ impl<'a> Uses<'a> {
     /// Returns the project's path that a bind mount names, or `None` for a host path.
     pub(crate) fn path_of(&self, mount: &Mount) -> Option<&PathBuf> {
         self.paths.get(&source_path(mount))
+    }
+
+    /// Returns the mounts that the command deploys.
+    pub(crate) fn deployed_by_command(&self) -> impl Iterator<Item = &PathUse<'a>> {
+        self.all.iter().filter(|used| used.is_released)
     }
 
     /// Returns each path once, a directory before what it contains.
@@ -145,17 +150,19 @@ impl<'a> Uses<'a> {
 fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a [Refreshed]) -> Vec<Candidate<'a>> {
     let mut found = Vec::new();
     for spec in defined {
-        let is_released = input.is_selected(&spec.name) && !keeps_definition(input, &spec.name);
+        let is_deployed_by_command = input.is_selected(&spec.name) && !keeps_definition(input, &spec.name);
         for mount in binds(spec) {
-            if is_released || !stays_read_only(input, refreshed, &spec.name, &mount.target, Path::new(&mount.source)) {
-                found.push(Candidate::of(mount, spec, is_released));
+            if is_deployed_by_command
+                || !stays_read_only(input, refreshed, &spec.name, &mount.target, Path::new(&mount.source))
+            {
+                found.push(Candidate::of(mount, spec, is_deployed_by_command));
             }
         }
     }
     for service in refreshed {
-        let is_released = true;
+        let is_deployed_by_command = true;
         for mount in service.binds() {
-            found.push(Candidate::of(mount, &service.spec, is_released));
+            found.push(Candidate::of(mount, &service.spec, is_deployed_by_command));
         }
     }
     let is_active = |service: &str| defined.iter().any(|spec| spec.name == service);
@@ -168,15 +175,15 @@ fn candidates<'a>(input: Input<'a>, defined: &[&'a ServiceSpec], refreshed: &'a 
             is_writable: bind.is_writable,
             may_create: true,
             spec: input.swarm.deployed(&bind.service),
-            is_released: false,
+            is_deployed_by_command: false,
         });
     }
     found
 }
 
-/// Returns whether a deployed service that only gets edits has this mount read-only. If the files have since made the
-/// mount writable, that counts only once the service is released. Moving the path to a volume before then could move
-/// the service away from its container's files.
+/// Returns whether a deployed service that only gets edits has this mount read-only. If the Compose files have since
+/// made the mount writable, that counts only once the service is redeployed. Moving the path to a volume before then
+/// could move the service away from its container's files.
 fn stays_read_only(input: Input<'_>, refreshed: &[Refreshed], service: &str, target: &str, source: &Path) -> bool {
     refreshed
         .iter()
@@ -269,8 +276,8 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Returns whether the swarm has data under this spelling of a path. Earlier releases did not follow symlinks, and
-    /// their data must be found under the name that it has.
+    /// Returns whether the swarm has data under this spelling of a path. Earlier Shoal versions did not follow
+    /// symlinks, and their data must be found under the name that it has.
     fn is_held_as_spelled(&self, spelled: &Path) -> bool {
         let relative = self.directory.relative(spelled);
         let tail: PathBuf = relative

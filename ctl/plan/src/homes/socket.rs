@@ -45,23 +45,7 @@ impl SocketGroup {
         if !is_possible {
             members.clear();
         }
-        let others = specs().filter(|spec| spec.name != reader.name && !members.contains(&spec.name));
-        let others: Vec<&str> = others.map(|spec| spec.name.as_str()).collect();
-        let may_be_apart = !others.is_empty() && swarm.nodes.len() > 1 && input.is_selected(&reader.name);
-        // Only the services that the command releases join the group, and a reader that is alone watches other projects.
-        let sees_project = members.len() > 1 && members.iter().all(|name| input.is_selected(name));
-        let mut warning = if sees_project {
-            None
-        } else {
-            warn_of_partial_view(input)
-        };
-        if may_be_apart {
-            warning = Some(format!(
-                "WARNING: {} reads Docker's socket, which lists only the containers of its own node, and {} may run on others",
-                reader.name,
-                others.join(", ")
-            ));
-        }
+        let warning = warn_of_group(input, reader, &members);
         Self { members, warning }
     }
 
@@ -72,6 +56,30 @@ impl SocketGroup {
             spec.labels.entry(HOME_GROUP.to_owned()).or_insert(GROUP.to_owned());
         }
     }
+}
+
+/// Warns unless the group lets the reader see all containers that it probably watches.
+fn warn_of_group(input: Input<'_>, reader: &ServiceSpec, members: &Names) -> Option<String> {
+    let names = input.stack.services.iter().map(|service| service.spec.name.as_str());
+    let outsiders: Vec<&str> = names
+        .filter(|name| *name != reader.name && !members.contains(*name))
+        .collect();
+    let may_run_apart = !outsiders.is_empty() && input.swarm.nodes.len() > 1;
+    if may_run_apart && input.is_selected(&reader.name) {
+        return Some(format!(
+            "WARNING: {} reads Docker's socket, which lists only the containers of its own node, and {} may run on others",
+            reader.name,
+            outsiders.join(", ")
+        ));
+    }
+    // A reader that is alone probably watches other projects.
+    let is_reader_alone = members.len() <= 1;
+    // A member joins the group only when a command deploys it.
+    let do_all_join = members.iter().all(|name| input.is_selected(name));
+    if is_reader_alone || !do_all_join {
+        return warn_of_partial_view(input);
+    }
+    None
 }
 
 /// Warns under `shoal compose` that a reader may miss containers.

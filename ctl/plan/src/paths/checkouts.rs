@@ -25,7 +25,7 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
     if !is_on_client_node(input, holder) {
         let asks_for_this_node = input.intent.uses_checkout && input.swarm.client_node.is_some();
         return if asks_for_this_node {
-            Err(other_node(input, holder))
+            Err(refuse_other_node(input, holder))
         } else {
             Ok(Verdict::EarlierPlace)
         };
@@ -33,27 +33,27 @@ pub(super) fn judge_written(input: Input<'_>, path: &Path, holder: &Holder<'_>) 
     if input.intent.uses_checkout {
         return Ok(Verdict::ThisCheckout);
     }
-    let here = input.disk.find(path);
+    let in_checkout = input.disk.find(path);
     // The earlier place is known to have existed only if it, or a path below it, was mounted. If only a directory above
     // it was, the path may be new, and may well be missing.
     let had_data = holder.bind.path.starts_with(&holder.place);
     if is_same_directory(input, path, holder) {
-        return if had_data && here == Found::Nothing {
+        return if had_data && in_checkout == Found::Nothing {
             Err(refuse_vanished(path))
         } else {
             Ok(Verdict::ThisCheckout)
         };
     }
     // A fresh checkout for each deploy lacks the data, so `shoal up` goes on using the earlier place.
-    if here.is_lacking() && input.intent.meaning == Meaning::Swarm {
+    if in_checkout.is_lacking() && input.intent.meaning == Meaning::Swarm {
         return Ok(Verdict::EarlierPlace);
     }
     match input.disk.find(&holder.place) {
-        Found::Nothing if had_data && here == Found::Nothing => Err(refuse_vanished(&holder.place)),
+        Found::Nothing if had_data && in_checkout == Found::Nothing => Err(refuse_vanished(&holder.place)),
         // The project was moved, or has stored nothing yet.
         Found::Nothing | Found::EmptyDirectory => Ok(Verdict::ThisCheckout),
         Found::HiddenFiles | Found::Directory | Found::TextFile | Found::OtherFile | Found::Socket => {
-            Err(two_places(input, path, holder))
+            Err(refuse_two_places(input, path, holder))
         }
     }
 }
@@ -94,7 +94,7 @@ fn is_same_directory(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> bool
 }
 
 /// Refuses to choose between this checkout's path and an earlier checkout's that has data.
-fn two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
+fn refuse_two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
     let stack = &input.stack.name;
     let earlier = holder.place.display();
     Refusal::new(
@@ -110,7 +110,7 @@ fn two_places(input: Input<'_>, path: &Path, holder: &Holder<'_>) -> Refusal {
 }
 
 /// Refuses `--use-checkout` for data on another node, and says how to change nodes.
-fn other_node(input: Input<'_>, holder: &Holder<'_>) -> Refusal {
+fn refuse_other_node(input: Input<'_>, holder: &Holder<'_>) -> Refusal {
     let Input { stack, swarm, .. } = input;
     let node = holder.bind.node.as_deref().unwrap_or_default();
     let hostname = swarm.hostname(node);
