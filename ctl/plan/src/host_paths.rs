@@ -148,7 +148,7 @@ impl NewHostPath<'_> {
         // answered.
         if holders.is_empty() {
             self.check_silent_nodes(input, answers, required_node)?;
-            self.check_is_not_local(input)?;
+            self.check_is_not_local(input, required_node)?;
             return Ok(None);
         }
         let is_holder = |node: &str| holders.iter().any(|holder| holder.node_id == node);
@@ -250,7 +250,7 @@ impl NewHostPath<'_> {
     }
 
     /// Fails if a service would read an empty directory, where Compose would show it the files of the client's machine.
-    fn check_is_not_local(&self, input: Input<'_>) -> Result<(), Refusal> {
+    fn check_is_not_local(&self, input: Input<'_>, required_node: Option<&str>) -> Result<(), Refusal> {
         let was_asked = !input.swarm.host_paths.is_empty();
         let is_only_on_client = input.swarm.client_node.is_none() && !input.disk.find(&self.path).is_lacking();
         let needs_files = !self.is_writable || may_hold_data(&self.path, input.disk);
@@ -258,13 +258,14 @@ impl NewHostPath<'_> {
         if !would_read_nothing || input.intent.meaning == Meaning::Swarm {
             return Ok(());
         }
+        let node = required_node.map_or("a node", |node| input.swarm.hostname(node));
         Err(Refusal::new(
             format!(
                 "{} reads {}, which is on this machine but on no node",
                 self.spec.name,
                 self.key()
             ),
-            "write it as a relative path, so that it is sent; or copy it to a node, or create it there empty",
+            format!("write it as a relative path, so that it is sent; or copy it to {node}, or create it there empty"),
         ))
     }
 

@@ -107,7 +107,8 @@ pub(crate) fn check_is_latest(input: Input<'_>, path: &Path, others: &[OtherCopy
         format!("stack {other} went on with the data of {relative}, so the copy of stack {stack} may be out of date"),
         format!(
             "to keep the two separate, add --use-checkout; to overwrite this stack's data with the other's, first run \
-             `shoal compose -p {other} fetch {relative}` and `shoal compose -p {stack} replace {relative}`"
+             `shoal compose -p {other} fetch {relative}` and `shoal compose -p {stack} replace {relative}`, and then \
+             add --use-checkout too"
         ),
     ))
 }

@@ -1,7 +1,8 @@
-//! The plan of one release: where the project's paths live, and what must be sent.
+//! The plan of one release: where the project's paths live, and what must be sent. A *release* is the request in which
+//! a command deploys its services together.
 //!
 //! This module makes the plan and refuses what would lose or hide data. [`adapt`] writes the plan into the release's
-//! services, [`describe`] words it for the user, and [`directories`] compares it with the stack's other directories.
+//! services, [`describe`] explains it to the user, and [`directories`] compares it with the stack's other directories.
 //! [`respelling`] notices a Compose file that has moved, and [`new_claims`] records the directory.
 
 mod adapt;
@@ -27,7 +28,7 @@ use crate::other_stacks::{self, OtherCopies};
 use crate::paths::{self, BindReason, Decisions, Storage};
 use crate::questions::existing_copies;
 use crate::sent_paths::{Deployment, Refreshed};
-use crate::transfers::{Transfers, is_needed};
+use crate::transfers::{Transfers, is_mounted_by_command};
 use crate::uses::Uses;
 use crate::{moved_paths, one_off};
 
@@ -112,14 +113,14 @@ impl<'a> Plan<'a> {
         refusals
     }
 
-    /// Returns whether a service that the command releases mounts the path.
-    fn is_needed(&self, path: &PathBuf) -> bool {
+    /// Returns whether the command deploys a service that mounts the path.
+    fn is_mounted_by_command(&self, path: &PathBuf) -> bool {
         self.decisions
             .get(path)
-            .is_some_and(|storage| is_needed(path, storage, &self.uses))
+            .is_some_and(|storage| is_mounted_by_command(path, storage, &self.uses))
     }
 
-    /// Refuses each needed copy for which no node has answered, because the checkout cannot be compared with it.
+    /// Refuses to mount a copy for which no node has answered, because the checkout cannot be compared with it.
     fn check_copies_are_reachable(&self) -> Vec<Refusal> {
         let swarm = self.input.swarm;
         let mut refusals = Vec::new();
@@ -129,9 +130,8 @@ impl<'a> Plan<'a> {
             if update.volume.on_nodes(swarm).any(|copy| copy.error.is_none()) {
                 continue;
             }
-            // No node has answered. The refusal names the first needed path, and the error of the first node that was
-            // asked.
-            if let Some(path) = update.paths.keys().find(|path| self.is_needed(path))
+            // No node has answered. That matters only if the command mounts one of the paths.
+            if let Some(path) = update.paths.keys().find(|path| self.is_mounted_by_command(path))
                 && let Some(copy) = update.volume.on_nodes(swarm).next()
                 && let Some(error) = &copy.error
             {
@@ -181,9 +181,7 @@ impl<'a> Plan<'a> {
                 let is_recorded = volume
                     .record(swarm)
                     .is_some_and(|record| record.paths.contains_key(&volume.key(path)));
-                let is_mounted = volume
-                    .deployed_mounts(swarm)
-                    .any(|mount| volume.mounted_path(mount) == *path);
+                let is_mounted = volume.has_deployed_mount(path, swarm);
                 if !volume.is_old() && !is_recorded && !is_mounted {
                     paths.push(path);
                 }
@@ -197,7 +195,7 @@ impl<'a> Plan<'a> {
         for (path, storage) in &self.decisions {
             let is_bound_here = matches!(storage, Storage::Bind { reason, .. } if *reason == BindReason::Here);
             let was_bound_before = self.held.iter().any(|bind| bind.path == *path);
-            if is_bound_here && !was_bound_before && self.is_needed(path) {
+            if is_bound_here && !was_bound_before && self.is_mounted_by_command(path) {
                 paths.push(path);
             }
         }

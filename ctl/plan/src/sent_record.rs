@@ -144,8 +144,11 @@ impl SentRecord {
             if let Some(known) = earlier.files.get(path)
                 && let Some(Some(fetched)) = known.own.get(checkout)
             {
-                file.mark_fetched(checkout, &fetched.state);
-                file.sent.clone_from(&known.sent);
+                // After a second rename, two earlier copies know the file. Marking it twice would lose its version.
+                if !file.own.contains_key(checkout) {
+                    file.mark_fetched(checkout, &fetched.state);
+                    file.sent.clone_from(&known.sent);
+                }
                 has_fetched = true;
             }
         }

@@ -82,8 +82,11 @@ pub struct CopyUpdate {
     pub volume: CopyVolume,
     /// The mounted paths, by their local names.
     pub paths: BTreeMap<PathBuf, MountedPath>,
-    /// Those of the paths that only get edits, because no released service mounts them.
-    pub unreleased: BTreeSet<PathBuf>,
+    /// The paths that at most get edits, because the command deploys no service that mounts them.
+    pub edit_only_paths: BTreeSet<PathBuf>,
+    /// For `compose run`: the paths in which deployed services have another checkout's files. The one-off task may use
+    /// them, but this checkout must not edit them.
+    pub borrowed_paths: BTreeSet<PathBuf>,
     /// The paths that are below one of `paths`, but are not stored in this volume.
     pub left_out: Vec<PathBuf>,
     /// A node may yet have to create the volume, so it needs an image of the paths.
@@ -106,13 +109,21 @@ impl CopyUpdate {
         Self {
             volume: volume.clone(),
             paths,
-            unreleased: BTreeSet::new(),
+            edit_only_paths: BTreeSet::new(),
+            borrowed_paths: BTreeSet::new(),
             left_out: Vec::new(),
             needs_fill: false,
             checkout: checkout(input),
             first_mounted_at: users.map(|service| service.created_at).min(),
             recovered_at: volume.on_nodes(input.swarm).filter_map(|copy| copy.recovered_at).max(),
         }
+    }
+
+    /// Returns whether a path in the volume is at or below one of [`Self::borrowed_paths`].
+    pub(crate) fn is_borrowed(&self, path: &str) -> bool {
+        self.borrowed_paths
+            .iter()
+            .any(|borrowed| self.volume.local_path(path).starts_with(borrowed))
     }
 
     /// Returns the running services that can write to the paths.
@@ -154,19 +165,19 @@ impl Transfers {
         let mut transfers = Self::default();
         let mut volumes = BTreeSet::new();
         for (path, storage) in decisions {
-            let is_needed = is_needed(path, storage, uses);
+            let is_mounted_by_command = is_mounted_by_command(path, storage, uses);
             match storage {
-                // A copy may get edits even if no released service mounts it.
+                // A copy may get edits even if the command deploys no service that mounts it.
                 Storage::Copy(volume) => {
                     volumes.insert(volume);
                 }
                 Storage::Bind { reason, .. } => {
-                    if is_needed && *reason == BindReason::Here && input.disk.find(path) == Found::Nothing {
+                    if is_mounted_by_command && *reason == BindReason::Here && input.disk.find(path) == Found::Nothing {
                         transfers.directories.push(path.clone());
                     }
                 }
                 Storage::Immutable { left_out, .. } => {
-                    if is_needed {
+                    if is_mounted_by_command {
                         transfers.add_immutable(input, uses, path, left_out);
                     }
                 }
@@ -206,41 +217,39 @@ impl Transfers {
     }
 }
 
-/// Returns whether a released service mounts the path. If services write to the path, a mount of a directory above it
-/// counts too.
-pub(crate) fn is_needed(path: &Path, storage: &Storage, uses: &Uses<'_>) -> bool {
-    let mut released = uses.all.iter().filter(|used| used.is_released);
+/// Returns whether the command deploys a service that mounts the path. If services write to the path, a mount of a
+/// directory above it counts too.
+pub(crate) fn is_mounted_by_command(path: &Path, storage: &Storage, uses: &Uses<'_>) -> bool {
+    let mut command_mounts = uses.deployed_by_command();
     if has_state(path, storage, uses) {
-        released.any(|used| path.starts_with(&used.path))
+        command_mounts.any(|used| path.starts_with(&used.path))
     } else {
-        released.any(|used| used.path == path)
+        command_mounts.any(|used| used.path == path)
     }
 }
 
 /// Returns the paths of one volume that this command sends or compares, or `None` if there are none.
 fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume: &CopyVolume) -> Option<CopyUpdate> {
-    let mut released = BTreeSet::new();
-    let mut unreleased = BTreeSet::new();
+    let mut command_paths = BTreeSet::new();
+    let mut edit_only_paths = BTreeSet::new();
     let mut state_elsewhere = Vec::new();
     for (path, storage) in decisions {
         let is_in_volume = matches!(storage, Storage::Copy(chosen) if chosen == volume);
-        if is_in_volume && is_needed(path, storage, uses) {
-            released.insert(path.clone());
+        if is_in_volume && is_mounted_by_command(path, storage, uses) {
+            command_paths.insert(path.clone());
         } else if is_in_volume {
-            unreleased.insert(path.clone());
+            edit_only_paths.insert(path.clone());
         } else if has_state(path, storage, uses) {
             state_elsewhere.push(path.clone());
         }
     }
-    let needs_fill = !released.is_empty() && needs_fill_image(input, uses, volume);
+    let needs_fill = !command_paths.is_empty() && needs_fill_image(input, uses, volume);
 
     // The deployed services outside this release use the same volume, so a new fill must have their paths too.
-    let mut included = released;
-    for path in &unreleased {
-        let is_deployed = volume
-            .deployed_mounts(input.swarm)
-            .any(|mount| volume.mounted_path(mount) == *path);
-        if is_deployed && (needs_fill || gets_edits_without_release(input, volume, path)) {
+    let mut included = command_paths;
+    for path in &edit_only_paths {
+        let is_deployed = volume.has_deployed_mount(path, input.swarm);
+        if is_deployed && (needs_fill || gets_edits_without_deploy(input, volume, path)) {
             included.insert(path.clone());
         }
     }
@@ -250,6 +259,7 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
 
     let mut left_out = state_elsewhere;
     left_out.retain(|elsewhere| included.iter().any(|path| elsewhere.starts_with(path)));
+    let borrowed_paths = borrowed_paths(input, volume);
     let mut paths = BTreeMap::new();
     let directory = Directory::of(input.stack);
     for path in included {
@@ -258,30 +268,41 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
             origins: Vec::new(),
         };
         // A one-off task does not take a path over from the checkout that has deployed the services.
-        let is_visit = input.intent.one_off.is_some() && !input.intent.uses_checkout;
-        let is_deployed = volume.deployed_mounts(input.swarm).next().is_some();
-        let keeps_origin = is_visit && is_deployed && is_of_other_checkout(input, volume, &path);
-        if !keeps_origin {
+        if !borrowed_paths.contains(&path) {
             mounted.origins.extend(origin_of(input.disk, &directory, &path));
         }
         paths.insert(path, mounted);
     }
     Some(CopyUpdate {
-        unreleased,
+        edit_only_paths,
+        borrowed_paths,
         left_out,
         needs_fill,
         ..CopyUpdate::new(input, volume, paths)
     })
 }
 
-/// Returns whether a path gets this checkout's edits, although the command releases no service that mounts it. Compose
+/// See [`CopyUpdate::borrowed_paths`].
+fn borrowed_paths(input: Input<'_>, volume: &CopyVolume) -> BTreeSet<PathBuf> {
+    if input.intent.one_off.is_none() || input.intent.uses_checkout {
+        return BTreeSet::new();
+    }
+    let mounted_paths = volume
+        .deployed_mounts(input.swarm)
+        .map(|mount| volume.mounted_path(mount));
+    mounted_paths
+        .filter(|path| was_sent_by_other_checkout(input, volume, path))
+        .collect()
+}
+
+/// Returns whether a path gets this checkout's edits, although the command deploys no service that mounts it. Compose
 /// shows an edit to every container at once, but `shoal up SERVICE` leaves the other services as they are.
-fn gets_edits_without_release(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
-    input.intent.meaning == Meaning::Compose && !is_of_other_checkout(input, volume, path)
+fn gets_edits_without_deploy(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
+    input.intent.meaning == Meaning::Compose && !was_sent_by_other_checkout(input, volume, path)
 }
 
 /// Returns whether another checkout was the last to send the path. In Compose, its containers would not see this one's.
-pub(crate) fn is_of_other_checkout(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
+pub(crate) fn was_sent_by_other_checkout(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
     let recorded = volume
         .record(input.swarm)
         .and_then(|record| record.paths.get(&volume.key(path)));

@@ -110,7 +110,7 @@ pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Name
         for unsent in Deployment::unsent(input) {
             match unsent {
                 Unsent::OtherCheckout { service } if started.contains(&service) => note(&format!(
-                    "WARNING: {service} keeps the files of another checkout; `shoal compose up` sends these"
+                    "WARNING: {service} keeps the files of another checkout; `shoal compose up` sends this checkout's"
                 )),
                 Unsent::UnrecordedSecrets { service } if started.contains(&service) => note(&format!(
                     "WARNING: {service} keeps the secrets and configs of its last release; if you have edited their \

@@ -1,4 +1,4 @@
-//! Decides whether sending a checkout's edit could destroy data in the copy, and words the refusal if it could.
+//! Decides whether sending a checkout's edit could destroy data in the copy, and builds the refusal if it could.
 //!
 //! The *checkout* is the project's local directory, and the *copy* is the volume that replaces its bind mounts.
 //!
@@ -6,12 +6,16 @@
 //! checkout's *base* is its own version, or else the sent one.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use shoal_api::types::{FileKind, FileState};
 use shoal_values::refusal::Refusal;
 
 use super::Comparison;
 use super::changes::Change;
+
+/// The files that only keep an otherwise empty directory in version control.
+const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
 
 impl Comparison<'_> {
     /// Returns whether the checkout's change of a path must not be sent, usually because a service has changed the path
@@ -56,19 +60,24 @@ impl Comparison<'_> {
         } else {
             format!("{mount}/")
         };
+        let is_deleted_path_hidden = path.strip_prefix(&prefix).is_some_and(|name| name.starts_with('.'));
         for (remaining, file) in self.local.range(prefix.clone()..) {
             let Some(name) = remaining.strip_prefix(&prefix) else {
                 break;
             };
-            // `rm -r data/*` leaves the hidden files.
-            if file.state.kind != FileKind::Directory && !name.starts_with('.') {
+            // `rm -r data/*` leaves the hidden files, and `git clean` leaves the placeholders.
+            let is_missed_by_glob = name.starts_with('.') && !is_deleted_path_hidden;
+            let is_placeholder = PLACEHOLDERS
+                .iter()
+                .any(|placeholder| Path::new(name).ends_with(placeholder));
+            if file.state.kind != FileKind::Directory && !is_missed_by_glob && !is_placeholder {
                 return false;
             }
         }
         true
     }
 
-    /// Words the refusal for deletions that would empty a mounted directory. `paths` must not be empty.
+    /// Returns the refusal for deletions that would empty a mounted directory. `paths` must not be empty.
     pub(super) fn emptied_mount(&self, paths: &[&String]) -> Refusal {
         let mount = self.display(&self.mount_of(paths[0]));
         let mount = mount.display();
@@ -78,8 +87,9 @@ impl Comparison<'_> {
                 self.list(paths)
             ),
             format!(
-                "to keep the swarm's files, remove {mount} itself or run `shoal compose fetch {mount}`; to delete them, \
-                 name them in `shoal compose replace`"
+                "to keep the swarm's files, remove {mount} itself or run `shoal compose fetch {mount}`; to delete a \
+                 single file, name it in `shoal compose replace`; to delete all, with what services have written, stop \
+                 them and run `shoal compose replace {mount}`"
             ),
         )
     }
@@ -92,20 +102,20 @@ impl Comparison<'_> {
         self.has_own_version(path) && equals_sent && !equals_base
     }
 
-    /// Returns whether another checkout has sent the file, and the command releases no service that mounts it.
+    /// Returns whether another checkout has sent the file, and the command deploys no service that mounts it.
     fn is_owned_by_other_checkout(&self, path: &str) -> bool {
         let Some(sent) = self.sent(path) else {
             return false;
         };
         let is_from_other_checkout = !sent.checkout.is_empty() && sent.checkout != self.update.checkout;
         let local = self.update.volume.local_path(path);
-        let is_released = self
+        let is_mounted_by_command = self
             .mounted_ancestors(&local)
-            .any(|mounted| !self.update.unreleased.contains(mounted));
-        is_from_other_checkout && !is_released && !self.has_own_version(path)
+            .any(|mounted| !self.update.edit_only_paths.contains(mounted));
+        is_from_other_checkout && !is_mounted_by_command && !self.has_own_version(path)
     }
 
-    /// Words the refusal for conflicts of which some come from a restore or a failover. `paths` must not be empty.
+    /// Returns the refusal for conflicts of which some come from a restore or a failover. `paths` must not be empty.
     pub(super) fn conflict_after_recovery(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);
         let first = first.display();
@@ -121,7 +131,7 @@ impl Comparison<'_> {
         )
     }
 
-    /// Words the refusal for files that have changed both in the checkout and in the copy. `paths` must not be empty.
+    /// Returns the refusal for files that have changed both in the checkout and in the copy. `paths` must not be empty.
     pub(super) fn conflict(&self, paths: &[String]) -> Refusal {
         let first = self.display(&paths[0]);
         let first = first.display();

@@ -25,8 +25,8 @@ pub struct Fetch {
     pub deleted: Vec<String>,
     /// These have edits that the next `up` can send, so they stay as they are.
     pub unsent: Vec<String>,
-    /// These have content that may exist nowhere else: an edit that was not sent, or a change from before a restore or
-    /// a failover. They are moved to a directory of their own first.
+    /// These have content that may exist nowhere else: an edit that was not sent, a local backup, or a change from
+    /// before a restore or a failover. They are moved to a directory of their own first.
     pub set_aside: Vec<String>,
 }
 
@@ -35,8 +35,9 @@ impl Comparison<'_> {
     #[must_use]
     pub fn fetch(&self, remote: &RemoteFiles) -> Fetch {
         let mut fetch = Fetch::default();
-        // These are the checkout's changes that a restore or a failover may have undone in the copy.
-        let undone = self.changes_before_recovery(remote);
+        // These local changes belong to another state of the data than the copy has, so the copy's version wins.
+        let mut outdated = self.changes_before_recovery(remote);
+        outdated.extend(self.changes_of_refused_backup(remote));
         let mut paths = self.known_paths();
         paths.extend(remote.keys().filter(|path| self.covers(path)));
         for path in paths {
@@ -45,17 +46,12 @@ impl Comparison<'_> {
             if is_same_content(local, found) {
                 continue;
             }
-            if let Some(local) = local
-                && undone.contains(path)
-            {
-                // The local version predates a restore or a failover, so it yields to the copy's.
-                if local.kind != FileKind::Directory {
-                    fetch.set_aside.push(path.clone());
-                }
-            } else if self.must_keep_local(path, found, &undone, &fetch.unsent) {
+            let is_outdated_version = local.is_some() && outdated.contains(path);
+            if !is_outdated_version && self.must_keep_local(path, found, &outdated, &fetch.unsent) {
                 fetch.unsent.push(path.clone());
                 continue;
-            } else if let Change::Edited(file) = self.change(path)
+            }
+            if let Change::Edited(file) = self.change(path)
                 && file.state.kind != FileKind::Directory
             {
                 fetch.set_aside.push(path.clone());
@@ -75,13 +71,13 @@ impl Comparison<'_> {
         &self,
         path: &String,
         found: Option<&FileState>,
-        undone: &BTreeSet<&String>,
+        outdated: &BTreeSet<&String>,
         kept: &[String],
     ) -> bool {
         let change = self.change(path);
         let is_named = self.is_named(path);
         let is_edited = matches!(change, Change::Edited(_) | Change::Deleted);
-        let can_be_sent = is_edited && !is_named && !self.is_conflict(path, change, found, undone);
+        let can_be_sent = is_edited && !is_named && !self.is_conflict(path, change, found, outdated);
         // A file that may never have been sent has no other copy, so it is not deleted.
         let may_be_new = match self.base(path) {
             Some(base) => *base == Version::unknown() && !is_named,

@@ -2,6 +2,8 @@
 //!
 //! That works in Compose. Here, a release sends only single edits, and would mix the backup with what services have
 //! written since. Only `shoal compose replace` restores a directory.
+//!
+//! A backup shows in the files that `fetch` has downloaded: their inodes or change times differ from the recorded ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,7 +19,8 @@ impl<'a> Comparison<'a> {
     /// Returns the mounted paths in which the checkout has files that it has fetched.
     #[must_use]
     pub fn fetched_mounts(&self) -> Vec<String> {
-        self.fetched_files_by_mount().into_keys().collect()
+        let mounts: BTreeSet<String> = self.fetched_files().map(|path| self.mount_of(path)).collect();
+        mounts.into_iter().collect()
     }
 
     /// Returns whether [`Self::send`] needs all files of the copy, and not only [`Self::paths_to_examine`].
@@ -36,21 +39,7 @@ impl<'a> Comparison<'a> {
 
     /// Fails if the checkout seems to have a backup, and sending its edits would not make the copy equal to it.
     pub(super) fn check_is_no_restore(&self, remote: &RemoteFiles) -> Result<(), Refusal> {
-        let mut differing = Vec::new();
-        for (path, file) in self.local {
-            let is_put_back = self.is_rewritten(path) && self.is_unedited(path) && !self.is_overridden(path);
-            if is_put_back && !is_same_content(Some(&file.state), remote.get(path)) {
-                differing.push(path);
-            }
-        }
-        let restored_mounts = self.restored_mounts();
-        for (path, found) in remote {
-            let is_in_restored_mount = restored_mounts.iter().any(|mount| Path::new(path).starts_with(mount));
-            let is_data = is_in_restored_mount && found.kind == FileKind::File && self.covers(path);
-            if is_data && matches!(self.change(path), Change::Missing) {
-                differing.push(path);
-            }
-        }
+        let differing = self.differences_from_backup(remote);
         let Some(first) = differing.first() else {
             return Ok(());
         };
@@ -69,10 +58,65 @@ impl<'a> Comparison<'a> {
         ))
     }
 
+    /// Returns the local changes that belong to a backup which [`Self::check_is_no_restore`] refuses. A fetch must undo
+    /// them. Otherwise the next release would send them as ordinary edits.
+    pub(super) fn changes_of_refused_backup(&self, remote: &RemoteFiles) -> Vec<&'a String> {
+        let differing = self.differences_from_backup(remote);
+        let mut refused_mounts = self.restored_mounts();
+        refused_mounts.retain(|mount| differing.iter().any(|path| self.recorded_mount_of(path) == *mount));
+        let mut changes = Vec::new();
+        for path in self.edited_paths() {
+            // Source code and settings may share the directory with the data. They were sent, and never fetched.
+            let is_edited_source =
+                self.local.contains_key(path) && self.sent(path).is_some() && !self.has_own_version(path);
+            if !is_edited_source && refused_mounts.contains(self.recorded_mount_of(path)) {
+                changes.push(path);
+            }
+        }
+        changes
+    }
+
+    /// Returns the files in which the copy would still differ from a local backup after a release.
+    fn differences_from_backup(&self, remote: &RemoteFiles) -> Vec<String> {
+        let mut differing = Vec::new();
+        // The files that a service has changed or deleted since the backup.
+        for (path, file) in self.local {
+            let is_put_back = self.is_rewritten(path) && self.is_unedited(path) && !self.is_overridden(path);
+            if is_put_back && !is_same_content(Some(&file.state), remote.get(path)) {
+                differing.push(path.clone());
+            }
+        }
+        // The files that a service has added since.
+        let restored_mounts = self.restored_mounts();
+        for (path, found) in remote {
+            let is_compared_file = found.kind == FileKind::File && self.covers(path);
+            let is_only_in_copy = is_compared_file && matches!(self.change(path), Change::Missing);
+            if is_only_in_copy && restored_mounts.contains(self.recorded_mount_of(path)) {
+                differing.push(path.clone());
+            }
+        }
+        differing
+    }
+
+    /// Like [`Self::mount_of`], but the record's mounted paths count too. `fetch` knows nested mounts only from the
+    /// record, and must group the files as a release does.
+    fn recorded_mount_of<'p>(&self, path: &'p str) -> &'p str {
+        let mut ancestors = Path::new(path).ancestors().filter_map(Path::to_str);
+        let innermost = ancestors.find(|ancestor| self.record.paths.contains_key(*ancestor) || self.is_named(ancestor));
+        innermost.unwrap_or(path)
+    }
+
     /// Returns the mounted paths in which every fetched file has been written again.
-    fn restored_mounts(&self) -> BTreeSet<String> {
+    fn restored_mounts(&self) -> BTreeSet<&'a str> {
+        let mut files_by_mount: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
+        for path in self.fetched_files() {
+            files_by_mount
+                .entry(self.recorded_mount_of(path))
+                .or_default()
+                .push(path);
+        }
         let mut mounts = BTreeSet::new();
-        for (mount, files) in self.fetched_files_by_mount() {
+        for (mount, files) in files_by_mount {
             // Fetching one file and then editing it is the usual way to resolve a conflict.
             let is_single_edit = matches!(files[..], [only] if !self.is_unedited(only));
             if !is_single_edit && files.iter().all(|path| self.is_rewritten(path)) {
@@ -82,14 +126,11 @@ impl<'a> Comparison<'a> {
         mounts
     }
 
-    fn fetched_files_by_mount(&self) -> BTreeMap<String, Vec<&'a String>> {
-        let mut by_mount: BTreeMap<String, Vec<&String>> = BTreeMap::new();
-        for (path, file) in self.local {
-            if file.state.kind == FileKind::File && self.has_own_version(path) {
-                by_mount.entry(self.mount_of(path)).or_default().push(path);
-            }
-        }
-        by_mount
+    fn fetched_files(&self) -> impl Iterator<Item = &'a String> {
+        self.local
+            .iter()
+            .filter(|(path, file)| file.state.kind == FileKind::File && self.has_own_version(path))
+            .map(|(path, _)| path)
     }
 
     fn is_unedited(&self, path: &str) -> bool {

@@ -86,11 +86,14 @@ impl Comparison<'_> {
         if let Some(Some(own)) = known.own.get_mut(&self.update.checkout) {
             own.stamp.clone_from(&file.stamp);
         }
-        // If the file equals the sent version, this checkout becomes the last one that had it.
+        // If the file equals the sent version, this checkout becomes the last one that had it. A one-off task leaves
+        // that role to the checkout of the services, which must still be able to edit and delete the file.
         if let Some(sent) = &mut known.sent
             && self.is_same(file, sent)
         {
-            *sent = self.version(file);
+            if !self.update.is_borrowed(path) {
+                *sent = self.version(file);
+            }
             return;
         }
         // Otherwise the file equals a fetched version. If another checkout has fetched that, note that it is here too.
@@ -124,29 +127,46 @@ impl Comparison<'_> {
     /// owners. That happens when the user renames a directory with data.
     fn keep_moved_files_fetched(&self, outcome: &mut Outcome) {
         let checkout = &self.update.checkout;
-        let mut fetched_by_name_and_content = BTreeMap::new();
-        for path in self.record.files.keys() {
-            if let Some(state) = self.record.fetched_state(path, checkout) {
-                let name = Path::new(path).file_name().map(ToOwned::to_owned);
-                fetched_by_name_and_content.insert((name, state.content.clone()), state);
+        let sources = self.sources_of_moved_files(&outcome.edits);
+        // Directories and empty files often match by chance, so only a file with content shows a rename.
+        let mut renamed_mounts = BTreeSet::new();
+        for (path, source) in &sources {
+            if source.kind == FileKind::File && source.size > 0 {
+                renamed_mounts.insert(self.mount_of(path));
             }
         }
         for edit in &mut outcome.edits {
-            let Some(new) = &mut edit.new else { continue };
-            let path = Path::new(&edit.path);
-            let was_mounted = self.record.paths.keys().any(|mounted| path.starts_with(mounted));
-            if was_mounted {
-                continue;
-            }
-            let name = path.file_name().map(ToOwned::to_owned);
-            if let Some(source) = fetched_by_name_and_content.get(&(name, new.content.clone()))
+            if let Some(source) = sources.get(&edit.path)
+                && let Some(new) = &mut edit.new
                 && let Some(known) = outcome.record.files.get_mut(&edit.path)
             {
-                new.uid = source.uid;
-                new.gid = source.gid;
-                known.mark_fetched(checkout, source);
+                if renamed_mounts.contains(&self.mount_of(&edit.path)) {
+                    new.uid = source.uid;
+                    new.gid = source.gid;
+                }
+                known.mark_fetched(checkout, new);
             }
         }
+    }
+
+    /// Maps the files that the edits create in newly mounted paths to fetched files with the same name and content.
+    fn sources_of_moved_files(&self, edits: &[FileEdit]) -> BTreeMap<String, &FileState> {
+        let mut fetched_by_name_and_content = BTreeMap::new();
+        for path in self.record.files.keys() {
+            if let Some(state) = self.record.fetched_state(path, &self.update.checkout) {
+                fetched_by_name_and_content.insert((Path::new(path).file_name(), &state.content), state);
+            }
+        }
+        let mut sources = BTreeMap::new();
+        for edit in edits {
+            let Some(new) = &edit.new else { continue };
+            let path = Path::new(&edit.path);
+            let was_mounted = self.record.paths.keys().any(|mounted| path.starts_with(mounted));
+            if !was_mounted && let Some(source) = fetched_by_name_and_content.get(&(path.file_name(), &new.content)) {
+                sources.insert(edit.path.clone(), *source);
+            }
+        }
+        sources
     }
 
     /// Returns the copy's mode with the bits that the user has changed in the checkout. The other bits stay as a

@@ -19,7 +19,7 @@ use crate::intent::{Meaning, Names};
 use crate::paths::{BindReason, Storage};
 
 impl Plan<'_> {
-    /// Refuses the paths that would get the wrong data, because the stack was released from another project directory.
+    /// Refuses the paths that would get the wrong data, because the stack was deployed from another project directory.
     pub(super) fn check_directory(&self) -> Result<(), Refusal> {
         let input = self.input;
         let directory = Directory::of(input.stack);
@@ -104,13 +104,13 @@ impl Plan<'_> {
         position.is_none_or(|position| node_path.ends_with(position))
     }
 
-    /// Returns whether the files give the path to a service that the swarm has.
+    /// Returns whether the Compose files give the path to a service that the swarm has.
     fn is_of_deployed_service(&self, path: &Path) -> bool {
         let mut users = self.uses.at_or_below(path).filter_map(|used| used.spec);
         users.any(|spec| self.input.swarm.deployed(&spec.name).is_some())
     }
 
-    /// Returns whether the files and the swarm disagree on which services the stack has.
+    /// Returns whether the Compose files and the swarm disagree on which services the stack has.
     fn has_other_services(&self) -> bool {
         let Input { stack, swarm, .. } = self.input;
         let deployed: Names = swarm
@@ -118,17 +118,17 @@ impl Plan<'_> {
             .map(|service| service.spec.name.clone())
             .collect();
         let active: Names = stack.services.iter().map(|service| service.spec.name.clone()).collect();
-        let is_in_files = |name: &String| active.contains(name) || stack.inactive_services.contains(name);
-        let are_same = active.is_subset(&deployed) && deployed.iter().all(is_in_files);
+        let is_in_compose_files = |name: &String| active.contains(name) || stack.inactive_services.contains(name);
+        let are_same = active.is_subset(&deployed) && deployed.iter().all(is_in_compose_files);
         !deployed.is_empty() && !are_same
     }
 
     /// Returns the paths that the command sends edits for, and those that its services mount. That includes a dependency
     /// which is already running, since Compose would give it this directory's paths.
     pub(super) fn used_paths(&self) -> impl Iterator<Item = &PathBuf> {
-        self.decisions
-            .keys()
-            .filter(|path| self.is_of_selected_service(path) || self.sends_edits_for(path) || self.is_needed(path))
+        self.decisions.keys().filter(|path| {
+            self.is_of_selected_service(path) || self.sends_edits_for(path) || self.is_mounted_by_command(path)
+        })
     }
 
     fn is_of_selected_service(&self, path: &Path) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! A *claim* lists the paths whose data belongs to one project directory, with the *marks* by which that directory is
 //! recognized. A release adds its paths to its own directory's claim, and removes them from the others. A path that the
-//! files now spell differently is *abandoned*: its old spelling goes to a claim without marks, which matches no
+//! Compose files now spell differently is *abandoned*: its old spelling goes to a claim without marks, which matches no
 //! directory.
 
 use std::collections::BTreeSet;
@@ -24,8 +24,8 @@ impl Plan<'_> {
         } = self.input;
         let directory = Directory::of(stack);
         let claims = claims_of(self.input, &directory);
-        let releases_nothing = intent.selected.as_ref().is_some_and(BTreeSet::is_empty);
-        if releases_nothing || self.only_borrows_data(claims) {
+        let deploys_nothing = intent.selected.as_ref().is_some_and(BTreeSet::is_empty);
+        if deploys_nothing || self.only_borrows_data(claims) {
             return None;
         }
 
@@ -41,26 +41,7 @@ impl Plan<'_> {
             Some(index) => std::mem::take(&mut updated[index]),
             None => Claim::default(),
         };
-        for (path, storage) in &self.decisions {
-            if matches!(storage, Storage::Immutable { .. }) || !self.may_claim(claims, path) {
-                continue;
-            }
-            for other in &mut updated {
-                let taken: Vec<PathBuf> = other.overlapping(&directory.path, path).cloned().collect();
-                for claimed in &taken {
-                    other.give_up(claimed);
-                }
-            }
-            own_claim.paths.insert(directory.relative(path));
-            if let Storage::Bind { source, .. } = storage {
-                own_claim
-                    .bound
-                    .insert(directory.relative(path), normalize(Path::new(source)));
-            }
-            if self.uses.is_written(path) {
-                own_claim.written.insert(directory.relative(path));
-            }
-        }
+        self.claim_paths(claims, &mut own_claim, &mut updated);
         if self.may_leave_marks(claims) {
             claims.checkout.leave_marks(&mut own_claim.marks, &stack.file);
         }
@@ -76,6 +57,31 @@ impl Plan<'_> {
         }
         updated.retain(|claim| !claim.paths.is_empty());
         (updated != swarm.claims).then_some(updated)
+    }
+
+    /// Adds the paths that this directory may claim to its own claim, and removes them from the others.
+    fn claim_paths(&self, claims: Claims<'_>, own_claim: &mut Claim, other_claims: &mut [Claim]) {
+        let directory = Directory::of(self.input.stack);
+        for (path, storage) in &self.decisions {
+            if matches!(storage, Storage::Immutable { .. }) || !self.may_claim(claims, path) {
+                continue;
+            }
+            for other in other_claims.iter_mut() {
+                let taken: Vec<PathBuf> = other.overlapping(&directory.path, path).cloned().collect();
+                for claimed in &taken {
+                    other.give_up(claimed);
+                }
+            }
+            own_claim.paths.insert(directory.relative(path));
+            if let Storage::Bind { source, .. } = storage {
+                own_claim
+                    .bound
+                    .insert(directory.relative(path), normalize(Path::new(source)));
+            }
+            if self.uses.is_written(path) {
+                own_claim.written.insert(directory.relative(path));
+            }
+        }
     }
 
     /// Returns whether the command is a one-off task that may use another directory's data. Only `up` takes that over.
@@ -96,7 +102,7 @@ impl Plan<'_> {
             return true;
         }
         let has_data = self.has_data(path);
-        // So far, the command has checked the owners of only the paths that it uses.
+        // `check_directory` has skipped the paths that the command does not use, so the owner is checked here.
         if has_data && self.check_is_own(claims, path).is_err() {
             return false;
         }
@@ -104,16 +110,22 @@ impl Plan<'_> {
             .others()
             .any(|claim| claim.overlapping(claims.checkout.path, path).next().is_some());
         // Another directory's path is taken over only if it is in use and has no data to lose.
-        let may_take_over = self.is_needed(path) && !has_data;
+        let may_take_over = self.is_mounted_by_command(path) && !has_data;
         !is_claimed_by_other || may_take_over
     }
 
     /// Returns whether the claim gets this checkout's marks. With those, later commands no longer notice that the
     /// directory has moved. So an existing claim gets them only if no unused path may still be affected by a move.
     fn may_leave_marks(&self, claims: Claims<'_>) -> bool {
+        let is_new_claim = claims.own.is_none();
+        if is_new_claim {
+            return true;
+        }
+        if self.input.intent.one_off.is_some() {
+            return false;
+        }
         let is_unused = |path: &&PathBuf| self.used_paths().all(|used| used != *path);
-        let unchecked = self.replaced_paths(claims, self.decisions.keys().filter(is_unused));
-        let has_checked_all = self.input.intent.one_off.is_none() && unchecked.is_empty();
-        claims.own.is_none() || has_checked_all
+        let unused_paths = self.decisions.keys().filter(is_unused);
+        self.replaced_paths(claims, unused_paths).is_empty()
     }
 }

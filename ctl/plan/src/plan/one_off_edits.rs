@@ -7,7 +7,7 @@ use shoal_values::refusal::Refusal;
 
 use super::Plan;
 use crate::directory::Directory;
-use crate::transfers::{CopyUpdate, is_of_other_checkout};
+use crate::transfers::CopyUpdate;
 
 impl Plan<'_> {
     /// Checks the edits that the command would send to one volume.
@@ -15,30 +15,17 @@ impl Plan<'_> {
     /// # Errors
     /// Fails if they are for a one-off task, and change a path that another checkout has sent.
     pub fn check_one_off_edits(&self, update: &CopyUpdate, edits: &[FileEdit]) -> Result<(), Refusal> {
-        let input = self.input;
-        if input.intent.one_off.is_none() || input.intent.uses_checkout {
+        let Some(edit) = edits.iter().find(|edit| update.is_borrowed(&edit.path)) else {
             return Ok(());
-        }
-        let volume = &update.volume;
-        for mounted in volume
-            .deployed_mounts(input.swarm)
-            .map(|mount| volume.mounted_path(mount))
-        {
-            if !is_of_other_checkout(input, volume, &mounted) {
-                continue;
-            }
-            let mut edited = edits.iter().map(|edit| volume.local_path(&edit.path));
-            if let Some(file) = edited.find(|file| file.starts_with(&mounted)) {
-                return Err(Refusal::new(
-                    format!(
-                        "the services have the files of another checkout, and this command would change {} for them too",
-                        Directory::of(input.stack).relative(&file).display()
-                    ),
-                    "for separate data, use another --project-name; to give the services this checkout's files, add \
-                     --use-checkout",
-                ));
-            }
-        }
-        Ok(())
+        };
+        let file = update.volume.local_path(&edit.path);
+        Err(Refusal::new(
+            format!(
+                "the services have the files of another checkout, and this command would change {} for them too",
+                Directory::of(self.input.stack).relative(&file).display()
+            ),
+            "for separate data, use another --project-name; to give the services this checkout's files, add \
+             --use-checkout",
+        ))
     }
 }

@@ -22,6 +22,7 @@ fn files(text: &str) -> Files {
 fn states(files: &Files) -> RemoteFiles {
     let file = |content: &String| FileState {
         content: content.clone(),
+        size: content.len() as u64,
         mode: 0o644,
         ..FileState::default()
     };
@@ -55,6 +56,14 @@ fn local(files: &Files) -> LocalFiles {
         .collect()
 }
 
+fn stamped(text: &str, stamp: &str) -> LocalFiles {
+    let mut checkout = local(&files(text));
+    for file in checkout.values_mut() {
+        stamp.clone_into(&mut file.stamp);
+    }
+    checkout
+}
+
 /// The swarm's copy of `./data`.
 struct Copy {
     directory: Directory,
@@ -72,7 +81,8 @@ impl Copy {
         let update = CopyUpdate {
             volume: CopyVolume::new(&directory, &directory.path),
             paths: BTreeMap::from([("/p/shop/data".into(), MountedPath::default())]),
-            unreleased: BTreeSet::new(),
+            edit_only_paths: BTreeSet::new(),
+            borrowed_paths: BTreeSet::new(),
             left_out: Vec::new(),
             needs_fill: false,
             checkout: "first".to_owned(),
@@ -295,9 +305,9 @@ fn a_command_that_releases_no_user_of_a_file_does_not_undo_another_checkouts_ver
     copy.use_checkout("second");
     copy.up(&files("a=2")).unwrap();
     copy.use_checkout("first");
-    copy.update.unreleased.insert("/p/shop/data".into());
+    copy.update.edit_only_paths.insert("/p/shop/data".into());
     copy.up(&files("a=1")).unwrap_err();
-    copy.update.unreleased.clear();
+    copy.update.edit_only_paths.clear();
     copy.up(&files("a=1")).unwrap();
 }
 
@@ -591,11 +601,6 @@ fn putting_the_last_fetch_back_is_a_conflict() {
 
 #[test]
 fn a_backup_is_not_mixed_with_files_that_a_service_has_added() {
-    let stamped = |text: &str, stamp: &str| {
-        let mut checkout = local(&files(text));
-        checkout.values_mut().for_each(|file| file.stamp = stamp.to_owned());
-        checkout
-    };
     for (fetched, now, is_refused) in [
         ("db=2", "db=2", true),
         ("db=2 index=2", "db=1 index=1", true),
@@ -618,6 +623,8 @@ fn a_fetched_file_is_not_deleted_from_the_copy_of_a_renamed_project() {
     old.fetch(&mut files("conf=1 db=seed"));
     let mut renamed = Copy::filled_with("conf=1 db=rows");
     renamed.record.keep_fetched(&old.record, "old", "first");
+    renamed.record.keep_fetched(&old.record, "older", "first");
+    assert!(renamed.compare(&local(&renamed.files)).edited_paths().is_empty());
     renamed.fetch(&mut files("conf=1 db=rows"));
     renamed.replace(&files("conf=1 db=rows"));
     renamed.up(&files("conf=1 db=seed")).unwrap_err();
@@ -666,4 +673,74 @@ fn replacing_a_directory_deletes_no_path_that_is_mounted_inside_it() {
         .insert("files/data/db".to_owned(), MountedPath::default());
     let refusal = copy.compare(&checkout).check_replacement(&remote).unwrap_err();
     assert!(refusal.problem.starts_with("this checkout lacks ./data/db"));
+}
+
+#[test]
+fn a_fetch_sets_a_refused_backup_aside() {
+    let mut copy = Copy::filled_with("conf=1");
+    copy.files = files("conf=1 db=2 index=2");
+    let fetched = stamped("conf=1 db=2 index=2", "fetched");
+    copy.record = copy.compare(&fetched).after_fetch(&states(&copy.files), &fetched);
+    copy.files.extend(files("wal3=3"));
+    let backup = stamped("conf=edited db=1 index=2 wal1=1", "restored");
+    copy.send(&backup).unwrap_err();
+    let fetch = copy.compare(&backup).fetch(&states(&copy.files));
+    assert_eq!(fetch.set_aside, ["files/data/db", "files/data/wal1"]);
+    assert_eq!(fetch.taken, ["files/data/db", "files/data/wal3"]);
+    assert_eq!(fetch.unsent, ["files/data/conf"]);
+
+    // What a service adds to a nested mount is not part of the outer directory's data.
+    copy.files = files("conf=1 db=2 index=2 logs/today=3");
+    copy.record
+        .paths
+        .insert("files/data/logs".to_owned(), MountedPath::default());
+    copy.send(&backup).unwrap();
+}
+
+#[test]
+fn a_directory_is_emptied_if_only_placeholders_remain() {
+    for (before, after, is_refused) in [
+        ("db/.gitkeep= db/table=1", "db/.gitkeep=", true),
+        (".gitkeep= .storage=1", ".gitkeep=", true),
+        (".lock=1 table=1", ".lock=1", true),
+        (".config/a=1 .config/b=1", ".config/a=1", false),
+    ] {
+        let mut copy = Copy::filled_with(before);
+        copy.record.paths.values_mut().for_each(|path| path.is_written = true);
+        assert_eq!(copy.up(&files(after)).is_err(), is_refused, "{before}");
+    }
+}
+
+#[test]
+fn a_checkout_can_edit_its_files_after_a_one_off_task_of_another() {
+    let mut copy = Copy::filled_with("a=1 b=1");
+    copy.use_checkout("second");
+    copy.update.borrowed_paths.insert("/p/shop/data".into());
+    copy.up(&files("a=1 b=1")).unwrap();
+    copy.use_checkout("first");
+    copy.update.borrowed_paths.clear();
+    copy.update.edit_only_paths.insert("/p/shop/data".into());
+    copy.up(&files("a=2")).unwrap();
+    assert_eq!(copy.files, files("a=2"));
+}
+
+#[test]
+fn a_new_mount_gets_the_owners_of_fetched_files_only_if_it_has_their_data() {
+    let mut copy = Copy::filled_with("");
+    let mut remote = states(&files("db=rows lock="));
+    remote.values_mut().for_each(|file| file.uid = 999);
+    let fetched = local(&files("db=rows lock="));
+    let record = copy.compare(&fetched).after_fetch(&remote, &fetched);
+    let renamed = serde_json::to_string(&record)
+        .unwrap()
+        .replace("files/data", "files/old");
+    copy.record = serde_json::from_str(&renamed).unwrap();
+    for (checkout, owner) in [("db=rows lock=", 999), ("db=unrelated lock=", 0)] {
+        let outcome = copy
+            .compare(&local(&files(checkout)))
+            .send(&RemoteFiles::new())
+            .unwrap();
+        let lock = outcome.edits.last().unwrap();
+        assert_eq!(lock.new.as_ref().unwrap().uid, owner, "{checkout}");
+    }
 }
