@@ -1,8 +1,7 @@
 //! API backend for the lifecycle of containers. Resolves network names and passes the requests to the engine.
 //!
 //! A task's container has `Owner::Client`, because the agent is the engine's client that decides when it runs. Stopping
-//! or removing such a container ends the task, and its service replaces it. For a container of `shoal compose`, a
-//! request is refused if its result would differ from Docker's.
+//! or removing such a container ends the task, and its service replaces it.
 
 use std::sync::Arc;
 
@@ -19,7 +18,6 @@ use shoal_boxed_async::boxed_async;
 use shoal_engine::{ContainerError, ContainerSpec, Engine, Owner, WaitFor};
 use shoal_network::AttachmentNetwork;
 use shoal_proto::model::RestartCondition;
-use shoal_runtime::signal::Signal;
 use shoal_worker::WorkerHandle;
 
 use super::containers::{Containers, container_error, exec_streams};
@@ -58,10 +56,10 @@ impl LifecycleBackend for Lifecycle {
         if is_task && !view.state.is_running() {
             return Err(ApiError::not_modified());
         }
-        // Even a stop that would hold is refused: a backup tool could not start the container again afterwards.
-        if self.compose_restart_condition(id).is_some() {
+        let restart = self.compose_restart_condition(id);
+        if restart.is_some_and(|condition| condition != RestartCondition::None) {
             return Err(ApiError::conflict(format!(
-                "container {id} belongs to a service, which alone can stop it and start it again: use `shoal compose stop`"
+                "container {id} belongs to a service that would start it again: use `shoal compose stop`"
             )));
         }
         engine
@@ -91,17 +89,6 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn kill_container(&self, id: &str, signal: &str) -> Result<(), ApiError> {
-        let restart = self.compose_restart_condition(id);
-        let may_restart = restart.is_some_and(|condition| condition != RestartCondition::None);
-        if may_restart && self.is_request_to_stop(id, signal) {
-            return Err(ApiError::conflict(format!(
-                "container {id} belongs to a service that would start it again: use `shoal compose kill`"
-            )));
-        }
-        self.signal_container(id, signal).await
-    }
-
-    async fn signal_container(&self, id: &str, signal: &str) -> Result<(), ApiError> {
         self.worker
             .containers()
             .kill(id, signal)
@@ -157,12 +144,6 @@ impl LifecycleBackend for Lifecycle {
             if was_unreadable {
                 return Ok(());
             }
-        }
-        // Whatever the restart policy, the service's next task would bring back the container's files.
-        if self.compose_restart_condition(id).is_some() {
-            return Err(ApiError::conflict(format!(
-                "container {id} belongs to a service that would bring it back: use `shoal compose rm --stop`"
-            )));
         }
         engine
             .remove(id, query.force, query.volumes)
@@ -244,7 +225,7 @@ impl LifecycleBackend for Lifecycle {
 
 impl Lifecycle {
     /// Returns when the service restarts this container, if it is one of `shoal compose`. Tools take such a container for
-    /// a standalone one, and rely on the result of a stop, restart, kill or removal.
+    /// a standalone one, and rely on the result of a stop or a restart.
     fn compose_restart_condition(&self, id: &str) -> Option<RestartCondition> {
         let view = self.worker.containers().inspect(id).ok()?;
         if view.record.owner != Owner::Client {
@@ -255,16 +236,6 @@ impl Lifecycle {
         let task = &assignments.tasks.get(&task_id)?.task;
         task.compose_container()?;
         Some(task.spec.restart.condition)
-    }
-
-    /// Returns whether the signal is meant to end the running container, unlike SIGHUP for a reload.
-    fn is_request_to_stop(&self, id: &str, signal: &str) -> bool {
-        let Ok(view) = self.worker.containers().inspect(id) else {
-            return false;
-        };
-        let stop_signal = Signal::parse(&view.record.config.stop_signal).unwrap_or(Signal::TERM);
-        let is_final = Signal::parse(signal).is_ok_and(|signal| signal == Signal::KILL || signal == stop_signal);
-        is_final && view.state.is_running()
     }
 
     /// Returns the engine for a request that starts or reconfigures a container. Fails for a task's container, for

@@ -31,9 +31,6 @@ pub trait LifecycleBackend: Send + Sync + 'static {
     /// Sends a signal, by name or number.
     async fn kill_container(&self, id: &str, signal: &str) -> Result<(), ApiError>;
 
-    /// Like [`Self::kill_container`], for a client that knows that a service may start the container again.
-    async fn signal_container(&self, id: &str, signal: &str) -> Result<(), ApiError>;
-
     async fn pause_container(&self, id: &str) -> Result<(), ApiError>;
 
     async fn unpause_container(&self, id: &str) -> Result<(), ApiError>;

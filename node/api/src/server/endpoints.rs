@@ -177,7 +177,7 @@ endpoints! {
     GET    "/exec/{id}/json" Exec Exec(InspectExec) => exec::inspect;
     POST   "/shoal/containers/{id}/forward" Exec Container(PortForward) => port_forward::connect;
     POST   "/shoal/containers/{id}/attach" Exec Container(Attach) => attach::hijacked;
-    POST   "/shoal/containers/{id}/kill" Exec Container(Plain) => lifecycle::signal;
+    POST   "/shoal/containers/{id}/kill" Exec Container(Plain) => lifecycle::kill;
     POST   "/shoal/containers/{id}/resize" Exec Container(Plain) => lifecycle::resize, Quiet;
     POST   "/shoal/containers/{id}/wait" Exec Container(Plain) => lifecycle::wait, Quiet;
 

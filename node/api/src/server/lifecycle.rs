@@ -46,20 +46,12 @@ pub(super) async fn restart(app: &App, call: &Call) -> HandlerResult {
 }
 
 pub(super) async fn kill(app: &App, call: &Call) -> HandlerResult {
-    let signal = signal_or_kill(&call.params);
-    app.backend.lifecycle.kill_container(call.object(), signal).await?;
+    let signal = call.params.text("signal");
+    app.backend
+        .lifecycle
+        .kill_container(call.object(), if signal.is_empty() { "KILL" } else { signal })
+        .await?;
     response::empty(StatusCode::NO_CONTENT)
-}
-
-pub(super) async fn signal(app: &App, call: &Call) -> HandlerResult {
-    let signal = signal_or_kill(&call.params);
-    app.backend.lifecycle.signal_container(call.object(), signal).await?;
-    response::empty(StatusCode::NO_CONTENT)
-}
-
-fn signal_or_kill(params: &Params) -> &str {
-    let signal = params.text("signal");
-    if signal.is_empty() { "KILL" } else { signal }
 }
 
 /// Refuses all requests for checkpoints. The error names the endpoint, so that users do not look for a typo as they

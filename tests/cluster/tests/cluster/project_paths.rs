@@ -110,14 +110,10 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
     let mut stops = Vec::new();
     for host in &swarm.hosts {
         for id in host.shoal_line("ps --quiet --filter name=shop_db").ok().lines() {
-            for command in ["stop", "kill", "rm --force"] {
-                stops.push(host.shoal_line(&format!("{command} {id}")));
-            }
+            stops.push(host.shoal_line(&format!("stop {id}")));
         }
     }
-    assert_has(&stops[0].err, &["use `shoal compose stop`"]);
-    assert_has(&stops[1].err, &["would start it again"]);
-    assert_has(&stops[2].err, &["would bring it back"]);
+    assert_has(&stops[0].err, &["would start it again"]);
 
     project.write("broken.yaml", "services: {web: {command: missing, init: false}}");
     for command in ["up -d", "start web"] {

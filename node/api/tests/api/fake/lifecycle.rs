@@ -66,10 +66,6 @@ impl LifecycleBackend for Fake {
         Ok(())
     }
 
-    async fn signal_container(&self, id: &str, signal: &str) -> Result<(), ApiError> {
-        self.kill_container(id, signal).await
-    }
-
     async fn pause_container(&self, id: &str) -> Result<(), ApiError> {
         self.record(format!("pause_container({id})"));
         Ok(())
