@@ -96,9 +96,7 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
 /// meanwhile, with the data that was fetched from this copy.
 pub(crate) fn check_is_latest(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<(), Refusal> {
     let stack = &input.stack.name;
-    let successors = others
-        .iter()
-        .filter(|copy| copy.record.started_from.as_ref() == Some(stack));
+    let successors = others.iter().filter(|copy| copy.record.started_from.contains(stack));
     let Some(OtherCopy { stack: other, .. }) = find_written_copy(input, path, successors) else {
         return Ok(());
     };

@@ -6,7 +6,7 @@
 //!
 //! The record's JSON form is stored data: later releases must read it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use shoal_api::types::{FileState, Timestamp};
@@ -30,9 +30,9 @@ pub struct SentRecord {
     /// The checkouts that have been compared with the copy since its last restore or failover, the latest last.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reconciled: Vec<Reconciled>,
-    /// The stack whose fetched data this copy started with, as after a project is renamed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub started_from: Option<String>,
+    /// The stacks whose fetched data this copy started with, as after a project is renamed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub started_from: BTreeSet<String>,
 }
 
 /// Says that a checkout has no changes left in a path from before a restore or a failover.
@@ -153,7 +153,7 @@ impl SentRecord {
             }
         }
         if has_fetched {
-            self.started_from = Some(earlier_stack.to_owned());
+            self.started_from.insert(earlier_stack.to_owned());
             self.add_fetcher(checkout);
         }
     }

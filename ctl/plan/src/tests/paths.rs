@@ -328,7 +328,7 @@ fn a_project_does_not_return_silently_to_the_copy_of_its_earlier_name() {
     }];
     world.down();
     world.plan(&world.read(DB), &others).unwrap();
-    others[0].record.started_from = Some("shop".to_owned());
+    others[0].record.started_from.insert("shop".to_owned());
     let refusals = world.plan(&world.read(DB), &others).unwrap_err();
     assert!(refusals[0].problem.ends_with("may be out of date"));
     world.intent.uses_checkout = true;
