@@ -34,8 +34,8 @@ impl Upload {
         match Self::try_send(packages, connection).await {
             Err(error) if packages.is_improvised() => Err(Error::Task {
                 message: format!("{} cannot use this machine's programs: {}", connection.destination, chain(&error)),
-                hint: "they need its architecture, a glibc as new as its own, and no Shoal from a deb or an rpm; otherwise \
-                       build release files with deploy/install.sh or deploy/package.sh"
+                hint: "if the host has another architecture, an older glibc, or Shoal from a deb or an rpm, build release \
+                       files with deploy/install.sh or deploy/package.sh"
                     .to_owned(),
             }),
             outcome => outcome,
