@@ -36,12 +36,15 @@ pub struct HoldTerms {
     pub probes_first: bool,
     /// Another node would take over, so the kernel drops the address soon after the daemon has stopped renewing it.
     pub expires: bool,
+    /// A command routes the address, so an answer of the node's gateway is taken for proxy ARP, as in many clouds.
+    pub ignores_gateway: bool,
 }
 
 impl HoldTerms {
     pub const NONE: Self = Self {
         probes_first: false,
         expires: false,
+        ignores_gateway: false,
     };
 
     #[must_use]

@@ -38,11 +38,12 @@ pub(super) fn hold_terms(
     HoldTerms {
         probes_first: is_untaken && can_probe(tables, address),
         expires: keeps_leader && has_successor && is_noticed_in_time,
+        ignores_gateway: settings(tables).command.is_some(),
     }
 }
 
 /// Returns whether an answer to a probe counts as coming from the address's owner. A router may answer for an address of
-/// another subnet. On a node's own subnet, only the user can tell a cloud's router from an owner.
+/// another subnet. On a node's own subnet, the holder recognizes its gateway, and the user must vouch for any other router.
 pub(super) fn can_probe(tables: &Tables, address: IpAddr) -> bool {
     let settings = settings(tables);
     if settings.routed.contains(&address) {

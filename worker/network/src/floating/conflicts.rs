@@ -33,6 +33,8 @@ pub(super) struct ConflictCheck {
     address: IpAddr,
     pub(super) link: u32,
     mac: MacAddress,
+    /// The gateways whose answers do not count.
+    pub(super) ignored: Vec<MacAddress>,
     /// Open only during a probe.
     socket: Option<Socket>,
     /// The ticks since the last probe began.
@@ -53,6 +55,7 @@ impl ConflictCheck {
             address,
             link,
             mac,
+            ignored: Vec::new(),
             socket: None,
             ticks: 0,
             usage: Usage::Unknown,
@@ -136,7 +139,7 @@ impl ConflictCheck {
                     is_answer.then_some(sender)
                 }
             };
-            if owner.is_some_and(|owner| owner != self.mac) {
+            if owner.is_some_and(|owner| owner != self.mac && !self.ignored.contains(&owner)) {
                 return owner;
             }
         }

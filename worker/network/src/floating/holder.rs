@@ -230,6 +230,13 @@ impl Holder {
         };
         let is_new = present_on.is_none();
         let usage = self.usage(address, &link);
+        if let Some(check) = self.checks.get_mut(&address) {
+            check.ignored = if self.wanted.terms(address).ignores_gateway {
+                routes.proxying_gateways(address)?
+            } else {
+                Vec::new()
+            };
+        }
         let is_first_attempt = is_new && !self.held.contains_key(&address);
         if is_first_attempt && self.wanted.terms(address).probes_first && usage != Usage::Free {
             return Ok(());

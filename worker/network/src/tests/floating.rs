@@ -245,7 +245,7 @@ fn an_address_of_another_machine_is_left_alone_until_it_is_free() {
     let node = Node::new(&fabric.hosts[0]);
     let terms = HoldTerms {
         probes_first: true,
-        expires: false,
+        ..HoldTerms::NONE
     };
     let probing = FloatingRole::Hold { previous: None, terms };
     node.set(&ADDRESSES, probing);
@@ -273,12 +273,36 @@ fn an_address_of_another_machine_is_left_alone_until_it_is_free() {
 }
 
 #[test]
+fn a_clouds_gateway_may_answer_for_any_address_but_its_own() {
+    let fabric = Fabric::new(2);
+    let router = &fabric.hosts[1];
+    router.ip("addr add 192.168.77.100/24 dev up0");
+    router.ip("addr add 192.168.77.200/24 dev up0");
+    let link = router.ip("-br link show up0");
+    let mac = link.split_whitespace().nth(2).unwrap();
+    let node = Node::new(&fabric.hosts[0]);
+    node.host.ip("route add 198.51.100.0/24 via 192.168.77.200");
+    node.host
+        .ip(&format!("neigh replace 192.168.77.200 lladdr {mac} dev up0"));
+    let gateway = IpAddr::from([192, 168, 77, 200]);
+    let terms = HoldTerms {
+        probes_first: true,
+        ignores_gateway: true,
+        ..HoldTerms::NONE
+    };
+    node.set(&[ADDRESSES[0], gateway], FloatingRole::Hold { previous: None, terms });
+    node.await_addresses(&ADDRESSES[..1]);
+    let conflicts = node.floating.conflicts();
+    until(|| conflicts.borrow().keys().eq([&gateway]));
+}
+
+#[test]
 fn an_address_has_a_lifetime_only_while_another_node_could_take_it() {
     let fabric = Fabric::new(1);
     let node = Node::new(&fabric.hosts[0]);
     let terms = HoldTerms {
-        probes_first: false,
         expires: true,
+        ..HoldTerms::NONE
     };
     let expiring = || node.host.ip("addr show up0").matches("dynamic").count();
     node.set(&ADDRESSES, FloatingRole::Hold { previous: None, terms });

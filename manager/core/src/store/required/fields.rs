@@ -141,7 +141,7 @@ checked_fields! {
     Silence { id, meta, scope, until, author, comment }
     SilenceScope { problem, stack, service, node }
     FloatingAddress { id, meta, address, holder, previous, terms, has_other_owner }
-    HoldTerms { probes_first, expires }
+    HoldTerms { probes_first, expires, ignores_gateway }
     ProjectRecord { id, meta, stack, directories }
     MaintenanceRun { id, meta, owner, purpose, arguments, driver, renewed_at, granted }
     StackPolicy { id, meta, stack, allowed }

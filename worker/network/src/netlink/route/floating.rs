@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo};
 use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourMessage, NeighbourState};
-use netlink_packet_route::route::{RouteAttribute, RouteMessage};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::libc::{EADDRNOTAVAIL, ENODEV, IFNAMSIZ};
 use shoal_proto::model::Cidr;
@@ -17,8 +17,8 @@ use shoal_proto::model::Cidr;
 use super::dump::route_links;
 use super::neighbour::{added, destination, neighbour};
 use super::{FoundLink, NetlinkRequest, RouteChannel, family, request};
-use crate::Tag;
 use crate::firewall::NextHop;
+use crate::{MacAddress, Tag};
 
 /// A floating address has this first byte in its metric. The other three bytes hold the tag of the daemon that added
 /// it.
@@ -142,6 +142,56 @@ impl RouteChannel {
             .flat_map(route_links)
             .next()
             .map_or(Ok(None), |index| self.link_by_index(index))
+    }
+
+    /// Returns the MAC addresses of the gateways that may answer for `address` on behalf of another machine. There are
+    /// none if the address is a gateway's own.
+    pub(crate) fn proxying_gateways(&mut self, address: IpAddr) -> io::Result<Vec<MacAddress>> {
+        let gateways = self.gateways(family(address))?;
+        if gateways.contains(&address) {
+            return Ok(Vec::new());
+        }
+        let keys: Vec<NeighbourAttribute> = gateways
+            .into_iter()
+            .map(|gateway| NeighbourAttribute::Destination(destination(gateway)))
+            .collect();
+        let mut wanted = NeighbourMessage::default();
+        wanted.header.family = family(address);
+        let mut macs = Vec::new();
+        for message in self.channel.dump(RouteNetlinkMessage::GetNeighbour(wanted))? {
+            let RouteNetlinkMessage::NewNeighbour(found) = message else {
+                continue;
+            };
+            let is_gateway = keys.iter().any(|key| found.attributes.contains(key));
+            for attribute in &found.attributes {
+                if is_gateway
+                    && let NeighbourAttribute::LinkLayerAddress(bytes) = attribute
+                    && let Ok(mac) = bytes.as_slice().try_into()
+                {
+                    macs.push(MacAddress(mac));
+                }
+            }
+        }
+        Ok(macs)
+    }
+
+    fn gateways(&mut self, family: AddressFamily) -> io::Result<Vec<IpAddr>> {
+        let mut wanted = RouteMessage::default();
+        wanted.header.address_family = family;
+        let mut gateways = Vec::new();
+        for message in self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))? {
+            let RouteNetlinkMessage::NewRoute(route) = message else {
+                continue;
+            };
+            for attribute in route.attributes {
+                match attribute {
+                    RouteAttribute::Gateway(RouteAddress::Inet(gateway)) => gateways.push(gateway.into()),
+                    RouteAttribute::Gateway(RouteAddress::Inet6(gateway)) => gateways.push(gateway.into()),
+                    _ => {}
+                }
+            }
+        }
+        Ok(gateways)
     }
 
     /// Makes an IPv4 neighbour usable as a next hop for IPv6. This derives a link-local IPv6 address from `host`, and
