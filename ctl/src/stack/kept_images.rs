@@ -2,11 +2,28 @@
 //!
 //! Compose uses the image that its daemon has under a name, and changes that only by a build or a pull. Here, the manager
 //! stands for that daemon, and [`super::manager_tags`] keeps its tags current. Unlike Compose, `up` and `run` build by
-//! default and ask registries. That must not replace the running dependencies of `run`, discard the arguments of
-//! `compose build`, or prefer a registry's image to the last build.
+//! default and ask registries. Three rules limit that:
+//!
+//! - `run` does not replace its running dependencies.
+//! - A default build does not discard the arguments of `compose build`.
+//! - A registry's image does not replace the last build.
+//!
+//! `prepare` calls the methods of [`KeptImages`] in order of precedence. After the pulls that the user has asked for
+//! (`pull_requested`), a service gets the first of these that applies:
+//!
+//! 1. Its deployed image, if the command does not update it (`keep_deployed`).
+//! 2. The manager's image, if the command skips its build (`skip_builds`).
+//! 3. A new build.
+//! 4. The manager's last build or pull of an image that the project builds (`pin_last_builds`).
+//! 5. The manager's or the deployed version, if the service avoids registries (`pin_without_registry`).
+//! 6. The registry's version.
+//!
+//! Terms:
 //!
 //! - A *pin* is an image's name with a digest, which selects one *version* of it.
 //! - The *task* is the one-off container of `run`. Its *template* is a temporary service that has its settings.
+
+mod warnings;
 
 use std::collections::BTreeSet;
 
@@ -18,7 +35,7 @@ use shoal_console::error::Error;
 use shoal_console::screen::Screen;
 use shoal_console::streams::note;
 use shoal_plan::{Builds, ImageUpdates, Intent, Names, image_deployed_at};
-use shoal_syntax::label::{COMPOSE_CONTAINER, ONE_OFF_OF, STOPPED};
+use shoal_syntax::label::{ONE_OFF_OF, STOPPED};
 use shoal_syntax::template_name::may_be_template;
 
 use super::images::{ImageFlags, Pin, Pins, digest, image};
@@ -53,9 +70,14 @@ fn released_spec<'a>(request: &'a ReleaseRequest, service: &str) -> Option<&'a S
     specs.find(|spec| spec.name == service)
 }
 
-fn has_compose_life_cycle(spec: &ServiceSpec) -> bool {
-    let container = spec.task_template.container_spec.as_ref();
-    container.is_some_and(|container| container.labels.contains_key(COMPOSE_CONTAINER))
+/// How the manager's version of an image compares with the deployed one.
+enum ManagerImage {
+    Missing,
+    SameAsDeployed,
+    /// It was pulled before the service got its present version.
+    Outdated,
+    /// It is a local build, or a later pull.
+    Preferred(Box<ImageInspect>),
 }
 
 /// Decides which images one command reuses. A method *removes a build* by clearing the service's `build`, so that the
@@ -74,7 +96,7 @@ pub(super) struct KeptImages<'a> {
 impl KeptImages<'_> {
     /// Pulls to the manager those of the project's own images that the user wants from a registry, unless the command
     /// builds them anyway. Later commands then find the pulled version in place of the last build.
-    pub(super) async fn pull_built(&self, selected: &Stack, quiet: bool) -> Result<(), Error> {
+    pub(super) async fn pull_requested(&self, selected: &Stack, quiet: bool) -> Result<(), Error> {
         let mut pulled = BTreeSet::new();
         for service in &selected.services {
             let name = with_tag(image(&service.spec));
@@ -137,7 +159,7 @@ impl KeptImages<'_> {
 
     /// Pins the manager's images that the command does not build again, and removes their builds. If the command builds
     /// only missing images, this also removes the build of an image that a registry has, as Compose would pull that.
-    pub(super) async fn keep_built(&self, selected: &mut Stack) -> Result<Pins, Error> {
+    pub(super) async fn skip_builds(&self, selected: &mut Stack) -> Result<Pins, Error> {
         let mut pins = Pins::new();
         for service in &mut selected.services {
             let builds = self.builds_of(service);
@@ -172,7 +194,6 @@ impl KeptImages<'_> {
     /// Pins the manager's version of each image that the project builds and that has no pin yet. `up` skips a version
     /// that was pushed or pulled, and asks the registry for it as for any other image.
     pub(super) async fn pin_last_builds(&self, selected: &Stack, pins: &mut Pins) -> Result<(), Error> {
-        let is_up = self.intent.image_updates == ImageUpdates::Newest && self.intent.one_off.is_none();
         for service in &selected.services {
             let name = with_tag(image(&service.spec));
             if !self.is_built_by_project(&name) || pins.contains_key(&name) {
@@ -181,7 +202,8 @@ impl KeptImages<'_> {
             let Some(on_manager) = inspect(self.client, &name).await? else {
                 continue;
             };
-            let asks_registry = is_up && !on_manager.repo_digests.is_empty() && !self.flags.prefers_present(service);
+            let asks_registry =
+                self.is_up() && !on_manager.repo_digests.is_empty() && !self.flags.prefers_present(service);
             if !asks_registry {
                 pins.insert(name.clone(), Pin::pulled(&name, &on_manager));
             }
@@ -191,59 +213,73 @@ impl KeptImages<'_> {
 
     /// Pins the images of the services that are not to ask a registry. They get the manager's version, or else the one
     /// that the project has deployed.
-    pub(super) async fn pin_pulled(&self, selected: &Stack, pins: &mut Pins) -> Result<(), Error> {
+    pub(super) async fn pin_without_registry(&self, selected: &Stack, pins: &mut Pins) -> Result<(), Error> {
         for service in &selected.services {
             let name = with_tag(image(&service.spec));
             let is_deployed = self.deployed_with_same_image(service).is_some();
-            let is_create_without_pull =
-                self.intent.image_updates == ImageUpdates::AfterBuildOrPull && !self.must_pull(service);
+            let is_create_without_pull = self.is_create() && !self.must_pull(service);
             let avoids_registry = self.flags.prefers_present(service) || (is_create_without_pull && is_deployed);
             if !avoids_registry || pins.contains_key(&name) {
                 continue;
             }
-            if let Some(pin) = self.choose_manager_or_deployed(service, &name).await? {
-                pins.insert(name, pin);
-            }
+            self.pin_manager_or_deployed(service, &name, pins).await?;
         }
         Ok(())
     }
 
-    /// Chooses between the manager's version of the image `name` and the deployed one, and updates the manager's tag if
-    /// that is outdated. Returns `None` if there is no choice to make, or if the service already runs the chosen
-    /// version.
-    async fn choose_manager_or_deployed(&self, service: &StackService, name: &str) -> Result<Option<Pin>, Error> {
+    /// Chooses between the manager's version of the image `name` and the project's deployed one, if they differ. Also
+    /// moves the manager's tag if that is outdated.
+    async fn pin_manager_or_deployed(&self, service: &StackService, name: &str, pins: &mut Pins) -> Result<(), Error> {
+        // A service that does not have the image yet follows a sibling that has it.
         let deployed_itself = self.deployed_with_same_image(service);
-        let is_deployed = deployed_itself.is_some();
+        let follows_sibling = deployed_itself.is_none();
         let Some(deployed) = deployed_itself.or_else(|| self.deployed_sibling(service)) else {
-            return Ok(None);
+            return Ok(());
         };
         let Some(deployed_digest) = digest(&deployed.spec) else {
-            return Ok(None);
+            return Ok(());
         };
-        if let Some(on_manager) = inspect(self.client, name).await? {
-            if is_version(&on_manager, deployed_digest) {
-                return Ok(None);
-            }
-            let is_manager_outdated = self.is_superseded(name, &on_manager, deployed).await?;
-            if !is_manager_outdated {
-                if is_deployed {
+        match self.compare_manager_image(name, deployed, deployed_digest).await? {
+            ManagerImage::SameAsDeployed => return Ok(()),
+            ManagerImage::Preferred(on_manager) => {
+                if !follows_sibling {
                     note(&format!(
                         "{} gets the version of {name} that the manager has",
                         service.key
                     ));
                 }
-                return Ok(Some(Pin::pulled(name, &on_manager)));
+                pins.insert(name.to_owned(), Pin::pulled(name, &on_manager));
+                return Ok(());
             }
-            if !self.is_dry_run {
+            ManagerImage::Outdated if !self.is_dry_run => {
                 manager_tags::update(self.client, name, deployed_digest).await?;
             }
+            ManagerImage::Outdated | ManagerImage::Missing => {}
         }
-        // The manager lacks the image or had an older one, so the deployed version wins.
-        if is_deployed {
-            return Ok(None);
+        // The deployed version wins. A service that already runs it needs no new pin.
+        if follows_sibling {
+            let sibling_pin = self.flags.pin_of_deployed(self.client, &deployed.spec).await?;
+            pins.insert(name.to_owned(), sibling_pin);
         }
-        let sibling_pin = self.flags.pin_of_deployed(self.client, &deployed.spec).await?;
-        Ok(Some(sibling_pin))
+        Ok(())
+    }
+
+    async fn compare_manager_image(
+        &self,
+        name: &str,
+        deployed: &Service,
+        deployed_digest: &str,
+    ) -> Result<ManagerImage, Error> {
+        let Some(on_manager) = inspect(self.client, name).await? else {
+            return Ok(ManagerImage::Missing);
+        };
+        if is_version(&on_manager, deployed_digest) {
+            Ok(ManagerImage::SameAsDeployed)
+        } else if self.is_superseded(name, &on_manager, deployed).await? {
+            Ok(ManagerImage::Outdated)
+        } else {
+            Ok(ManagerImage::Preferred(Box::new(on_manager)))
+        }
     }
 
     /// Points the manager's tags at the versions that the registries have returned for the `asked` images.
@@ -264,11 +300,13 @@ impl KeptImages<'_> {
             }
             // Later commands look for these images on the manager first.
             let is_needed = self.flags.prefers_present(service) || self.is_built_by_project(&name);
-            // Compose would not ask the registry for a one-off task, so its answer must not reach the services.
             let is_for_task_alone = self.is_one_off(service) && !self.must_pull(service);
             if is_needed && inspect(self.client, &name).await?.is_none() {
+                // Create the tag. Compose also pulls a missing image, even for a one-off task.
                 manager_tags::set(self.client, &name, digest).await?;
             } else if !is_for_task_alone {
+                // Move the tag of an earlier pull, if there is one. Compose would not pull again for a one-off task, so
+                // the task's version must not replace the one that the services use.
                 manager_tags::update(self.client, &name, digest).await?;
             }
         }
@@ -334,73 +372,6 @@ impl KeptImages<'_> {
         }))
     }
 
-    /// Warns of each service that gets another version of its image than the user would expect. `request` has the pinned
-    /// images, and `task_has_new_code` says that `run` has built an image that differs from the last build.
-    pub(super) async fn warn_of_other_versions(
-        &self,
-        request: &ReleaseRequest,
-        kept: &Names,
-        task_has_new_code: bool,
-    ) -> Result<(), Error> {
-        let task = self
-            .intent
-            .one_off
-            .as_deref()
-            .and_then(|name| released_spec(request, name));
-        for service in self.stack.services.iter().filter(|service| !self.is_one_off(service)) {
-            let Some(released) = released_spec(request, &service.spec.name) else {
-                continue;
-            };
-            let may_keep_old_version =
-                task.is_some() || kept.contains(&released.name) || self.flags.prefers_present(service);
-            if !may_keep_old_version {
-                continue;
-            }
-            // The spec that the service will really have after the release.
-            let effective = self.left_as_deployed(&released.name).unwrap_or(released);
-            let name = with_tag(image(&service.spec));
-            let task_has_other_version = match task {
-                Some(task) if task.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL) => {
-                    !self.is_same_image(task, effective).await?
-                }
-                Some(_) | None => false,
-            };
-            let task_has_other_build =
-                self.shares_build_with_task(service) && task.and_then(digest) != digest(effective);
-            let differs_from_manager =
-                !self.must_pull(service) && self.other_version(&name, effective).await?.is_some();
-            let key = &service.key;
-            let problem = if !self.is_same_image(effective, released).await? {
-                format!("keeps its image, because `shoal up` has deployed it, and does not get the new {name}")
-            } else if differs_from_manager {
-                format!("has another version of {name} than the last build or pull")
-            } else if task_has_other_version {
-                format!("has another version of {name} than the task")
-            } else if task_has_other_build || (task_has_new_code && self.is_built_by_project(&name)) {
-                "keeps its image, although the task has newer code".to_owned()
-            } else {
-                continue;
-            };
-            note(&format!(
-                "WARNING: {key} {problem}; `shoal compose up --detach {key}` updates it"
-            ));
-        }
-        Ok(())
-    }
-
-    /// Returns whether the service is built like the one-off task, so that the same code would give both the same image.
-    fn shares_build_with_task(&self, service: &StackService) -> bool {
-        let template = self.stack.services.iter().find(|other| self.is_one_off(other));
-        service.build.is_some() && template.is_some_and(|template| template.build == service.build)
-    }
-
-    /// Returns the deployed spec of a dependency of `run` that `shoal up` has deployed. The planner leaves it as it is.
-    fn left_as_deployed(&self, service: &str) -> Option<&ServiceSpec> {
-        let deployed = &self.known.service(service)?.spec;
-        let is_left = self.intent.one_off.is_some() && !has_compose_life_cycle(deployed);
-        if is_left { Some(deployed) } else { None }
-    }
-
     fn deployed_with_same_image(&self, service: &StackService) -> Option<&Service> {
         let deployed = self.known.service(&service.spec.name)?;
         let is_same = deployed.spec.labels.get(IMAGE_LABEL) == service.spec.labels.get(IMAGE_LABEL);
@@ -445,12 +416,12 @@ impl KeptImages<'_> {
         if !is_from_registry {
             return Ok(false);
         }
-        // The manager records this time in whole seconds.
+        // The manager records this time in whole seconds. An image without it counts as tagged earlier.
         let tagged_at = on_manager.metadata.last_tag_time;
         if let Some(deployed_at) = image_deployed_at(&deployed.spec) {
-            return Ok(tagged_at < Some(deployed_at));
+            return Ok(tagged_at.is_none_or(|at| at < deployed_at));
         }
-        if tagged_at > Some(deployed.updated_at) {
+        if tagged_at.is_some_and(|at| at > deployed.updated_at) {
             return Ok(false);
         }
         // The service was updated after the pull, but that may have been only a stop. So the images' creation times
@@ -482,6 +453,16 @@ impl KeptImages<'_> {
 
     fn is_built_by_project(&self, name: &str) -> bool {
         self.stack.built_images.iter().any(|built| with_tag(built) == name)
+    }
+
+    /// Returns whether the command is `up`, which gives all its services the newest images.
+    fn is_up(&self) -> bool {
+        self.intent.image_updates == ImageUpdates::Newest && self.intent.one_off.is_none()
+    }
+
+    /// Returns whether the command is `create`, which updates an image only after the user's build or pull.
+    fn is_create(&self) -> bool {
+        self.intent.image_updates == ImageUpdates::AfterBuildOrPull
     }
 
     fn is_one_off(&self, service: &StackService) -> bool {

@@ -243,18 +243,18 @@ impl Preparation<'_> {
             stack,
         };
         if !self.is_dry_run {
-            kept_images.pull_built(part, self.quiet).await?;
+            kept_images.pull_requested(part, self.quiet).await?;
         }
         let mut part = part.clone();
         let kept = kept_images.keep_deployed(&mut part).await?;
-        let mut pins = kept_images.keep_built(&mut part).await?;
+        let mut pins = kept_images.skip_builds(&mut part).await?;
         let task_build = kept_images.take_default_build(&mut part).await?;
         pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
 
         // Pin the other images from the manager where that is allowed, and ask the registries for the rest.
         part.services.retain(|service| !kept.contains(&service.spec.name));
         kept_images.pin_last_builds(&part, &mut pins).await?;
-        kept_images.pin_pulled(&part, &mut pins).await?;
+        kept_images.pin_without_registry(&part, &mut pins).await?;
         self.images.pin_present(client, &part, known, &mut pins).await?;
         let asked = self.images.names_to_ask(request, known, &pins, &kept);
         let volumes = self
