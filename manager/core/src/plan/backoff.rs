@@ -11,36 +11,39 @@ use crate::predicates::exited_on_its_own;
 use crate::store::{Slot, Tables};
 
 /// Returns the number of consecutive early exits in this slot, for a task created now. A new spec resets the count.
-pub(crate) fn failures(tables: &Tables, service: &Service, slot: Slot, run: Option<Version>) -> u32 {
+pub(crate) fn failures(tables: &Tables, service: &Service, slot: Slot, job_iteration: Option<Version>) -> u32 {
     let tasks = tables.slot_tasks((service.id, slot));
-    let Some(previous) = tasks.iter().rfind(|task| task.job_iteration == run) else {
+    let Some(previous) = tasks.iter().rfind(|task| task.job_iteration == job_iteration) else {
         return 0;
     };
     let (slot_spec, _) = service.slot_spec(slot.number());
-    let exited_early = exited_on_its_own(previous) && !was_stable(previous);
-    if !exited_early || *previous.spec != slot_spec.task {
+    let spec_changed = *previous.spec != slot_spec.task;
+    if spec_changed || !exited_on_its_own(previous) || resets_backoff(previous) {
         return 0;
     }
-    if previous.has_compose_life_cycle() {
-        // A task that never became healthy has no `ran_from`, so assume that it started when its delay ended.
-        let started = previous
-            .status
-            .ran_from
-            .unwrap_or(previous.meta.created_at + delay(previous));
-        let ran_long_enough =
-            previous.status.exit.is_some() && previous.status.timestamp.since(started) >= COMPOSE_BACKOFF_RESET_AFTER;
-        return if ran_long_enough {
-            0
-        } else {
-            previous.failures.saturating_add(1)
-        };
-    }
     // The delay does not grow during an atomic release, which is waiting for the task to become stable.
-    if tables.watching_release(&service.spec).is_some() {
+    let holds_delay = !previous.has_compose_life_cycle() && tables.watching_release(&service.spec).is_some();
+    if holds_delay {
         previous.failures.max(1)
     } else {
         previous.failures.saturating_add(1)
     }
+}
+
+/// Returns whether an exited task resets the backoff. A stable task always does. Compose's life cycle adds Docker's
+/// rule: a shorter run is enough, whether or not the task became healthy.
+fn resets_backoff(task: &Task) -> bool {
+    was_stable(task) || (task.has_compose_life_cycle() && process_ran_for(task, COMPOSE_BACKOFF_RESET_AFTER))
+}
+
+/// Returns whether the process of an exited task ran for at least `duration`.
+fn process_ran_for(task: &Task, duration: Duration) -> bool {
+    // A task can end before it has a process, for example if it is rejected.
+    let had_process = task.status.exit.is_some();
+    // `ran_from` is missing if the task was never seen running, as when its health check never passed. Assume that such
+    // a task started when its delay ended.
+    let started = task.status.ran_from.unwrap_or(task.meta.created_at + delay(task));
+    had_process && task.status.timestamp.since(started) >= duration
 }
 
 /// Returns the delay between the creation of `task` and its start. Jitter derived from the task ID shortens it by up to
