@@ -65,8 +65,9 @@ async fn find_or_pull(
 ) -> Result<ImageId, BuildError> {
     let platform = image.platform.clone().unwrap_or_else(Platform::host);
     let fits = |offered: &Platform| platform.rank(offered).is_some();
-    let reference = Reference::parse(&image.name);
-    let full_name = reference
+    // The name may be an image ID, so a parse error counts only after the lookup by ID.
+    let parsed = Reference::parse(&image.name);
+    let full_name = parsed
         .as_ref()
         .map_or_else(|_| image.name.clone(), Reference::to_string);
     client
@@ -77,49 +78,55 @@ async fn find_or_pull(
         })
         .await?;
 
-    let local = reference
+    let local = parsed
         .as_ref()
         .ok()
         .and_then(|reference| images.resolve_local(reference));
-    // The name may be an image ID, which cannot be pulled, so it is looked up in the store.
+    // An image ID cannot be pulled, so it is looked up in the store.
     if local.is_none()
         && let Ok(record) = images.inspect(&image.name)
         && (image.platform.is_none() || fits(&record.platform))
     {
         return Ok(record.id);
     }
-    let reference = reference.map_err(|error| BuildError::invalid(error.to_string()))?;
+    let reference = parsed.map_err(|error| BuildError::invalid(error.to_string()))?;
+    if let Some(local) = &local
+        && fits(&local.platform)
+        && !always_pull
+    {
+        return Ok(local.id.clone());
+    }
+
     // Containers and later builds find an image by its name, so a build must not point the name at another platform.
-    // Such a pull is unnamed: it stores the image without the name.
-    let mut options = PullOptions {
+    let may_take_name = match &local {
+        Some(local) => fits(&local.platform),
+        None => is_host_platform(&platform),
+    };
+    let options = PullOptions {
         platform: image.platform.clone(),
+        is_unnamed: !may_take_name,
         ..PullOptions::default()
     };
-    let Some(local) = local else {
-        // Rank 0 is the best possible fit.
-        let is_host_platform = Platform::host().rank(&platform) == Some(0);
-        options.is_unnamed = !is_host_platform;
-        return pull(images, &reference, options, client).await;
-    };
-    if fits(&local.platform) {
-        return if always_pull {
-            pull(images, &reference, options, client).await
-        } else {
-            Ok(local.id)
-        };
+    let pulled = pull(images, &reference, options, client).await;
+
+    let may_fall_back = image.platform.is_none() && !always_pull;
+    if may_fall_back
+        && let Some(local) = local
+        && let Err(error) = pulled
+    {
+        let warning = format!(
+            "the base image {full_name} is for {}, and none for {platform} could be pulled: {error}",
+            local.platform
+        );
+        client.send(Event::Warning(printable(&warning))).await;
+        return Ok(local.id);
     }
-    options.is_unnamed = true;
-    match pull(images, &reference, options, client).await {
-        Err(error) if image.platform.is_none() && !always_pull => {
-            let warning = format!(
-                "the base image {full_name} is for {}, and none for {platform} could be pulled: {error}",
-                local.platform
-            );
-            client.send(Event::Warning(printable(&warning))).await;
-            Ok(local.id)
-        }
-        pulled => pulled,
-    }
+    pulled
+}
+
+fn is_host_platform(platform: &Platform) -> bool {
+    // Rank 0 is the best possible fit.
+    Platform::host().rank(platform) == Some(0)
 }
 
 async fn pull(
