@@ -97,17 +97,27 @@ fn of_host(host: &DockerHost) -> Vec<&ImageSummary> {
     host.images.iter().filter(is_needed).collect()
 }
 
-/// Returns an upper bound of the space that the images take in the named host's Shoal.
+/// Returns the image that `copy` gives a host for the services that name `reference`, if it gives it one.
+fn source_for<'a>(inventory: &'a Inventory, host: &DockerHost, reference: &str) -> Option<HostImage<'a>> {
+    let in_docker = find(inventory, reference);
+    let local = in_docker.iter().copied().find(|found| found.host.name == host.name);
+    let is_pulled = reference.contains('@');
+    if is_pulled || !have_one_architecture(&in_docker) {
+        return local;
+    }
+    // A manager gets the image even if only other hosts have it.
+    let needs_it = local.is_some() || host.is_manager();
+    if needs_it { newest(&in_docker) } else { None }
+}
+
+/// Returns an upper bound of the space that the images take in the named host's Shoal, provided that the pulls succeed.
 pub(crate) fn bytes(inventory: &Inventory, host_name: &str) -> u64 {
     let Some(host) = inventory.host(host_name) else {
         return 0;
     };
     let mut images = of_host(host);
     for reference in of_services(inventory) {
-        // A manager gets every image without a digest, even if only other hosts have it.
-        let takes_from_any_host = host.is_manager() && !reference.contains('@');
-        let mut sources = find(inventory, reference).into_iter();
-        if let Some(source) = sources.find(|source| takes_from_any_host || source.host.name == host_name) {
+        if let Some(source) = source_for(inventory, host, reference) {
             images.push(source.image);
         }
     }

@@ -7,7 +7,7 @@ use shoal_api::types::{Platform, TaskState, decode};
 use crate::groups::{Group, groups, uncopied_volumes};
 use crate::inventory::{DockerHost, DockerService, DockerTask, Inventory};
 use crate::translate::{self, PinnedImage, Translator};
-use crate::{description, finish, obstacles};
+use crate::{description, finish, images, obstacles};
 
 /// Decodes JSON as if it were a response of the API.
 fn api<T: DeserializeOwned>(value: &Value) -> T {
@@ -228,4 +228,17 @@ fn an_overlay_keeps_its_subnet_and_a_bridge_gets_another() {
     assert_eq!(request("overlay").ipam.unwrap().config[0].subnet, "10.0.1.0/24");
     assert_eq!(request("bridge").ipam.unwrap().config, []);
     assert_eq!(translate::network(&api(&json!({"Name": "docker_gwbridge"}))), None);
+}
+
+#[test]
+fn the_space_for_images_counts_the_newest_image_of_a_tag() {
+    let image = |id: &str, created: i64, size: i64| json!({"Id": id, "RepoTags": ["app:1"], "RepoDigests": [id], "Created": created, "Size": size});
+    let mut inventory = swarm();
+    inventory.hosts[0].images.push(api(&image("old", 1, 100)));
+    inventory.hosts[1].images.push(api(&image("new", 2, 500)));
+    assert_eq!(images::bytes(&inventory, "h1"), 1000);
+
+    // With two architectures, each host keeps its own image.
+    inventory.hosts[1].info.architecture = "aarch64".into();
+    assert_eq!(images::bytes(&inventory, "h1"), 200);
 }
