@@ -134,14 +134,13 @@ async fn plan(ssh: &Ssh, options: &StartOptions) -> Result<(), Error> {
     let mut migration = Migration::gather(ssh, options, Purpose::Show).await?;
     print(&migration.describe())?;
     migration.check()?;
-    let flag = if migration.unread_secrets() > 0 {
-        " --copy-secrets"
+    let secrets_hint = if migration.unread_secrets() > 0 {
+        ", and with --copy-secrets"
     } else {
         ""
     };
     print_line(&format!(
-        "Nothing is in the way. To move, run `shoal migrate start{flag} {}`.",
-        options.destination
+        "Nothing is in the way. To move, repeat this command with `start` instead of `plan`{secrets_hint}."
     ))
 }
 
