@@ -12,6 +12,7 @@ use shoal_client::select::Selection;
 use shoal_client::{ConfigDir, DEFAULT_CONTEXT};
 use shoal_console::error::{EXIT_SUCCESS, Error};
 use shoal_console::streams::{note, print_formatted, print_line};
+use shoal_fs::chain;
 
 use crate::hosts::{self, ConnectArgs, context_name};
 use crate::output::{Inspection, ListFormat, Listing, Row};
@@ -217,7 +218,13 @@ fn list(selection: &Selection) -> Result<Listing, Error> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut rows = Vec::new();
     for name in names {
-        let meta = load(selection, &name)?.meta;
+        let meta = match load(selection, &name) {
+            Ok(context) => context.meta,
+            Err(error) => {
+                note(&format!("WARNING: cannot load context {name:?}: {}", chain(&error)));
+                Value::Null
+            }
+        };
         let is_current = name == current;
         let marked = if is_current { format!("{name} *") } else { name.clone() };
         rows.push(

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use shoal_console::error::Error;
 use shoal_console::input;
+use shoal_console::streams::note;
+use shoal_fs::chain;
 
 use crate::config::{ConfigDir, is_missing, read_json, replace};
 use crate::limits::CLIENT_FILE_BYTES_MAX;
@@ -29,7 +31,7 @@ pub struct StoredContext {
 }
 
 impl ConfigDir {
-    /// Returns the names of all contexts, sorted.
+    /// Returns the names of all contexts, sorted. Skips a context with a warning if its metadata cannot be read.
     pub fn context_names(&self) -> Result<Vec<String>, Error> {
         let directory = self.0.join("contexts/meta");
         if is_missing(&directory) {
@@ -40,7 +42,13 @@ impl ConfigDir {
             .map_err(Error::file("list", &directory))?
             .flatten()
         {
-            let meta: Option<Value> = read_json(&entry.path().join("meta.json"))?;
+            let meta: Option<Value> = match read_json(&entry.path().join("meta.json")) {
+                Ok(meta) => meta,
+                Err(error) => {
+                    note(&format!("WARNING: skipping a context: {}", chain(&error)));
+                    continue;
+                }
+            };
             if let Some(name) = meta.as_ref().and_then(|meta| meta["Name"].as_str()) {
                 names.push(name.to_owned());
             }
@@ -113,5 +121,21 @@ fn unless_missing(removal: io::Result<()>) -> io::Result<()> {
     match removal {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         outcome => outcome,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_context_does_not_hide_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = ConfigDir(directory.path().to_owned());
+        for (name, text) in [("damaged", "{"), ("whole", r#"{"Name": "whole"}"#)] {
+            let [meta_directory, _] = config.context_paths(name);
+            write_private(&meta_directory.join("meta.json"), text).unwrap();
+        }
+        assert_eq!(config.context_names().unwrap(), ["whole"]);
     }
 }
