@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use shoal_api::types::{Mount, MountType, ReleaseRequest, ServiceSpec, TaskState, UpdateOrder};
 use shoal_compose::{STACK_LABEL, StackService};
-use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, FILL_FROM, SNAPSHOT_SKIP, WAIT_FOR_VOLUMES};
+use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, SNAPSHOT_SKIP, WAIT_FOR_VOLUMES};
 use shoal_values::refusal::Refusal;
 
 use crate::directory::{name_for, normalize};
@@ -58,7 +58,7 @@ pub(crate) fn name_volumes(
         if !is_nameable(mount) || skipped.contains(&target) {
             continue;
         }
-        if let Some(name) = deployed_named_volume(&service, &target, input)
+        if let Some(name) = deployed_data(&service, &target, input)
             && !would_inherit(&service, input)
         {
             notes.push(format!(
@@ -108,7 +108,7 @@ fn would_inherit(service: &str, input: Input<'_>) -> bool {
 
 /// Refuses an empty anonymous volume where Compose would keep the named one.
 fn check_replaced_volume(service: &str, mount: &Mount, input: Input<'_>) -> Result<(), Refusal> {
-    let Some(name) = deployed_named_volume(service, &target_path(mount), input) else {
+    let Some(name) = deployed_data(service, &target_path(mount), input) else {
         return Ok(());
     };
     if !would_inherit(service, input) {
@@ -121,7 +121,7 @@ fn check_replaced_volume(service: &str, mount: &Mount, input: Input<'_>) -> Resu
             mount.target
         ),
         format!(
-            "to keep the data, mount that volume in the files again; to start with all its anonymous volumes empty, run \
+            "to keep the data, restore that mount in the Compose files; to start with all its anonymous volumes empty, run \
              `shoal compose up --detach --renew-anon-volumes {key}`"
         ),
     ))
@@ -179,13 +179,14 @@ fn replicas(spec: &ServiceSpec) -> Option<u64> {
     Some(spec.mode.replicated.as_ref()?.replicas.unwrap_or(1))
 }
 
-/// Returns the named volume that the deployed service has at the target. Compose's `up` would hand it on to the next
+/// Returns the named volume or the writable path that the deployed service has at the target. Compose's `up` would hand it on to the next
 /// container, but a service would also give it to new replicas and to a test's dependency.
-fn deployed_named_volume<'a>(service: &str, target: &Path, input: Input<'a>) -> Option<&'a str> {
+fn deployed_data<'a>(service: &str, target: &Path, input: Input<'a>) -> Option<&'a str> {
     let mount = mounts(input.swarm.deployed(service)?).find(|mount| target_path(mount) == target)?;
     let is_named = mount.kind == Some(MountType::Volume) && !mount.source.is_empty();
-    let is_generated = volume_label(mount, ANONYMOUS).is_some() || volume_label(mount, FILL_FROM).is_some();
-    (is_named && !is_generated).then_some(mount.source.as_str())
+    let is_written_path = mount.kind == Some(MountType::Bind) && !mount.read_only;
+    let has_data = (is_named || is_written_path) && volume_label(mount, ANONYMOUS).is_none();
+    has_data.then_some(mount.source.as_str())
 }
 
 /// Returns the service's label for canaries or autoscaling, if it has one. The tasks of such a service come and go in

@@ -570,6 +570,18 @@ fn a_sent_symlink_is_recorded_by_its_own_name() {
 }
 
 #[test]
+fn an_anonymous_volume_in_place_of_a_path_is_refused() {
+    for mut world in [World::elsewhere(), World::on_node()] {
+        world.up("db: {volumes: [./data:/d]}");
+        assert!(
+            world
+                .up("db: {volumes: [/d]}")
+                .contains("would get an empty anonymous volume")
+        );
+    }
+}
+
+#[test]
 fn an_anonymous_volume_in_place_of_a_named_one_must_be_asked_for() {
     let mut world = World::elsewhere();
     world.up("db: {volumes: [named:/d]}");
