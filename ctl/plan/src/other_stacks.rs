@@ -4,6 +4,7 @@
 //! That happens after a project is renamed, and when one project mounts another's data. In Compose, both would see the
 //! same directory. Here, the local one lacks what the other stack's services have written.
 
+use std::cmp::Reverse;
 use std::path::Path;
 
 use shoal_values::refusal::Refusal;
@@ -96,7 +97,12 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
 /// meanwhile, with the data that was fetched from this copy.
 pub(crate) fn check_is_latest(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<(), Refusal> {
     let stack = &input.stack.name;
-    let successors = others.iter().filter(|copy| copy.record.started_from.contains(stack));
+    let mut successors: Vec<&OtherCopy> = others
+        .iter()
+        .filter(|copy| copy.record.started_from.contains(stack))
+        .collect();
+    // After several renames, the copy with the most predecessors is the latest.
+    successors.sort_by_key(|copy| Reverse(copy.record.started_from.len()));
     let Some(OtherCopy { stack: other, .. }) = find_written_copy(input, path, successors) else {
         return Ok(());
     };
