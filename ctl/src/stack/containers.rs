@@ -96,9 +96,7 @@ impl Snapshot {
         let mut containers = Vec::new();
         for service in services {
             let mut slots: BTreeMap<String, Vec<&Task>> = BTreeMap::new();
-            // What remains of a slot that was scaled away is no container.
-            let is_removed = |task: &Task| task.desired_state == TaskState::Remove && !is_running(task);
-            for task in self.tasks_of(service).filter(|task| !is_removed(task)) {
+            for task in self.tasks_of(service).filter(|task| !is_scaled_away(service, task)) {
                 let slot = slot_or_node(task, Some(&service.spec.mode));
                 slots.entry(slot).or_default().push(task);
             }
@@ -154,6 +152,15 @@ impl Snapshot {
             hostname: self.hostname(task),
         })
     }
+}
+
+/// Returns whether the task is only what remains of a removed slot. `stop` marks a failed task for removal too, but its
+/// container stays.
+fn is_scaled_away(service: &Service, task: &Task) -> bool {
+    let replicas = service.spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
+    let has_slot = replicas.is_some_and(|replicas| task.slot <= replicas);
+    let has_failed_before_stop = is_stopped(&service.spec) && has_slot && task.status.state == TaskState::Failed;
+    task.desired_state == TaskState::Remove && !is_running(task) && !has_failed_before_stop
 }
 
 /// Returns placeholders for the containers of a service that `compose create` has left without tasks.
