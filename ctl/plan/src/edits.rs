@@ -215,12 +215,18 @@ impl<'a> Comparison<'a> {
             checkout: self.update.checkout.clone(),
             stamp: file.stamp.clone(),
             is_superseded: false,
+            is_independent: false,
         }
     }
 
     /// Returns this checkout's version of a file, with the owner that it has in the copy.
-    fn own_version(&self, file: &LocalFile, in_copy: &FileState) -> Version {
+    fn own_version(&self, path: &str, file: &LocalFile, in_copy: &FileState) -> Version {
+        // A fetch or a replacement of the whole directory makes a changed file a part of its data again.
+        let stays_independent = self
+            .base(path)
+            .is_some_and(|base| base.is_independent && base.state.has_same_content(&file.state));
         Version {
+            is_independent: self.is_named(path) || stays_independent,
             state: FileState {
                 uid: in_copy.uid,
                 gid: in_copy.gid,

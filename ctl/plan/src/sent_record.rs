@@ -113,6 +113,9 @@ pub struct Version {
     /// Another checkout has since sent other content, which this version must not overwrite unasked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_superseded: bool,
+    /// The user has fetched or replaced this file by its own name, and so treats it apart from its directory's data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_independent: bool,
 }
 
 impl Version {

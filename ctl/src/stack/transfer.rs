@@ -87,7 +87,7 @@ impl<'a> Sender<'a> {
         };
         let outcome = comparison.send(&in_copy)?;
         if !self.is_dry_run {
-            self.note_fetched_paths(&comparison);
+            self.note_fetched_paths(&comparison, &outcome);
         }
         warn_of_kept(&comparison, &outcome.kept);
         warn_of_overridden(&comparison, &outcome.overridden);
@@ -107,8 +107,16 @@ impl<'a> Sender<'a> {
 
     /// Says which data stopped services start with. The user may have stopped them to put a backup back, and a
     /// directory that is moved into place leaves no trace in its files.
-    fn note_fetched_paths(&self, comparison: &Comparison<'_>) {
+    fn note_fetched_paths(&self, comparison: &Comparison<'_>, outcome: &Outcome) {
         for mount in comparison.fetched_mounts() {
+            // The list of sent edits says what happens to such a path.
+            if outcome
+                .edits
+                .iter()
+                .any(|edit| Path::new(&edit.path).starts_with(&mount))
+            {
+                continue;
+            }
             let mut part = comparison.update.clone();
             part.paths.retain(|path, _| part.volume.key(path) == mount);
             if part.running_writers(self.swarm).is_empty() {

@@ -142,7 +142,9 @@ impl Comparison<'_> {
             sent.is_superseded = false;
             known.own.remove(checkout);
         } else {
-            known.own.insert(checkout.clone(), Some(self.own_version(file, found)));
+            known
+                .own
+                .insert(checkout.clone(), Some(self.own_version(path, file, found)));
         }
     }
 

@@ -166,7 +166,9 @@ impl Comparison<'_> {
         let checkout = &self.update.checkout;
         let known = outcome.record.files.entry(path.to_owned()).or_default();
         if self.may_have_service_data(path, file) {
-            known.own.insert(checkout.clone(), Some(self.own_version(file, new)));
+            known
+                .own
+                .insert(checkout.clone(), Some(self.own_version(path, file, new)));
         } else {
             known.own.remove(checkout);
             known.sent = Some(self.version(file));

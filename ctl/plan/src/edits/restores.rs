@@ -3,9 +3,10 @@
 //! That works in Compose. Here, a release sends only single edits, and would mix the backup with what services have
 //! written since. Only `shoal compose replace` restores a directory.
 //!
-//! A backup shows in the files that `fetch` has downloaded: their inodes or change times differ from the recorded ones.
+//! The files that were fetched with a directory are one state of its data. If the user has written any of them, a
+//! release goes ahead only if the copy is still in that state, and the checkout has all of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use shoal_api::types::FileKind;
@@ -21,12 +22,6 @@ impl<'a> Comparison<'a> {
     pub fn fetched_mounts(&self) -> Vec<String> {
         let mounts: BTreeSet<String> = self.fetched_files().map(|path| self.mount_of(path)).collect();
         mounts.into_iter().collect()
-    }
-
-    /// Returns whether [`Self::send`] needs all files of the copy, and not only [`Self::paths_to_examine`].
-    #[must_use]
-    pub fn needs_whole_copy(&self) -> bool {
-        !self.restored_mounts().is_empty()
     }
 
     /// Returns whether a fetched file has been written again, even if with the same content.
@@ -46,16 +41,20 @@ impl<'a> Comparison<'a> {
         // The advice names the whole mounted path, so that two states of a database are not mixed.
         let mount = self.display(&self.mount_of(first));
         let mount = mount.display();
-        Err(Refusal::new(
-            format!(
-                "{mount} may have been restored here, and the swarm's copy differs in {}, so nothing was sent",
-                self.list(&differing)
-            ),
-            format!(
-                "to keep the swarm's data, run `shoal compose fetch {mount}`; to restore yours, stop its services and \
-                 run `shoal compose replace {mount}`"
-            ),
-        ))
+        let mut fix = format!(
+            "to restore the directory, stop its services and run `shoal compose replace {mount}`; to keep the swarm's \
+             data and set your changes aside, run `shoal compose fetch {mount}`"
+        );
+        let edited: Vec<&String> = self.written_data().filter(|path| !self.is_unedited(path)).collect();
+        if !edited.is_empty() {
+            let edited = self.list(&edited);
+            fix = format!("if you have only edited {edited}, name each in `shoal compose replace`; {fix}");
+        }
+        let problem = format!(
+            "{mount} may have been restored here, and the swarm's copy differs in {}, so nothing was sent",
+            self.list(&differing)
+        );
+        Err(Refusal::new(problem, fix))
     }
 
     /// Returns the local changes that belong to a backup which [`Self::check_is_no_restore`] refuses. A fetch must undo
@@ -79,15 +78,16 @@ impl<'a> Comparison<'a> {
     /// Returns the files in which the copy would still differ from a local backup after a release.
     fn differences_from_backup(&self, remote: &RemoteFiles) -> Vec<String> {
         let mut differing = Vec::new();
+        let restored_mounts = self.restored_mounts();
         // The files that a service has changed or deleted since the backup.
         for (path, file) in self.local {
-            let is_put_back = self.is_rewritten(path) && self.is_unedited(path) && !self.is_overridden(path);
-            if is_put_back && !is_same_content(Some(&file.state), remote.get(path)) {
+            let may_be_of_backup = self.is_rewritten(path) || restored_mounts.contains(self.recorded_mount_of(path));
+            let is_put_back = may_be_of_backup && self.is_unedited(path) && !self.is_overridden(path);
+            if is_put_back && self.covers(path) && !is_same_content(Some(&file.state), remote.get(path)) {
                 differing.push(path.clone());
             }
         }
         // The files that a service has added since.
-        let restored_mounts = self.restored_mounts();
         for (path, found) in remote {
             let is_compared_file = found.kind == FileKind::File && self.covers(path);
             let is_only_in_copy = is_compared_file && matches!(self.change(path), Change::Missing);
@@ -106,24 +106,17 @@ impl<'a> Comparison<'a> {
         innermost.unwrap_or(path)
     }
 
-    /// Returns the mounted paths in which every fetched file has been written again.
-    fn restored_mounts(&self) -> BTreeSet<&'a str> {
-        let mut files_by_mount: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
-        for path in self.fetched_files() {
-            files_by_mount
-                .entry(self.recorded_mount_of(path))
-                .or_default()
-                .push(path);
-        }
-        let mut mounts = BTreeSet::new();
-        for (mount, files) in files_by_mount {
-            // Fetching one file and then editing it is the usual way to resolve a conflict.
-            let is_single_edit = matches!(files[..], [only] if !self.is_unedited(only));
-            if !is_single_edit && files.iter().all(|path| self.is_rewritten(path)) {
-                mounts.insert(mount);
-            }
-        }
-        mounts
+    /// Returns the mounted paths that have [written data](Self::written_data).
+    pub(super) fn restored_mounts(&self) -> BTreeSet<&'a str> {
+        self.written_data().map(|path| self.recorded_mount_of(path)).collect()
+    }
+
+    /// Returns the files that were fetched with their directory, and that the user has written since.
+    fn written_data(&self) -> impl Iterator<Item = &'a String> {
+        self.fetched_files().filter(|path| {
+            let is_data = self.base(path).is_some_and(|base| !base.is_independent);
+            is_data && (self.is_rewritten(path) || !self.is_unedited(path))
+        })
     }
 
     fn fetched_files(&self) -> impl Iterator<Item = &'a String> {

@@ -29,6 +29,38 @@ impl Comparison<'_> {
         paths.into_iter().collect()
     }
 
+    /// Returns whether [`Self::send`] needs all files of the copy, and not only [`Self::paths_to_examine`].
+    #[must_use]
+    pub fn needs_whole_copy(&self) -> bool {
+        !self.restored_mounts().is_empty() || self.record.files.keys().any(|path| self.is_deleted_directory(path))
+    }
+
+    fn is_deleted_directory(&self, path: &str) -> bool {
+        let was_directory = self
+            .sent(path)
+            .is_some_and(|sent| sent.state.kind == FileKind::Directory);
+        was_directory && self.covers(path) && matches!(self.change(path), Change::Deleted)
+    }
+
+    /// Keeps each deleted directory in which a service has created files, and lists those files for a warning.
+    fn keep_directories_with_data(&self, remote: &RemoteFiles, outcome: &mut Outcome) {
+        let mut kept_directories = BTreeSet::new();
+        for (path, found) in remote {
+            if found.kind == FileKind::Directory || self.record.files.contains_key(path) {
+                continue;
+            }
+            let parents = Path::new(path).ancestors().filter_map(Path::to_str);
+            let deleted: Vec<&str> = parents.filter(|parent| self.is_deleted_directory(parent)).collect();
+            if !deleted.is_empty() {
+                outcome.kept.push(path.clone());
+                kept_directories.extend(deleted);
+            }
+        }
+        outcome
+            .edits
+            .retain(|edit| !kept_directories.contains(edit.path.as_str()));
+    }
+
     /// Returns the checkout's edits for the copy, whose files at [`Self::paths_to_examine`] are in `remote`.
     ///
     /// # Errors
@@ -68,6 +100,7 @@ impl Comparison<'_> {
             return Err(self.conflict(&conflicts));
         }
         self.keep_moved_files_fetched(&mut outcome);
+        self.keep_directories_with_data(remote, &mut outcome);
         self.restore_mounted_paths(remote, &mut outcome);
         self.record_paths(&mut outcome.record);
         self.reconcile(&mut outcome.record);
@@ -117,7 +150,11 @@ impl Comparison<'_> {
         }
         let known = outcome.record.files.entry(path.to_owned()).or_default();
         match known.own.get_mut(&self.update.checkout) {
-            Some(own) => *own = Some(self.own_version(file, &new)),
+            Some(own) => {
+                let mut version = self.own_version(path, file, &new);
+                version.is_independent = own.as_ref().is_none_or(|earlier| earlier.is_independent);
+                *own = Some(version);
+            }
             None => known.sent = Some(self.version(file)),
         }
         known.supersede(&new);

@@ -343,7 +343,8 @@ fn a_fetch_resolves_a_conflict_and_keeps_the_other_edits() {
     let mut checkout = files("a=2 b=2 c=1 new=1");
     copy.fetch(&mut checkout);
     assert_eq!(checkout, files("a=9 b=2 new=1 s=9"));
-    copy.up(&files("a=3 b=2 new=1")).unwrap();
+    copy.up(&files("a=3 b=2 new=1")).unwrap_err();
+    copy.up(&files("a=3 b=2 new=1 s=9")).unwrap();
     assert_eq!(copy.files, files("a=3 b=2 new=1 s=9"));
 }
 
@@ -601,16 +602,20 @@ fn putting_the_last_fetch_back_is_a_conflict() {
 
 #[test]
 fn a_backup_is_not_mixed_with_files_that_a_service_has_added() {
-    for (fetched, now, is_refused) in [
-        ("db=2", "db=2", true),
-        ("db=2 index=2", "db=1 index=1", true),
-        ("conf=2", "conf=edited", false),
+    for (named, fetched, now, is_refused) in [
+        ("/p/shop/data", "db=2", "db=2", true),
+        ("/p/shop/data", "db=2", "db=1", true),
+        ("/p/shop/data", "db=2 index=2", "db=1 index=1", true),
+        ("/p/shop/data/conf", "conf=2", "conf=edited", false),
     ] {
         let mut copy = Copy::filled_with("");
         copy.files = files(fetched);
+        let mounted = copy.update.paths.clone();
+        copy.update.paths = BTreeMap::from([(named.into(), MountedPath::default())]);
         copy.record = copy
             .compare(&local(&files("")))
             .after_fetch(&states(&copy.files), &stamped(fetched, "fetched"));
+        copy.update.paths = mounted;
         copy.files.extend(files("wal=3"));
         assert_eq!(copy.send(&stamped(now, "written")).is_err(), is_refused, "{now}");
     }
@@ -673,6 +678,21 @@ fn replacing_a_directory_deletes_no_path_that_is_mounted_inside_it() {
         .insert("files/data/db".to_owned(), MountedPath::default());
     let refusal = copy.compare(&checkout).check_replacement(&remote).unwrap_err();
     assert!(refusal.problem.starts_with("this checkout lacks ./data/db"));
+}
+
+#[test]
+fn a_deleted_directory_keeps_the_files_of_a_service_with_a_warning() {
+    let mut copy = Copy::filled_with("conf=1");
+    let mut with_uploads = local(&files("conf=1 uploads="));
+    with_uploads.get_mut("files/data/uploads").unwrap().state.kind = FileKind::Directory;
+    copy.send(&with_uploads).unwrap();
+    let mut remote = states(&files("conf=1 uploads= uploads/photo=9"));
+    remote.get_mut("files/data/uploads").unwrap().kind = FileKind::Directory;
+    let checkout = local(&files("conf=1"));
+    assert!(copy.compare(&checkout).needs_whole_copy());
+    let outcome = copy.compare(&checkout).send(&remote).unwrap();
+    assert_eq!(outcome.edits, []);
+    assert_eq!(outcome.kept, ["files/data/uploads/photo"]);
 }
 
 #[test]

@@ -180,6 +180,14 @@ impl<'a> Copies<'a> {
         if names_directory(update, &found) {
             self.check_writers_are_stopped(update)?;
         }
+        let writers = update.running_writers(&self.swarm);
+        if !writers.is_empty() {
+            note(&format!(
+                "WARNING: {} can still write to {}; restart it, and never restore a database file by file",
+                writers.join(", "),
+                self.describe(update)
+            ));
+        }
         let outcome = comparison.replace(&found);
         let deleted = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
         let sent = outcome.edits.len() - deleted;
