@@ -3,7 +3,7 @@
 //! A task may exit once because its database was rebooting, so an exit alone is only a reason to monitor the finished
 //! hosts. The services that kept exiting before the run began say nothing about it, and are ignored.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{RestartCondition, Service, Task, TaskState, Timestamp};
 
@@ -14,17 +14,28 @@ use crate::limits::UNSTABLE_SERVICE_WINDOW;
 pub(crate) struct Exits {
     /// The IDs of the services in which one slot has exited repeatedly just before the run.
     unstable_services: BTreeSet<String>,
+    /// The IDs of the services that were running when the command started. Even an exit with 0 takes those down.
+    running_services: BTreeSet<String>,
     /// Task IDs.
     seen: BTreeSet<String>,
+    /// The tasks that were meant to keep running at the last poll, by their nodes' IDs.
+    running: BTreeMap<String, Vec<Task>>,
+    began: Timestamp,
 }
 
 impl Exits {
     /// Starts from the swarm's `tasks`, for a run that `began` at this time.
     pub(crate) fn new(tasks: &[Task], began: Timestamp) -> Self {
         let just_before = Timestamp(began.0 - UNSTABLE_SERVICE_WINDOW)..began;
-        let mut exits = Self::default();
+        let mut exits = Self {
+            began,
+            ..Self::default()
+        };
         let mut slots = BTreeSet::new();
         for task in tasks {
+            if task.status.state == TaskState::Running && task.job_iteration.is_none() {
+                exits.running_services.insert(task.service_id.clone());
+            }
             if !has_exited(task) || !just_before.contains(&task.status.timestamp) {
                 continue;
             }
@@ -42,11 +53,31 @@ impl Exits {
         self.unstable_services.contains(&service.id)
     }
 
+    /// Returns the tasks that ran on the node at the last call, and that its history now lacks. With a short task
+    /// history, an exit leaves no other trace. A service that was updated or scaled during the run does not count.
+    pub(crate) fn take_vanished(&mut self, node: &str, tasks: &[Task], services: &[Service]) -> Vec<Task> {
+        let keeps_running = |task: &&Task| {
+            task.status.state == TaskState::Running
+                && task.desired_state == TaskState::Running
+                && task.job_iteration.is_none()
+        };
+        let running = tasks.iter().filter(keeps_running).cloned().collect();
+        let mut vanished = self.running.insert(node.to_owned(), running).unwrap_or_default();
+        vanished.retain(|earlier| {
+            let is_listed = tasks.iter().any(|task| task.id == earlier.id);
+            let service = services.iter().find(|service| service.id == earlier.service_id);
+            let counts = service.is_some_and(|service| service.updated_at < self.began && !self.ignores(service));
+            counts && !is_listed
+        });
+        vanished
+    }
+
     /// Returns the tasks whose exits count, and that no earlier call has returned.
     pub(crate) fn take_new<'a>(&mut self, tasks: &'a [Task]) -> Vec<&'a Task> {
         let mut new = Vec::new();
         for task in tasks {
-            let counts = has_exited(task) && !self.unstable_services.contains(&task.service_id);
+            let has_quit = task.status.state == TaskState::Complete && self.running_services.contains(&task.service_id);
+            let counts = (has_exited(task) || has_quit) && !self.unstable_services.contains(&task.service_id);
             if counts && self.seen.insert(task.id.clone()) {
                 new.push(task);
             }
@@ -95,6 +126,21 @@ mod tests {
         let mut exits = Exits::default();
         assert_eq!(exits.take_new(&tasks), [&tasks[3], &tasks[4]]);
         assert!(exits.take_new(&tasks).is_empty());
+
+        let mut after_running = Exits::new(&[task("running", 0)], minute(0));
+        assert_eq!(after_running.take_new(&tasks[..1]), [&tasks[0]]);
+    }
+
+    #[test]
+    fn a_running_task_that_vanishes_has_exited_unless_its_service_was_updated() {
+        for (updated_at, expected) in [(1, 1), (31, 0)] {
+            let services: Vec<Service> = from_value(json!([{"ID": "s", "UpdatedAt": minute(updated_at)}])).unwrap();
+            let mut running = task("running", 2);
+            running.desired_state = TaskState::Running;
+            let mut exits = Exits::new(&[], minute(30));
+            assert!(exits.take_vanished("node", &[running], &services).is_empty());
+            assert_eq!(exits.take_vanished("node", &[], &services).len(), expected);
+        }
     }
 
     #[test]

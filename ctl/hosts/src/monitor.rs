@@ -45,6 +45,7 @@ pub(crate) struct Monitor {
     /// The directory in /proc of each daemon, by its node's ID.
     daemons: BTreeMap<String, String>,
     has_monitored: bool,
+    has_changed_host: bool,
 }
 
 /// A task's exit on a finished host.
@@ -62,6 +63,7 @@ impl Monitor {
             exits: Exits::new(&tasks, began),
             daemons: BTreeMap::new(),
             has_monitored: false,
+            has_changed_host: false,
         })
     }
 
@@ -97,6 +99,14 @@ impl Monitor {
         let tasks = task_history(manager, host.node).await?;
         let _during_its_turn = self.exits.take_new(&tasks);
         Ok(())
+    }
+
+    /// Notes that this command has changed a host. The first one is monitored even if earlier hosts have been.
+    pub(crate) fn note_change(&mut self) {
+        if !self.has_changed_host {
+            self.has_changed_host = true;
+            self.has_monitored = false;
+        }
     }
 
     /// Fails unless the `hosts` have stayed healthy since they were added.
@@ -153,7 +163,9 @@ impl Monitor {
         let mut exits = Vec::new();
         for host in hosts {
             let tasks = task_history(manager, host.node).await?;
-            let exited = self.exits.take_new(&tasks);
+            let vanished = self.exits.take_vanished(&host.node.id, &tasks, &services);
+            let mut exited = self.exits.take_new(&tasks);
+            exited.extend(&vanished);
             for service in &services {
                 if exited.iter().any(|task| task.service_id == service.id) {
                     exits.push(Exit {

@@ -244,6 +244,7 @@ impl Rollout {
                 act(&mut turn).await?;
                 turn.release().await?;
                 turn.await_services().await?;
+                self.monitor.note_change();
                 self.mark_finished(position).await
             };
             if let Err(error) = runner::apply(Operation::Hosts, steps).await {
