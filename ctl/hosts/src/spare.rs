@@ -166,6 +166,10 @@ impl Snapshot {
             verdict.announce(format!(
                 "{name} reads a local volume, so it stops and waits if only this host has the data"
             ));
+            // The managers have granted the reboot, and their analysis now counts that wait as a loss.
+            if is_in_maintenance(node) {
+                return;
+            }
         }
         let Some(loss) = loss else { return };
         // `before` and `after` count the service's tasks with and without this host.
