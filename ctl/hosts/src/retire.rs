@@ -117,6 +117,7 @@ impl<'a> Retirement<'a> {
         let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
         let mut problems = losses::data_problems(node, &records, &services, volumes);
         if volumes == LocalVolumes::Move {
+            problems.extend(losses::separation_problems(node, &records, &services));
             problems.extend(losses::target_problems(
                 node,
                 &list_nodes(client).await?,

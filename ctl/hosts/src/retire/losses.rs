@@ -149,6 +149,33 @@ pub(super) fn target_problems(
     problems
 }
 
+/// Names the services that have not yet run on the node, and that mount several of its volumes. Nothing else would keep
+/// those volumes together when they move.
+pub(super) fn separation_problems(node: &Node, records: &[VolumeRecord], services: &[Service]) -> Vec<Error> {
+    let records: Vec<&VolumeRecord> = records.iter().filter(|record| record.node_id == node.id).collect();
+    let mut problems = Vec::new();
+    for service in services.iter().filter(|service| !has_home(service)) {
+        let name = &service.spec.name;
+        let Some(container) = &service.spec.task_template.container_spec else {
+            continue;
+        };
+        let is_mounted = |record: &VolumeRecord| container.mounts.iter().any(|mount| mount.source == record.name);
+        let writers: BTreeSet<&String> = records
+            .iter()
+            .filter(|record| is_movable(record) && is_mounted(record))
+            .map(|record| &record.service)
+            .collect();
+        let has_run_here = records.iter().any(|record| record.service == *name);
+        if writers.len() > 1 && !has_run_here {
+            problems.push(Error::usage(
+                format!("service {name} mounts volumes of several services, which might move to different nodes"),
+                format!("give all of these services the label {HOME}=true, so that --move-volumes moves them together"),
+            ));
+        }
+    }
+    problems
+}
+
 fn takes_tasks(node: &Node) -> bool {
     node.spec.availability == NodeAvailability::Active && node.status.state != NodeState::Down
 }
@@ -365,6 +392,19 @@ mod tests {
         .unwrap();
         assert_eq!(target_problems(&nodes[0], &nodes[..2], &records, &[]).len(), 1);
         assert!(target_problems(&nodes[0], &nodes, &records, &[]).is_empty());
+    }
+
+    #[test]
+    fn the_volumes_of_a_service_that_has_not_run_yet_are_not_separated() {
+        let record =
+            |name| json!({"Name": name, "Service": name, "NodeID": "a", "Slot": 1, "Current": true, "Written": true});
+        let records: Vec<VolumeRecord> = from_value(json!([record("db"), record("photos")])).unwrap();
+        let container = json!({"Mounts": [{"Source": "db"}, {"Source": "photos"}]});
+        let spec = json!({"Name": "backup", "TaskTemplate": {"ContainerSpec": container}});
+        let services: Vec<Service> = from_value(json!([{"Spec": spec}])).unwrap();
+        let node = node("a", "reachable");
+        assert_eq!(separation_problems(&node, &records, &services).len(), 1);
+        assert!(separation_problems(&node, &records[..1], &services).is_empty());
     }
 
     #[test]
