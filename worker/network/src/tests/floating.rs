@@ -281,7 +281,7 @@ fn a_clouds_gateway_may_answer_for_any_address_but_its_own() {
     let link = router.ip("-br link show up0");
     let mac = link.split_whitespace().nth(2).unwrap();
     let node = Node::new(&fabric.hosts[0]);
-    node.host.ip("route add 198.51.100.0/24 via 192.168.77.200");
+    node.host.ip("route replace default via 192.168.77.200");
     node.host
         .ip(&format!("neigh replace 192.168.77.200 lladdr {mac} dev up0"));
     let gateway = IpAddr::from([192, 168, 77, 200]);

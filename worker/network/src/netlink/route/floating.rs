@@ -147,7 +147,7 @@ impl RouteChannel {
     /// Returns the MAC addresses of the gateways that may answer for `address` on behalf of another machine. There are
     /// none if the address is a gateway's own.
     pub(crate) fn proxying_gateways(&mut self, address: IpAddr) -> io::Result<Vec<MacAddress>> {
-        let gateways = self.gateways(family(address))?;
+        let gateways = self.default_gateways(family(address))?;
         if gateways.contains(&address) {
             return Ok(Vec::new());
         }
@@ -175,7 +175,7 @@ impl RouteChannel {
         Ok(macs)
     }
 
-    fn gateways(&mut self, family: AddressFamily) -> io::Result<Vec<IpAddr>> {
+    fn default_gateways(&mut self, family: AddressFamily) -> io::Result<Vec<IpAddr>> {
         let mut wanted = RouteMessage::default();
         wanted.header.address_family = family;
         let mut gateways = Vec::new();
@@ -183,6 +183,9 @@ impl RouteChannel {
             let RouteNetlinkMessage::NewRoute(route) = message else {
                 continue;
             };
+            if route.header.destination_prefix_length != 0 {
+                continue;
+            }
             for attribute in route.attributes {
                 match attribute {
                     RouteAttribute::Gateway(RouteAddress::Inet(gateway)) => gateways.push(gateway.into()),
