@@ -283,8 +283,12 @@ fn a_command_does_not_lift_the_probe_unless_the_address_is_stated_to_be_routed()
         "{fault}"
     );
 
+    let is_routed = |lan: &Lan| lan.runs.last().unwrap().environment["SHOAL_HOLDERS"].contains(ADDRESS);
+    lan.run_for(5);
+    assert!(!is_routed(&lan));
+
     lan.label(ROUTED, ADDRESS).unwrap();
-    lan.run_for(1);
+    lan.run_until(10, is_routed);
     assert!(!probes(&lan));
     let view = lan.status().addresses.remove(0);
     assert_eq!((view.fault, view.warning), (None, None));

@@ -21,7 +21,7 @@ use shoal_syntax::label::{FLOATING_ROUTED, PUBLIC_ADDRESS};
 use super::reach::{hold_terms, is_answer_a_fault, is_on_link, routing_warning};
 use super::runs::Runs;
 use super::{advertised_address, command, published_hosts, records, settings};
-use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER, SILENT_HOLDER_PATIENCE};
+use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER, PROBE_REPORT_TIME, SILENT_HOLDER_PATIENCE};
 use crate::names::{display_name, node_name};
 use crate::plan::Step;
 use crate::predicates::is_in_maintenance;
@@ -62,6 +62,8 @@ pub(crate) struct Controller {
     failed_at: BTreeMap<NodeId, Timestamp>,
     /// When this leader first saw each of these holders of an expiring address without its daemon.
     disconnected_at: BTreeMap<NodeId, Timestamp>,
+    /// When the holder of each of these addresses was told to probe it, for `PROBE_REPORT_TIME`.
+    probed_at: BTreeMap<IpAddr, Timestamp>,
     /// The runs of the administrator's command.
     pub(crate) command: Runs<FloatingCommand>,
     /// The runs that update the address records in DNS.
@@ -81,13 +83,14 @@ impl Controller {
             conflicts: BTreeMap::new(),
             failed_at: BTreeMap::new(),
             disconnected_at: BTreeMap::new(),
+            probed_at: BTreeMap::new(),
             command: Runs::new(now),
             records: Runs::new(now),
         }
     }
 
     pub(crate) fn tick(&mut self) {
-        self.is_due |= self.is_waiting;
+        self.is_due |= self.is_waiting || !self.probed_at.is_empty();
     }
 
     pub(crate) fn on_change(&mut self, change: &Change) {
@@ -154,6 +157,7 @@ impl Controller {
         }
         self.failed_at.retain(|_, at| now.since(*at) < FAILED_HOLDER_PAUSE);
         self.leaving.clear();
+        self.probed_at.retain(|_, at| now.since(*at) < PROBE_REPORT_TIME);
         self.is_waiting = false;
         let is_valid = |record: &FloatingAddress| {
             settings.addresses.contains(&record.address) && tables.node(record.holder).is_some()
@@ -193,6 +197,9 @@ impl Controller {
                 let mut terms = hold_terms(tables, address, next, &candidates, is_untaken);
                 let has_other_owner = stored.is_some() && is_untaken && !is_routed;
                 terms.probes_first |= has_other_owner;
+                if terms.probes_first {
+                    self.probed_at.insert(address, now);
+                }
                 holders.insert(address, next);
                 // A holder that never took the address has no connections, so it gets no handover.
                 let previous = holder.filter(|node| !is_untaken && is_running(tables, contact, *node));
@@ -349,11 +356,10 @@ impl Controller {
         } else {
             FloatingStatus::default()
         };
-        self.command.set_wanted(
-            settings.command.and_then(|text| command::wanted(text, &status)),
-            index,
-            now,
-        );
+        let wanted = settings
+            .command
+            .and_then(|text| command::wanted(text, &self.without_untaken(tables, &status)));
+        self.command.set_wanted(wanted, index, now);
         let publishes = !hosts.is_empty() && !status.is_paused;
         let records = if publishes {
             records::wanted(tables, &hosts, &status.serving)
@@ -367,6 +373,16 @@ impl Controller {
             serving: Vec::new(),
             ..status
         }
+    }
+
+    /// Leaves out the addresses that another machine may own, because the command would route them away from it.
+    fn without_untaken(&self, tables: &Tables, status: &FloatingStatus) -> FloatingStatus {
+        let mut taken = status.clone();
+        taken.addresses.retain(|view| {
+            let record = tables.floating_address(floating_id(view.address)).map(AsRef::as_ref);
+            !self.probed_at.contains_key(&view.address) && !self.is_untaken(record)
+        });
+        taken
     }
 
     /// Describes the addresses, the serving nodes, the command and the address records.

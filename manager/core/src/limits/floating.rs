@@ -32,3 +32,7 @@ pub(crate) const FLOATING_COMMAND_BACKOFF: Backoff = Backoff {
     first: Duration::from_secs(1),
     longest: Duration::from_mins(1),
 };
+
+/// How long a new holder has to report that another machine uses its address. It probes for half a second, and reports
+/// at most once a second.
+pub(crate) const PROBE_REPORT_TIME: Duration = Duration::from_secs(2);
