@@ -38,6 +38,7 @@ impl Comparison<'_> {
         // These local changes belong to another state of the data than the copy has, so the copy's version wins.
         let mut outdated = self.changes_before_recovery(remote);
         outdated.extend(self.changes_of_refused_backup(remote));
+        outdated.extend(self.removed_directories_with_data(remote));
         let mut paths = self.known_paths();
         paths.extend(remote.keys().filter(|path| self.covers(path)));
         for path in paths {
@@ -63,6 +64,28 @@ impl Comparison<'_> {
             }
         }
         fetch
+    }
+
+    /// Returns the directories that the checkout has deleted or replaced, although a service has created or changed a
+    /// file in them. The fetch must bring them back, to have a place for that file.
+    fn removed_directories_with_data<'r>(&self, remote: &'r RemoteFiles) -> BTreeSet<&'r String> {
+        let mut directories = BTreeSet::new();
+        for (path, found) in remote {
+            let is_as_sent = self.sent(path).is_some_and(|sent| sent.state.has_same_content(found));
+            if is_as_sent {
+                continue;
+            }
+            for parent in Path::new(path).ancestors().skip(1).filter_map(Path::to_str) {
+                let is_here = self
+                    .local
+                    .get(parent)
+                    .is_some_and(|file| file.state.kind == FileKind::Directory);
+                if !is_here && let Some((parent, _)) = remote.get_key_value(parent) {
+                    directories.insert(parent);
+                }
+            }
+        }
+        directories
     }
 
     /// Returns whether a path that differs from the copy's `found` stays as it is in the checkout. `kept` has the

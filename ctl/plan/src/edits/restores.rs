@@ -68,7 +68,11 @@ impl<'a> Comparison<'a> {
             // Source code and settings may share the directory with the data. They were sent, and never fetched.
             let is_edited_source =
                 self.local.contains_key(path) && self.sent(path).is_some() && !self.has_own_version(path);
-            if !is_edited_source && refused_mounts.contains(self.recorded_mount_of(path)) {
+            let mount = self.recorded_mount_of(path);
+            // In the project's own directory, a new file is more likely the user's work than a part of a backup.
+            let is_project_file =
+                self.update.volume.local_path(mount) == self.directory.path && !self.has_own_version(path);
+            if !is_edited_source && !is_project_file && refused_mounts.contains(mount) {
                 changes.push(path);
             }
         }

@@ -693,6 +693,11 @@ fn a_deleted_directory_keeps_the_files_of_a_service_with_a_warning() {
     let outcome = copy.compare(&checkout).send(&remote).unwrap();
     assert_eq!(outcome.edits, []);
     assert_eq!(outcome.kept, ["files/data/uploads/photo"]);
+
+    for checkout in ["conf=1", "conf=1 uploads=link"] {
+        let fetch = copy.compare(&local(&files(checkout))).fetch(&remote);
+        assert_eq!(fetch.taken, ["files/data/uploads", "files/data/uploads/photo"]);
+    }
 }
 
 #[test]
