@@ -1,7 +1,7 @@
 //! Decides without I/O which exits of tasks count against a reboot or an upgrade.
 //!
 //! A task may exit once because its database was rebooting, so an exit alone is only a reason to monitor the finished
-//! hosts. The services that kept exiting before the run began say nothing about it, and are ignored.
+//! hosts. The slots that kept exiting before the run began say nothing about it, and are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use crate::limits::UNSTABLE_SERVICE_WINDOW;
 /// The exits that a run has already accounted for.
 #[derive(Debug, Default)]
 pub(crate) struct Exits {
-    /// The IDs of the services in which one slot has exited repeatedly just before the run.
-    unstable_services: BTreeSet<String>,
+    /// The slots that have exited repeatedly just before the run. Their services' other slots are still monitored.
+    unstable_slots: BTreeSet<Slot>,
     /// The IDs of the services that were running when the command started. Even an exit with 0 takes those down.
     running_services: BTreeSet<String>,
     /// Task IDs.
@@ -21,6 +21,24 @@ pub(crate) struct Exits {
     /// The tasks that were meant to keep running at the last poll, by their nodes' IDs.
     running: BTreeMap<String, Vec<Task>>,
     began: Timestamp,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Slot {
+    service_id: String,
+    number: u64,
+    /// A global service has one slot on each node, and all have the number 0.
+    node_id: Option<String>,
+}
+
+impl Slot {
+    fn of(task: &Task) -> Self {
+        Self {
+            service_id: task.service_id.clone(),
+            number: task.slot,
+            node_id: (task.slot == 0).then(|| task.node_id.clone()),
+        }
+    }
 }
 
 impl Exits {
@@ -39,18 +57,16 @@ impl Exits {
             if !has_exited(task) || !just_before.contains(&task.status.timestamp) {
                 continue;
             }
-            // A global service has one slot on each node, and all have the number 0.
-            let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
-            let is_first = slots.insert((&task.service_id, task.slot, node));
+            let is_first = slots.insert(Slot::of(task));
             if !is_first {
-                exits.unstable_services.insert(task.service_id.clone());
+                exits.unstable_slots.insert(Slot::of(task));
             }
         }
         exits
     }
 
-    pub(crate) fn ignores(&self, service: &Service) -> bool {
-        self.unstable_services.contains(&service.id)
+    pub(crate) fn has_unstable_slot(&self, service: &Service) -> bool {
+        self.unstable_slots.iter().any(|slot| slot.service_id == service.id)
     }
 
     /// Returns the tasks that ran on the node at the last call, and that its history now lacks. With a short task
@@ -66,8 +82,8 @@ impl Exits {
         vanished.retain(|earlier| {
             let is_listed = tasks.iter().any(|task| task.id == earlier.id);
             let service = services.iter().find(|service| service.id == earlier.service_id);
-            let counts = service.is_some_and(|service| service.updated_at < self.began && !self.ignores(service));
-            counts && !is_listed
+            let counts = service.is_some_and(|service| service.updated_at < self.began);
+            counts && !is_listed && !self.unstable_slots.contains(&Slot::of(earlier))
         });
         vanished
     }
@@ -77,7 +93,7 @@ impl Exits {
         let mut new = Vec::new();
         for task in tasks {
             let has_quit = task.status.state == TaskState::Complete && self.running_services.contains(&task.service_id);
-            let counts = (has_exited(task) || has_quit) && !self.unstable_services.contains(&task.service_id);
+            let counts = (has_exited(task) || has_quit) && !self.unstable_slots.contains(&Slot::of(task));
             if counts && self.seen.insert(task.id.clone()) {
                 new.push(task);
             }
@@ -152,5 +168,21 @@ mod tests {
         assert!(is_excused([28, 29]));
         assert!(!is_excused([1, 29]));
         assert!(!is_excused([31, 32]), "the resumed run may have broken it");
+
+        let mut exits = Exits::new(&[task("failed", 28), task("failed", 29)], minute(30));
+        let mut on_next_host = task("failed", 40);
+        on_next_host.node_id = "next".to_owned();
+        assert_eq!(exits.take_new(&[on_next_host]).len(), 1);
+    }
+
+    #[test]
+    fn a_resumed_run_waits_for_a_service_that_it_has_taken_down() {
+        let service = from_value(json!({"ID": "s", "ServiceStatus": {"DesiredTasks": 1}})).unwrap();
+        for (state, at, expected) in [("starting", 31, true), ("complete", 31, true), ("complete", 1, false)] {
+            assert_eq!(
+                crate::spare::is_down_since(&service, &[task(state, at)], minute(30)),
+                expected
+            );
+        }
     }
 }

@@ -67,13 +67,13 @@ impl Monitor {
         })
     }
 
-    /// Returns a warning for each service that is not monitored.
+    /// Returns a warning for each service with slots that are not monitored.
     pub(crate) fn warnings(&self, services: &[Service]) -> Vec<String> {
-        let ignored = services.iter().filter(|service| self.exits.ignores(service));
+        let ignored = services.iter().filter(|service| self.exits.has_unstable_slot(service));
         ignored
             .map(|service| {
                 format!(
-                    "tasks of service {} already keep exiting, so it is not monitored",
+                    "tasks of service {} already keep exiting, so those are not monitored",
                     service.spec.name
                 )
             })

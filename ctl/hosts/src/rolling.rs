@@ -98,6 +98,8 @@ pub(crate) struct Rollout {
     /// Records the run with the managers, and asks them for grants.
     pub(crate) maintenance: Maintenance,
     monitor: Monitor,
+    /// When the run began, if an earlier command began it.
+    resumed_since: Option<Timestamp>,
     client: Client,
     restart: Restart,
     pub(crate) timeout: Duration,
@@ -161,10 +163,8 @@ impl Rollout {
             }
         }
         let unlock_key = fetch_unlock_key(client).await?;
-        let began = match maintenance.resumed() {
-            Some(run) => run.created_at,
-            None => Timestamp(OffsetDateTime::now_utc()),
-        };
+        let resumed_since = maintenance.resumed().map(|run| run.created_at);
+        let began = resumed_since.unwrap_or_else(|| Timestamp(OffsetDateTime::now_utc()));
         let monitor = Monitor::new(client, options.monitor, began).await?;
         Ok(Self {
             hosts,
@@ -174,6 +174,7 @@ impl Rollout {
             ssh,
             maintenance,
             monitor,
+            resumed_since,
             client: client.clone(),
             restart,
             timeout: options.timeout,
@@ -270,7 +271,33 @@ impl Rollout {
         let manager = self.manager_for(&self.hosts[0]).clone();
         let finished = self.hosts.iter().filter(|host| host.work.is_none());
         let finished: Vec<_> = finished.map(RolloutHost::as_finished).collect();
+        runner::apply(Operation::Hosts, self.await_earlier_outages(&manager, &finished)).await?;
         runner::apply(Operation::Hosts, self.monitor.check(&manager, &finished, next)).await
+    }
+
+    /// Waits for the services that a resumed run has taken down. This command never saw them running, so its own
+    /// snapshots would excuse them.
+    async fn await_earlier_outages(&self, manager: &Client, finished: &[FinishedHost<'_>]) -> Result<(), Error> {
+        let Some(began) = self.resumed_since else {
+            return Ok(());
+        };
+        let poll = async || {
+            let services = list_services(manager).await?;
+            for host in finished {
+                let tasks = task_history(manager, host.node).await?;
+                if let Some(service) = services
+                    .iter()
+                    .find(|service| spare::is_down_since(service, &tasks, began))
+                {
+                    return Ok(Progress::Waiting(format!(
+                        "service {} has not recovered on {}; to go on without it, run `shoal swarm maintenance --cancel`",
+                        service.spec.name, host.node.description.hostname
+                    )));
+                }
+            }
+            Ok(Progress::Reached)
+        };
+        self.wait("the finished hosts' services run", poll).await
     }
 
     /// Ends the run with the command's `outcome`, and returns that.

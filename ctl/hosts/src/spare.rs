@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{
     DomainSurvival, Mount, MountType, Node, NodeAvailability, NodeState, Reachability, Service, ServiceLoss, Survival,
-    Task, TaskState,
+    Task, TaskState, Timestamp,
 };
 use shoal_console::error::Error;
 use shoal_console::order::natural;
@@ -282,6 +282,20 @@ pub(crate) fn fails_on_node(service: &Service, tasks: &[Task]) -> bool {
     );
     let lacks_task = service.spec.mode.global.is_some() || running_tasks(service) < desired_tasks(service);
     has_failed && lacks_task && !is_job(service)
+}
+
+/// Returns whether the service lacks a task, and its newest one on a node has not been running since a change after
+/// `began`. `tasks` is that node's history.
+pub(crate) fn is_down_since(service: &Service, tasks: &[Task], began: Timestamp) -> bool {
+    let own_tasks = tasks.iter().filter(|task| task.service_id == service.id);
+    let Some(newest) = own_tasks.max_by_key(|task| task.created_at) else {
+        return false;
+    };
+    // A global service's count of desired tasks omits those that have exited.
+    let has_global_task_quit = service.spec.mode.global.is_some() && newest.status.state == TaskState::Complete;
+    let lacks_task = has_global_task_quit || running_tasks(service) < desired_tasks(service);
+    let has_stopped = newest.status.state != TaskState::Running && newest.status.timestamp >= began;
+    lacks_task && has_stopped && !is_job(service)
 }
 
 /// Returns the state of the service's newest task that runs or has ended.
