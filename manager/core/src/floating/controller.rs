@@ -147,6 +147,12 @@ impl Controller {
         record.terms.probes_first && has_other_owner
     }
 
+    /// Returns whether the address was found in use before a command was set. It then stays refused, because the
+    /// command may have another purpose, such as DNS.
+    fn was_refused_without_command(&self, record: Option<&FloatingAddress>) -> bool {
+        self.is_untaken(record) && record.is_some_and(|record| !record.terms.ignores_gateway)
+    }
+
     /// Plans the changes of holders, and the ends of handovers.
     pub(crate) fn plan(&mut self, tables: &Tables, contact: &dyn Contact, now: Timestamp) -> Vec<Step> {
         let mut settings = settings(tables);
@@ -197,6 +203,7 @@ impl Controller {
                 let mut terms = hold_terms(tables, address, next, &candidates, is_untaken);
                 let has_other_owner = stored.is_some() && is_untaken && !is_routed;
                 terms.probes_first |= has_other_owner;
+                terms.ignores_gateway &= !self.was_refused_without_command(stored);
                 if terms.probes_first {
                     self.probed_at.insert(address, now);
                 }
@@ -225,6 +232,7 @@ impl Controller {
                 // Only the user's statement lifts the probe, whose result may not have been reported yet.
                 terms.probes_first = record.terms.probes_first && !is_routed;
                 let has_other_owner = self.is_untaken(stored) && !is_routed;
+                terms.ignores_gateway &= !self.was_refused_without_command(stored);
                 let updated = FloatingAddress {
                     terms,
                     has_other_owner,
