@@ -82,7 +82,8 @@ pub struct CopyUpdate {
     pub volume: CopyVolume,
     /// The mounted paths, by their local names.
     pub paths: BTreeMap<PathBuf, MountedPath>,
-    /// The paths that at most get edits, because the command deploys no service that mounts them.
+    /// The volume's paths for which the command deploys no service. Those that are also in `paths` get edits, or are
+    /// part of a new fill. The others are left alone.
     pub edit_only_paths: BTreeSet<PathBuf>,
     /// For `compose run`: the paths in which deployed services have another checkout's files. The one-off task may use
     /// them, but this checkout must not edit them.
@@ -194,8 +195,10 @@ impl Transfers {
     /// Sends a path within the release if it is a small file, and otherwise as an image.
     fn add_immutable(&mut self, input: Input<'_>, uses: &Uses<'_>, path: &Path, left_out: &[PathBuf]) {
         if let Some(info) = input.disk.file(path) {
-            let is_writable = uses.all.iter().any(|used| used.is_writable && used.path == path);
-            let name = Directory::of(input.stack).inline_name(path, is_writable);
+            // A file with a read-write mount is immutable too if its services cannot share a volume. It gets another
+            // name, because only the name shows a later command how the file was mounted.
+            let is_mounted_read_write = uses.all.iter().any(|used| used.is_writable && used.path == path);
+            let name = Directory::of(input.stack).inline_name(path, is_mounted_read_write);
             let file = InlineFile { name, info };
             if self.can_inline(&file) {
                 self.inline_files.insert(path.to_owned(), file);
@@ -228,41 +231,79 @@ pub(crate) fn is_mounted_by_command(path: &Path, storage: &Storage, uses: &Uses<
     }
 }
 
+/// The stack's paths, grouped by how they relate to one volume.
+#[derive(Default)]
+struct PathGroups {
+    /// In the volume, and mounted by a service that the command deploys.
+    of_command: BTreeSet<PathBuf>,
+    /// In the volume, but mounted only by other services.
+    of_other_services: BTreeSet<PathBuf>,
+    /// The paths with state that are stored outside the volume.
+    stored_elsewhere: Vec<PathBuf>,
+}
+
+impl PathGroups {
+    fn new(uses: &Uses<'_>, decisions: &Decisions, volume: &CopyVolume) -> Self {
+        let mut groups = Self::default();
+        for (path, storage) in decisions {
+            let is_in_volume = matches!(storage, Storage::Copy(chosen) if chosen == volume);
+            if is_in_volume && is_mounted_by_command(path, storage, uses) {
+                groups.of_command.insert(path.clone());
+            } else if is_in_volume {
+                groups.of_other_services.insert(path.clone());
+            } else if has_state(path, storage, uses) {
+                groups.stored_elsewhere.push(path.clone());
+            }
+        }
+        groups
+    }
+
+    /// Returns the command's paths, and those of other deployed services that get edits. A new fill has the paths of
+    /// all deployed services, because they use the same volume.
+    fn paths_to_send(&self, input: Input<'_>, volume: &CopyVolume, needs_fill: bool) -> BTreeSet<PathBuf> {
+        let mut paths = self.of_command.clone();
+        for path in &self.of_other_services {
+            let is_deployed = volume.has_deployed_mount(path, input.swarm);
+            if is_deployed && (needs_fill || gets_edits_without_deploy(input, volume, path)) {
+                paths.insert(path.clone());
+            }
+        }
+        paths
+    }
+}
+
 /// Returns the paths of one volume that this command sends or compares, or `None` if there are none.
 fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume: &CopyVolume) -> Option<CopyUpdate> {
-    let mut command_paths = BTreeSet::new();
-    let mut edit_only_paths = BTreeSet::new();
-    let mut state_elsewhere = Vec::new();
-    for (path, storage) in decisions {
-        let is_in_volume = matches!(storage, Storage::Copy(chosen) if chosen == volume);
-        if is_in_volume && is_mounted_by_command(path, storage, uses) {
-            command_paths.insert(path.clone());
-        } else if is_in_volume {
-            edit_only_paths.insert(path.clone());
-        } else if has_state(path, storage, uses) {
-            state_elsewhere.push(path.clone());
-        }
-    }
-    let needs_fill = !command_paths.is_empty() && needs_fill_image(input, uses, volume);
-
-    // The deployed services outside this release use the same volume, so a new fill must have their paths too.
-    let mut included = command_paths;
-    for path in &edit_only_paths {
-        let is_deployed = volume.has_deployed_mount(path, input.swarm);
-        if is_deployed && (needs_fill || gets_edits_without_deploy(input, volume, path)) {
-            included.insert(path.clone());
-        }
-    }
-    if included.is_empty() {
+    let groups = PathGroups::new(uses, decisions, volume);
+    let needs_fill = !groups.of_command.is_empty() && needs_fill_image(input, uses, volume);
+    let to_send = groups.paths_to_send(input, volume, needs_fill);
+    if to_send.is_empty() {
         return None;
     }
 
-    let mut left_out = state_elsewhere;
-    left_out.retain(|elsewhere| included.iter().any(|path| elsewhere.starts_with(path)));
+    let mut left_out = groups.stored_elsewhere;
+    left_out.retain(|elsewhere| to_send.iter().any(|path| elsewhere.starts_with(path)));
     let borrowed_paths = borrowed_paths(input, volume);
-    let mut paths = BTreeMap::new();
+    let paths = describe_paths(input, uses, to_send, &borrowed_paths);
+    Some(CopyUpdate {
+        edit_only_paths: groups.of_other_services,
+        borrowed_paths,
+        left_out,
+        needs_fill,
+        ..CopyUpdate::new(input, volume, paths)
+    })
+}
+
+/// Notes for each path whether a service writes to it, and which checkout it comes from.
+fn describe_paths(
+    input: Input<'_>,
+    uses: &Uses<'_>,
+    paths: BTreeSet<PathBuf>,
+    borrowed_paths: &BTreeSet<PathBuf>,
+) -> BTreeMap<PathBuf, MountedPath> {
     let directory = Directory::of(input.stack);
-    for path in included {
+    let mut described = BTreeMap::new();
+    for path in paths {
         let mut mounted = MountedPath {
             is_written: uses.is_written(&path),
             origins: Vec::new(),
@@ -271,15 +312,9 @@ fn copy_update(input: Input<'_>, uses: &Uses<'_>, decisions: &Decisions, volume:
         if !borrowed_paths.contains(&path) {
             mounted.origins.extend(origin_of(input.disk, &directory, &path));
         }
-        paths.insert(path, mounted);
+        described.insert(path, mounted);
     }
-    Some(CopyUpdate {
-        edit_only_paths,
-        borrowed_paths,
-        left_out,
-        needs_fill,
-        ..CopyUpdate::new(input, volume, paths)
-    })
+    described
 }
 
 /// See [`CopyUpdate::borrowed_paths`].
@@ -297,11 +332,14 @@ fn borrowed_paths(input: Input<'_>, volume: &CopyVolume) -> BTreeSet<PathBuf> {
 
 /// Returns whether a path gets this checkout's edits, although the command deploys no service that mounts it. Compose
 /// shows an edit to every container at once, but `shoal up SERVICE` leaves the other services as they are.
+///
+/// With Compose, containers that were started from another checkout would not see this checkout's edits. So a path that
+/// another checkout has sent does not get them.
 fn gets_edits_without_deploy(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
     input.intent.meaning == Meaning::Compose && !was_sent_by_other_checkout(input, volume, path)
 }
 
-/// Returns whether another checkout was the last to send the path. In Compose, its containers would not see this one's.
+/// Returns whether another checkout was the last to send the path.
 pub(crate) fn was_sent_by_other_checkout(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
     let recorded = volume
         .record(input.swarm)
@@ -315,13 +353,14 @@ pub(crate) fn was_sent_by_other_checkout(input: Input<'_>, volume: &CopyVolume, 
 fn needs_fill_image(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> bool {
     let swarm = input.swarm;
     let lacks_image = volume.fill_image(swarm).is_none();
-    if !swarm.is_current() {
+    let has_old_nodes = !swarm.is_current();
+    if has_old_nodes {
         // Some nodes are too old to be asked, and the managers' record does not prove that a node has created the
-        // volume. So the services always need some image.
+        // volume. So the services always need some image. Build one only if they have none.
         return lacks_image;
     }
     let mut users = uses.at_or_below(&volume.root).filter_map(|used| used.spec);
-    let is_on_several_nodes = users.any(|spec| is_spread(spec) || refuses_home(spec)) && swarm.nodes.len() > 1;
+    let may_run_on_several_nodes = users.any(|spec| is_spread(spec) || refuses_home(spec)) && swarm.nodes.len() > 1;
     let is_on_no_node = volume.on_nodes(swarm).next().is_none();
-    is_on_no_node || (lacks_image && is_on_several_nodes)
+    is_on_no_node || (lacks_image && may_run_on_several_nodes)
 }
