@@ -30,6 +30,7 @@ use crate::{ChangeSet, LocalStatus, ManagerHandle};
 pub use channel::parse_channel;
 
 /// Keeps the planner's state when this node's manager exits, for the next manager that the node starts.
+/// [`maintain`] holds the lock until its manager exits.
 #[derive(Debug, Default)]
 pub struct Memory(Mutex<Option<Planner>>);
 
@@ -38,14 +39,15 @@ enum Finished {
     Sent(Message, Result<(), SendError>),
     /// The leader has stored this report.
     Reported(Box<AlertRequest>),
+    /// The planner repeats a report until it is stored, so a failure needs no handling.
     ReportFailed,
 }
 
 /// Sends the notifications that are due, and plans again after each change. Returns when the manager exits.
 pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
-    let mut memory = memory.0.lock().await;
-    let previous = memory.take();
-    let planner = memory.insert(Planner::new(manager.node(), problems::without_leader, previous));
+    let mut saved_planner = memory.0.lock().await;
+    let previous = saved_planner.take();
+    let planner = saved_planner.insert(Planner::new(manager.node(), problems::without_leader, previous));
     let mut clock = Clock::default();
     let mut jobs = JoinSet::new();
     loop {
@@ -93,7 +95,11 @@ async fn relevant_change(changes: &mut broadcast::Receiver<Arc<ChangeSet>>) {
 /// Asks the planner what is due. Returns `None` if the manager has exited.
 async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStatus, clock: &mut Clock) -> Option<Due> {
     let mut tables = manager.tables().await?;
-    let standing = if status.is_leader && tables.alert_channels().next().is_some() {
+    let has_channels = tables.alert_channels().next().is_some();
+    // A leader without channels has nothing to send. It plans as a follower, which saves the quorum read.
+    let sends_as_leader = status.is_leader && has_channels;
+    let swarm_has_leader = status.members.iter().any(|member| member.is_leader);
+    let standing = if sends_as_leader {
         // A read confirms the quorum, and makes a new leader apply its predecessor's last entries. If it fails, the
         // tables may be stale, so send nothing and try again shortly.
         if manager.call_locally(ControlRequest::GetCluster, None).await.is_err() {
@@ -104,7 +110,7 @@ async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStat
         }
         tables = manager.tables().await?;
         Standing::Leader
-    } else if status.members.iter().any(|member| member.is_leader) {
+    } else if swarm_has_leader {
         Standing::Follower
     } else {
         let reachable_others = status
