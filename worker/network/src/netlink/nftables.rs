@@ -7,6 +7,7 @@ use netlink_packet_core::{DefaultNla, NLM_F_APPEND, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::NfTablesMessage;
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
+use shoal_proto::model::PortProtocol;
 
 use super::attribute::{bytes, nest, number, text};
 use super::channel::{Channel, Rejection};
@@ -48,6 +49,7 @@ pub(crate) fn commit(channel: &mut Channel, transaction: &Transaction) -> Result
     let mut messages = vec![(batch_marker(ControlMessage::BatchBegin), 0)];
     messages.append(&mut encoder.messages);
     messages.push((batch_marker(ControlMessage::BatchEnd), 0));
+    // The position from `transact` does not count the begin marker, so it is an index into `origins`.
     channel.transact(messages).map_err(|rejection| Rejection {
         position: rejection
             .position
@@ -160,50 +162,95 @@ fn protocol_family(family: Family) -> NetfilterProtoFamily {
     }
 }
 
-fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
-    // Each field of a key takes whole registers of four bytes. The type of a compound key has six bits for each field,
-    // so a shift by 6 or 12 puts the address before one or two other fields. `data` is the type and the length of a
-    // map's values.
-    let (key_type, key_length, data) = match kind {
-        SetKind::Ports | SetKind::PortCounters => (TYPE_PORT, 8, None),
-        SetKind::PortChains => (TYPE_PORT, 8, Some((DATA_VERDICT, 16))),
-        SetKind::PortPorts => (TYPE_PORT, 8, Some((TYPE_SERVICE, 2))),
-        SetKind::PortTargets(family) => (TYPE_PORT, 8, Some(target_type(family))),
-        SetKind::AddressPortTargets(family) => {
-            let (address, length) = address_type(family);
-            (address << 12 | TYPE_PORT, length + 8, Some(target_type(family)))
-        }
-        SetKind::Addresses(family) => key_of_address(family, None),
-        SetKind::AddressChains(family) => key_of_address(family, Some((DATA_VERDICT, 16))),
-        SetKind::AddressSlots(family) => {
-            let (address, length) = address_type(family);
-            (address << 6 | TYPE_MARK, length + 4, Some((address, length)))
-        }
-        SetKind::LinkPairs => (TYPE_LINK_PAIR, 8, None),
+/// The type of a set's keys, or of a map's values.
+#[derive(Clone, Copy)]
+struct DataType {
+    /// `nft`'s number for the type, which lets `nft` list the set readably.
+    id: u32,
+    bytes: u32,
+}
+
+impl DataType {
+    /// A transport protocol.
+    const INET_PROTO: Self = Self { id: 12, bytes: 1 };
+    /// A port number.
+    const INET_SERVICE: Self = Self { id: 13, bytes: 2 };
+    /// A number in host byte order. `nft` cannot list a plain integer in a compound key.
+    const MARK: Self = Self { id: 19, bytes: 4 };
+    const IFACE_INDEX: Self = Self { id: 20, bytes: 4 };
+    /// The kernel's `NFT_DATA_VERDICT`.
+    const VERDICT: Self = Self {
+        id: 0xffff_ff00,
+        bytes: 16,
     };
-    let flags = match (kind, data) {
-        (SetKind::LinkPairs, _) => SET_DYNAMIC,
-        (_, Some(_)) => SET_MAP,
-        (_, None) => 0,
+
+    fn address(family: IpFamily) -> Self {
+        let (id, bytes) = address_type(family);
+        Self { id, bytes }
+    }
+
+    /// Concatenates types as `nft` does: each field takes six bits of the ID, and whole registers.
+    fn concat(fields: &[Self]) -> Self {
+        const ID_BITS: u32 = 6;
+        const REGISTER_BYTES: u32 = 4;
+        let mut compound = Self { id: 0, bytes: 0 };
+        for field in fields {
+            compound.id = (compound.id << ID_BITS) | field.id;
+            compound.bytes += field.bytes.next_multiple_of(REGISTER_BYTES);
+        }
+        compound
+    }
+}
+
+fn key_type(kind: SetKind) -> DataType {
+    match kind {
+        SetKind::Ports | SetKind::PortCounters | SetKind::PortChains | SetKind::PortPorts | SetKind::PortTargets(_) => {
+            DataType::concat(&[DataType::INET_PROTO, DataType::INET_SERVICE])
+        }
+        SetKind::AddressPortTargets(family) => {
+            DataType::concat(&[DataType::address(family), DataType::INET_PROTO, DataType::INET_SERVICE])
+        }
+        SetKind::Addresses(family) | SetKind::AddressChains(family) => DataType::address(family),
+        SetKind::AddressSlots(family) => DataType::concat(&[DataType::address(family), DataType::MARK]),
+        SetKind::LinkPairs => DataType::concat(&[DataType::IFACE_INDEX, DataType::IFACE_INDEX]),
+    }
+}
+
+/// Returns the type of a map's values, or `None` for a plain set.
+fn value_type(kind: SetKind) -> Option<DataType> {
+    match kind {
+        SetKind::Ports | SetKind::PortCounters | SetKind::Addresses(_) | SetKind::LinkPairs => None,
+        SetKind::PortChains | SetKind::AddressChains(_) => Some(DataType::VERDICT),
+        SetKind::PortPorts => Some(DataType::INET_SERVICE),
+        SetKind::PortTargets(family) | SetKind::AddressPortTargets(family) => {
+            Some(DataType::concat(&[DataType::address(family), DataType::INET_SERVICE]))
+        }
+        SetKind::AddressSlots(family) => Some(DataType::address(family)),
+    }
+}
+
+fn set_attributes(kind: SetKind) -> Vec<DefaultNla> {
+    let key = key_type(kind);
+    let value = value_type(kind);
+    let flags = if kind == SetKind::LinkPairs {
+        SET_DYNAMIC
+    } else if value.is_some() {
+        SET_MAP
+    } else {
+        0
     };
     let mut attributes = vec![
         number(set::FLAGS, flags),
-        number(set::KEY_TYPE, key_type),
-        number(set::KEY_LEN, key_length),
+        number(set::KEY_TYPE, key.id),
+        number(set::KEY_LEN, key.bytes),
     ];
-    if let Some((data_type, data_length)) = data {
-        attributes.extend([number(set::DATA_TYPE, data_type), number(set::DATA_LEN, data_length)]);
+    if let Some(value) = value {
+        attributes.extend([number(set::DATA_TYPE, value.id), number(set::DATA_LEN, value.bytes)]);
     }
     if kind == SetKind::PortCounters {
         attributes.push(nest(SET_EXPRESSION, &[text(expr::NAME, "counter")]));
     }
     attributes
-}
-
-/// Returns the key type and the key length of a set whose keys are addresses, followed by `data` unchanged.
-fn key_of_address(family: IpFamily, data: Option<(u32, u32)>) -> (u32, u32, Option<(u32, u32)>) {
-    let (address, length) = address_type(family);
-    (address, length, data)
 }
 
 /// Returns `nft`'s type number (`ipv4_addr` or `ipv6_addr`) and the size in bytes of an address.
@@ -212,12 +259,6 @@ fn address_type(family: IpFamily) -> (u32, u32) {
         IpFamily::V4 => (7, 4),
         IpFamily::V6 => (8, 16),
     }
-}
-
-/// Returns `nft`'s type number and the size in bytes of an address with a port (`ipv4_addr . inet_service`).
-fn target_type(family: IpFamily) -> (u32, u32) {
-    let (address, length) = address_type(family);
-    (address << 6 | TYPE_SERVICE, length + 4)
 }
 
 fn element(element: &Element) -> DefaultNla {
@@ -245,18 +286,25 @@ fn element(element: &Element) -> DefaultNla {
 /// Encodes a key. Each field is padded to whole registers.
 fn key(key: Key) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(24);
-    if let Key::Address(address) | Key::AddressPort(address, ..) | Key::AddressSlot(address, _) = key {
-        bytes.extend(expression::octets(address));
-    }
-    if let Key::AddressSlot(_, slot) = key {
-        bytes.extend(slot.to_ne_bytes());
-    }
-    if let Key::Port(protocol, port) | Key::AddressPort(_, protocol, port) = key {
-        bytes.extend([expression::protocol_number(protocol), 0, 0, 0]);
-        bytes.extend(port.to_be_bytes());
-        bytes.extend([0, 0]);
+    match key {
+        Key::Port(protocol, port) => bytes.extend(port_fields(protocol, port)),
+        Key::Address(address) => bytes.extend(expression::octets(address)),
+        Key::AddressPort(address, protocol, port) => {
+            bytes.extend(expression::octets(address));
+            bytes.extend(port_fields(protocol, port));
+        }
+        Key::AddressSlot(address, slot) => {
+            bytes.extend(expression::octets(address));
+            bytes.extend(slot.to_ne_bytes());
+        }
     }
     bytes
+}
+
+/// Encodes a protocol and a port, in one register each.
+fn port_fields(protocol: PortProtocol, port: u16) -> [u8; 8] {
+    let [high, low] = port.to_be_bytes();
+    [expression::protocol_number(protocol), 0, 0, 0, high, low, 0, 0]
 }
 
 /// Builds the marker that begins or ends an nftables batch.
@@ -284,12 +332,3 @@ const SET_DYNAMIC: u32 = 0x20;
 /// The attribute with the expression that each element of a set gets (Linux 5.7).
 const SET_EXPRESSION: u16 = 17;
 const VERDICT_GOTO: i32 = -4;
-const DATA_VERDICT: u32 = 0xffff_ff00;
-/// `inet_proto . inet_service` in `nft`'s type numbers (six bits each), so that `nft` can list these sets readably.
-const TYPE_PORT: u32 = (12 << 6) | 13;
-/// `inet_service`.
-const TYPE_SERVICE: u32 = 13;
-/// `mark`, a 32-bit number in host byte order. `nft` cannot list a plain integer in a compound key.
-const TYPE_MARK: u32 = 19;
-/// iface_index . iface_index.
-const TYPE_LINK_PAIR: u32 = (20 << 6) | 20;
