@@ -3,7 +3,8 @@
 //! A name belongs to one driver. The plugin decides whether a volume exists, and may have volumes that this host has no
 //! record of. Each operation has one time limit, and waits only for other operations on the same volume.
 //!
-//! Invariant: a timeout or a failure never counts as "no such volume".
+//! Invariant: a timeout or a failure never counts as "no such volume". The one exception is `get_or_assume_missing`,
+//! which reads a plugin's error response that way where it is safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -151,40 +152,32 @@ impl Volumes {
     async fn create_and_record(&self, mut wanted: PluginVolume) -> Result<PluginVolumeView, VolumeError> {
         let name = &wanted.name.clone();
         let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
-        let mut recorded = self.plugin_volume(name)?;
-        let plugin = self.plugin_for_create(&wanted, recorded.as_ref()).await?;
+        let mut host_record = self.plugin_volume(name)?;
+        let plugin = self.plugin_for_create(&wanted, host_record.as_ref()).await?;
         plugin.name().clone_into(&mut wanted.driver);
         self.check_not_local(name)?;
-        let mut reported = get_or_assume_missing(&plugin, name).await?;
-        // If the volume was deleted directly in its plugin and is now requested with other options, the old record is
-        // dropped. That needs certainty that the volume is gone, so ask again.
-        let is_outdated = |recorded: &PluginVolume| {
-            short_name(&recorded.driver) == short_name(&wanted.driver)
-                && !wanted.options.is_empty()
-                && recorded.options != wanted.options
+        let in_plugin = get_or_assume_missing(&plugin, name).await?;
+
+        if let Some(record) = &host_record {
+            if in_plugin.is_none() && is_record_obsolete(&plugin, record, &wanted).await? {
+                host_record = None;
+            } else {
+                check_same(record, &wanted)?;
+            }
+        }
+        let needs_record = host_record.is_none();
+        let volume = host_record.unwrap_or(wanted);
+
+        let details = match in_plugin {
+            Some(details) => details,
+            None => create(&plugin, name, &volume.options).await?,
         };
-        if reported.is_none()
-            && recorded.as_ref().is_some_and(is_outdated)
-            && get_or_confirm_missing(&plugin, name).await?.is_none()
-        {
-            recorded = None;
-        }
-        if let Some(recorded) = &recorded {
-            check_same(recorded, &wanted)?;
-        }
-        let volume = recorded.clone().unwrap_or(wanted);
-        if reported.is_none() {
-            let request = json!({ "Name": name, "Opts": volume.options });
-            let created = plugin.call::<IgnoredAny>(CREATE, &request, PLUGIN_ATTACH_TIMEOUT).await;
-            created.map_err(|source| VolumeError::plugin("create", name, source))?;
-            reported = get_or_assume_missing(&plugin, name).await.unwrap_or_default();
-        }
-        if recorded.is_none() {
+        if needs_record {
             self.record(volume.clone()).await?;
             self.notify(name, "create");
         }
         let is_global = self.is_global(&plugin).await;
-        Ok(view(&plugin, volume, reported.unwrap_or_default(), is_global))
+        Ok(view(&plugin, volume, details, is_global))
     }
 
     /// Finds the plugin of `wanted`. Waits for one that is installed or that the volume's record names, because it may
@@ -308,15 +301,16 @@ impl Volumes {
     pub async fn remove_from_plugin(&self, name: &str, driver: &str, force: bool) -> Result<(), VolumeError> {
         let remove = async {
             let _lock = self.shared.records.lock(self.shared.records.directory(name)).await;
+            // The `destroy` event takes the driver from the record, so one must exist until the event is sent.
             if self.plugin_volume(name)?.is_none() {
                 self.record(unrecorded(name, driver)).await?;
             }
-            match self.unmount_and_remove(name, driver, force).await {
-                Err(VolumeError::Driver { source, .. } | VolumeError::Plugin { source, .. })
-                    if force && source.is_absent() => {}
-                removed => removed?,
+            if let Err(error) = self.unmount_and_remove(name, driver, force).await {
+                let may_forget = force && is_plugin_absent(&error);
+                if !may_forget {
+                    return Err(error);
+                }
             }
-            // Notify before the record is deleted, because the event takes the driver from the record.
             self.notify(name, "destroy");
             self.forget(name).await
         };
@@ -396,7 +390,8 @@ impl Volumes {
     }
 
     /// Returns whether a plugin's volumes have global scope, and caches the answer. A plugin need not implement the
-    /// call, and the scope is then local. If the call hangs, the time limit of the whole operation ends it.
+    /// call, so a failure means local scope, and is not cached. If the call hangs, the time limit of the whole
+    /// operation ends it.
     async fn is_global(&self, plugin: &Plugin) -> bool {
         let scopes = || {
             self.shared
@@ -480,11 +475,46 @@ async fn get_or_confirm_missing(plugin: &Plugin, name: &str) -> Result<Option<Re
     Err(VolumeError::plugin("get", name, error))
 }
 
+/// Returns whether a recorded volume was deleted directly in its plugin, and is now wanted with other options.
+async fn is_record_obsolete(
+    plugin: &Plugin,
+    record: &PluginVolume,
+    wanted: &PluginVolume,
+) -> Result<bool, VolumeError> {
+    let has_same_driver = short_name(&record.driver) == short_name(&wanted.driver);
+    let wants_other_options = !wanted.options.is_empty() && record.options != wanted.options;
+    if !has_same_driver || !wants_other_options {
+        return Ok(false);
+    }
+    // A record may be dropped only if it is certain that the volume is gone.
+    Ok(get_or_confirm_missing(plugin, &wanted.name).await?.is_none())
+}
+
+/// Sends `Create`, and returns what the plugin then says about the volume.
+async fn create(plugin: &Plugin, name: &str, options: &Labels) -> Result<Reported, VolumeError> {
+    let request = json!({ "Name": name, "Opts": options });
+    let created = plugin.call::<IgnoredAny>(CREATE, &request, PLUGIN_ATTACH_TIMEOUT).await;
+    created.map_err(|source| VolumeError::plugin("create", name, source))?;
+    match get_or_assume_missing(plugin, name).await {
+        Ok(Some(details)) => Ok(details),
+        // The volume exists now, so a failed `Get` only loses its details.
+        Ok(None) | Err(_) => Ok(Reported::default()),
+    }
+}
+
 async fn list(plugin: &Plugin) -> Result<Vec<Reported>, VolumeError> {
     match plugin.call::<Response>(LIST, &json!({}), PLUGIN_ATTACH_TIMEOUT).await {
         Ok(response) => Ok(response.volumes.unwrap_or_default()),
         Err(error) => Err(VolumeError::plugin("list", plugin.name(), error)),
     }
+}
+
+/// Returns whether the error says that the plugin is not installed or not running.
+fn is_plugin_absent(error: &VolumeError) -> bool {
+    let (VolumeError::Driver { source, .. } | VolumeError::Plugin { source, .. }) = error else {
+        return false;
+    };
+    source.is_absent()
 }
 
 /// Returns whether the error says that the plugin is of another kind, or has just been removed or disabled.
