@@ -5,6 +5,7 @@ use serde_json::Value;
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error, try_each};
 use shoal_console::streams::print_formatted;
+use shoal_syntax::reason::ErrorCode;
 
 use crate::failure::FlagError;
 use crate::output::Inspection;
@@ -46,6 +47,7 @@ pub(crate) async fn inspect(args: InspectArgs, client: &Client) -> Result<u8, Er
 
 /// Returns the first object with this name or ID. `wanted` is the value of `--type`.
 async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value, Error> {
+    let mut no_leader_error = None;
     for kind in &KINDS {
         if wanted.is_some_and(|wanted| wanted != kind.name) {
             continue;
@@ -57,11 +59,20 @@ async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value
             Ok(object) if wanted.is_none() && kind.name == "container" && object.get("ServiceID").is_some() => {}
             Ok(object) => return Ok(object),
             Err(Error::Api { status: 404, .. }) => {}
-            Err(Error::Api { status: 503, .. }) if kind.manager_only => {}
+            // A worker, or a manager without a leader, may still have a local object of a later kind.
+            Err(error @ Error::Api { status: 503, .. }) if kind.manager_only && wanted.is_none() => {
+                if is_no_leader(&error) {
+                    no_leader_error = Some(error);
+                }
+            }
             // A name that is invalid for an image may still belong to another kind.
             Err(Error::Api { status: 400, .. }) if kind.name == "image" => {}
             Err(other) => return Err(other),
         }
+    }
+    // Without a leader, it is unknown whether the swarm has the object.
+    if let Some(error) = no_leader_error {
+        return Err(error);
     }
     Err(Error::NotFound {
         kind: "object",
@@ -69,8 +80,19 @@ async fn find(client: &Client, name: &str, wanted: Option<&str>) -> Result<Value
     })
 }
 
-/// The kinds in the order in which they are tried.
-const KINDS: [ObjectKind; 9] = [
+fn is_no_leader(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Api {
+            code: Some(ErrorCode::NoLeader),
+            ..
+        }
+    )
+}
+
+/// The kinds in the order in which they are tried. Volumes come last, because a volume often has its service's name,
+/// and because looking for one asks every volume plugin.
+const KINDS: [ObjectKind; 10] = [
     ObjectKind {
         name: "container",
         prefix: "/containers/",
@@ -123,6 +145,12 @@ const KINDS: [ObjectKind; 9] = [
         name: "plugin",
         prefix: "/plugins/",
         suffix: "/json",
+        manager_only: false,
+    },
+    ObjectKind {
+        name: "volume",
+        prefix: "/volumes/",
+        suffix: "",
         manager_only: false,
     },
 ];

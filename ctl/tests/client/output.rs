@@ -143,6 +143,28 @@ fn each_object_gets_its_own_result() {
         text,
         "web\nerror: failed to remove the service: Error response from daemon: /services/ghost not found\nhint: `shoal service ls` lists the existing ones\n[1]"
     );
+
+    let fake = FakeDaemon::start(|request| match request.path() {
+        "/services/web" => ok(json!({"Name": "the service"})),
+        "/plugins/san/json" => ok(json!({"Name": "the plugin"})),
+        "/volumes/web" | "/volumes/san" | "/volumes/data" => ok(json!({"Name": "the volume"})),
+        "/services/san" | "/services/db" => error_response(503, "The swarm does not have a leader."),
+        "/services/data" | "/services/ghost" => error_response(503, "This node is not a swarm manager."),
+        _ => error_response(404, "not found"),
+    });
+    for (command, expected) in [
+        ("inspect web", "the service"),
+        ("inspect --type volume web", "the volume"),
+        ("inspect data", "the volume"),
+        ("inspect san", "the plugin"),
+        ("inspect db", "does not have a leader"),
+        ("inspect --type service ghost", "not a swarm manager"),
+    ] {
+        let arguments: Vec<&str> = command.split(' ').collect();
+        let output = transcript(&fake, &arguments);
+        assert!(output.contains(expected), "{command}: {output}");
+    }
+    assert!(!transcript(&fake, &["inspect", "ghost"]).contains("not a swarm manager"));
 }
 
 #[test]
