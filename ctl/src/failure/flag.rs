@@ -73,7 +73,7 @@ pub(crate) enum FlagError {
     #[error("this daemon cannot search logs")]
     GrepUnsupported,
     #[error(
-        "{0:?} is not a kind of object: use container, image, network, service, task, node, secret, config or plugin"
+        "{0:?} is not a kind of object: use container, image, network, service, task, node, secret, config, plugin or volume"
     )]
     Kind(String),
     #[error("the flags describe a service, but no image was given")]
