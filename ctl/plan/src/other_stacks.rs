@@ -4,7 +4,6 @@
 //! That happens after a project is renamed, and when one project mounts another's data. In Compose, both would see the
 //! same directory. Here, the local one lacks what the other stack's services have written.
 
-use std::cmp::Reverse;
 use std::path::Path;
 
 use shoal_values::refusal::Refusal;
@@ -95,14 +94,17 @@ pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Resu
 
 /// Checks one path whose copy a removed stack is about to use again. The project may have run under another name
 /// meanwhile, with the data that was fetched from this copy.
-pub(crate) fn check_is_latest(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<(), Refusal> {
+pub(crate) fn check_is_latest(
+    input: Input<'_>,
+    path: &Path,
+    record: &SentRecord,
+    others: &[OtherCopy],
+) -> Result<(), Refusal> {
     let stack = &input.stack.name;
-    let mut successors: Vec<&OtherCopy> = others
-        .iter()
-        .filter(|copy| copy.record.started_from.contains(stack))
-        .collect();
-    // After several renames, the copy with the most predecessors is the latest.
-    successors.sort_by_key(|copy| Reverse(copy.record.started_from.len()));
+    if input.intent.uses_checkout {
+        return Ok(());
+    }
+    let successors = others.iter().filter(|copy| copy.record.is_successor_of(record, stack));
     let Some(OtherCopy { stack: other, .. }) = find_written_copy(input, path, successors) else {
         return Ok(());
     };
@@ -117,7 +119,7 @@ pub(crate) fn check_is_latest(input: Input<'_>, path: &Path, others: &[OtherCopy
     ))
 }
 
-/// Finds a copy that was made from the local path, and to which services could write.
+/// Finds the latest copy that was made from the local path, and to which services could write.
 fn find_written_copy<'a>(
     input: Input<'_>,
     path: &Path,
@@ -130,8 +132,9 @@ fn find_written_copy<'a>(
         .filter_map(|base| origin_below(input.disk, base, path))
         .collect();
     let is_own_origin = |origin: &String| own_origins.iter().any(|own| overlap(Path::new(own), Path::new(origin)));
-    copies.into_iter().find(|copy| {
+    let of_this_path = copies.into_iter().filter(|copy| {
         let mut written = copy.record.paths.values().filter(|mounted| mounted.is_written);
         written.any(|mounted| mounted.origins.iter().any(is_own_origin))
-    })
+    });
+    of_this_path.max_by_key(|copy| copy.record.generation)
 }

@@ -28,6 +28,7 @@ use crate::other_stacks::{self, OtherCopies};
 use crate::paths::{self, BindReason, Decisions, Storage};
 use crate::questions::existing_copies;
 use crate::sent_paths::{Deployment, Refreshed};
+use crate::sent_record::SentRecord;
 use crate::transfers::{Transfers, is_mounted_by_command};
 use crate::uses::Uses;
 use crate::{moved_paths, one_off};
@@ -152,16 +153,19 @@ impl<'a> Plan<'a> {
         self.new_paths().next().is_some() || !self.resumed_paths().is_empty()
     }
 
-    /// Returns the paths whose copies `shoal compose` uses again after `down`, unless the user has confirmed them.
-    fn resumed_paths(&self) -> Vec<&PathBuf> {
+    /// Returns the paths whose copies `shoal compose` uses again after `down`, each with its copy's record.
+    fn resumed_paths(&self) -> Vec<(&PathBuf, &SentRecord)> {
         let Input { intent, swarm, .. } = self.input;
-        if intent.meaning != Meaning::Compose || intent.uses_checkout {
+        if intent.meaning != Meaning::Compose {
             return Vec::new();
         }
         let mut paths = Vec::new();
         for update in &self.transfers.copies {
-            if update.volume.deployed_mounts(swarm).next().is_none() {
-                paths.extend(update.outermost_paths().filter(|path| self.has_data(path)));
+            if update.volume.deployed_mounts(swarm).next().is_none()
+                && let Some(record) = update.volume.record(swarm)
+            {
+                let with_data = update.outermost_paths().filter(|path| self.has_data(path));
+                paths.extend(with_data.map(|path| (path, record)));
             }
         }
         paths
@@ -216,8 +220,8 @@ impl<'a> Plan<'a> {
                 Err(refusal) => refusals.push(refusal),
             }
         }
-        for path in self.resumed_paths() {
-            if let Err(refusal) = other_stacks::check_is_latest(self.input, path, &others.readable) {
+        for (path, record) in self.resumed_paths() {
+            if let Err(refusal) = other_stacks::check_is_latest(self.input, path, record, &others.readable) {
                 refusals.push(refusal);
             }
         }

@@ -33,6 +33,9 @@ pub struct SentRecord {
     /// The stacks whose fetched data this copy started with, as after a project is renamed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub started_from: BTreeSet<String>,
+    /// Of two copies that have started from each other's data, the one with the higher generation was chosen later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u32>,
 }
 
 /// Says that a checkout has no changes left in a path from before a restore or a failover.
@@ -156,9 +159,22 @@ impl SentRecord {
             }
         }
         if has_fetched {
-            self.started_from.insert(earlier_stack.to_owned());
+            self.succeed(earlier, earlier_stack);
             self.add_fetcher(checkout);
         }
+    }
+
+    /// Records that this copy is now preferred to the one that another stack has of the same data.
+    pub fn succeed(&mut self, earlier: &Self, earlier_stack: &str) {
+        self.started_from.insert(earlier_stack.to_owned());
+        let next = earlier.generation.unwrap_or(0).saturating_add(1);
+        self.generation = Some(next.max(self.generation.unwrap_or(0)));
+    }
+
+    /// Returns whether this copy has succeeded the other one, and has not been succeeded by it since.
+    #[must_use]
+    pub fn is_successor_of(&self, earlier: &Self, earlier_stack: &str) -> bool {
+        self.started_from.contains(earlier_stack) && self.generation.unwrap_or(0) > earlier.generation.unwrap_or(0)
     }
 
     /// Returns a file as the checkout has fetched it, with the owner that it had in the swarm.

@@ -30,7 +30,7 @@ pub(super) struct Sender<'a> {
     pub(super) client: &'a Client,
     pub(super) swarm: &'a SwarmFacts,
     pub(super) disk: &'a LocalDisk,
-    /// The other stacks' copies, if this one has new paths.
+    /// The other stacks' copies, if this one has new paths or starts again after `down`.
     pub(super) other_copies: &'a [OtherCopy],
     /// A dry run only reads and compares.
     pub(super) is_dry_run: bool,
@@ -85,7 +85,13 @@ impl<'a> Sender<'a> {
         } else {
             remote.examine(comparison.paths_to_examine()).await?
         };
-        let outcome = comparison.send(&in_copy)?;
+        let mut outcome = comparison.send(&in_copy)?;
+        // The plan has passed, so the user has chosen this copy over its successors.
+        for other in self.other_copies {
+            if other.record.is_successor_of(&record, self.stack()) {
+                outcome.record.succeed(&other.record, &other.stack);
+            }
+        }
         if !self.is_dry_run {
             self.note_fetched_paths(&comparison, &outcome);
         }
@@ -277,7 +283,7 @@ fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
     // mounted.
     if let Some(path) = kept.iter().find(|path| !comparison.is_named(path)) {
         warning += &format!(
-            "; `shoal compose replace {}` would delete that one",
+            "; `shoal compose fetch` brings such files, and `shoal compose replace {}` would delete that one",
             comparison.display(path).display()
         );
     }

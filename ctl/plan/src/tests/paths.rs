@@ -328,10 +328,16 @@ fn a_project_does_not_return_silently_to_the_copy_of_its_earlier_name() {
     }];
     world.down();
     world.plan(&world.read(DB), &others).unwrap();
-    others[0].record.started_from.insert("shop".to_owned());
+    others[0].record.succeed(&SentRecord::default(), "shop");
     let refusals = world.plan(&world.read(DB), &others).unwrap_err();
     assert!(refusals[0].problem.ends_with("may be out of date"));
     world.intent.uses_checkout = true;
+    world.plan(&world.read(DB), &others).unwrap();
+
+    let record = world.swarm.copies[0].record.as_mut().unwrap();
+    record.succeed(&others[0].record, "renamed");
+    assert!(record.is_successor_of(&others[0].record, "renamed"));
+    world.intent.uses_checkout = false;
     world.plan(&world.read(DB), &others).unwrap();
 }
 
