@@ -122,6 +122,27 @@ impl Comparison<'_> {
             .any(|edited| Path::new(path).starts_with(edited) && !is_local_directory(edited))
     }
 
+    /// Returns the record to store before a fetch changes the checkout. If the fetch is interrupted, the files that it
+    /// has added then do not look like the user's new files.
+    #[must_use]
+    pub fn before_fetch(&self, remote: &RemoteFiles, fetch: &Fetch) -> SentRecord {
+        let mut record = self.record.clone();
+        for path in &fetch.taken {
+            let is_added = !self.local.contains_key(path) && self.base(path).is_none();
+            if is_added && let Some(found) = remote.get(path) {
+                let file = LocalFile {
+                    state: found.clone(),
+                    ..LocalFile::default()
+                };
+                let known = record.files.entry(path.clone()).or_default();
+                known
+                    .own
+                    .insert(self.update.checkout.clone(), Some(self.own_version(path, &file, found)));
+            }
+        }
+        record
+    }
+
     /// Returns the record after a fetch, which has left the checkout with the files in `now`.
     #[must_use]
     pub fn after_fetch(&self, remote: &RemoteFiles, now: &LocalFiles) -> SentRecord {

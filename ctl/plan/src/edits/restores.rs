@@ -63,11 +63,12 @@ impl<'a> Comparison<'a> {
         let differing = self.differences_from_backup(remote);
         let mut refused_mounts = self.restored_mounts();
         refused_mounts.retain(|mount| differing.iter().any(|path| self.recorded_mount_of(path) == *mount));
+        let written_data: BTreeSet<&String> = self.written_data().collect();
         let mut changes = Vec::new();
         for path in self.edited_paths() {
-            // Source code and settings may share the directory with the data. They were sent, and never fetched.
+            // Source code and settings may share the directory with the data.
             let is_edited_source =
-                self.local.contains_key(path) && self.sent(path).is_some() && !self.has_own_version(path);
+                self.local.contains_key(path) && self.sent(path).is_some() && !written_data.contains(path);
             let mount = self.recorded_mount_of(path);
             // In the project's own directory, a new file is more likely the user's work than a part of a backup.
             let is_project_file =
@@ -115,12 +116,33 @@ impl<'a> Comparison<'a> {
         self.written_data().map(|path| self.recorded_mount_of(path)).collect()
     }
 
-    /// Returns the files that were fetched with their directory, and that the user has written since.
+    /// Returns the files that the user has written, and that may be part of a backup: those that were fetched with their
+    /// directory, and any beside which a fetched file is now missing.
     fn written_data(&self) -> impl Iterator<Item = &'a String> {
-        self.fetched_files().filter(|path| {
-            let is_data = self.base(path).is_some_and(|base| !base.is_independent);
-            is_data && (self.is_rewritten(path) || !self.is_unedited(path))
+        let incomplete = self.directories_lacking_fetched_files();
+        let files = self.local.iter().filter(|(_, file)| file.state.kind == FileKind::File);
+        files.map(|(path, _)| path).filter(move |path| {
+            let is_data = self.has_own_version(path) && self.base(path).is_some_and(|base| !base.is_independent);
+            if is_data {
+                return self.is_rewritten(path) || !self.is_unedited(path);
+            }
+            let is_beside_missing_file = Path::new(path)
+                .parent()
+                .is_some_and(|parent| incomplete.contains(parent));
+            is_beside_missing_file && !self.is_unedited(path)
         })
+    }
+
+    fn directories_lacking_fetched_files(&self) -> BTreeSet<&'a Path> {
+        let mut directories = BTreeSet::new();
+        for path in self.record.files.keys() {
+            let fetched = self.record.fetched_state(path, &self.update.checkout);
+            let is_fetched_file = fetched.is_some_and(|state| state.kind == FileKind::File);
+            if is_fetched_file && !self.local.contains_key(path) && self.covers(path) {
+                directories.extend(Path::new(path).parent());
+            }
+        }
+        directories
     }
 
     fn fetched_files(&self) -> impl Iterator<Item = &'a String> {

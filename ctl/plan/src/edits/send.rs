@@ -46,15 +46,16 @@ impl Comparison<'_> {
     fn keep_directories_with_data(&self, remote: &RemoteFiles, outcome: &mut Outcome) {
         let mut kept_directories = BTreeSet::new();
         for (path, found) in remote {
-            if found.kind == FileKind::Directory || self.record.files.contains_key(path) {
+            if found.kind == FileKind::Directory || matches!(self.change(path), Change::Deleted) {
                 continue;
             }
             let parents = Path::new(path).ancestors().filter_map(Path::to_str);
             let deleted: Vec<&str> = parents.filter(|parent| self.is_deleted_directory(parent)).collect();
-            if !deleted.is_empty() {
+            let is_listed = self.may_expect_deletion(path);
+            if !deleted.is_empty() && !is_listed {
                 outcome.kept.push(path.clone());
-                kept_directories.extend(deleted);
             }
+            kept_directories.extend(deleted);
         }
         outcome
             .edits

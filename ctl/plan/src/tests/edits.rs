@@ -605,6 +605,7 @@ fn a_backup_is_not_mixed_with_files_that_a_service_has_added() {
     for (named, fetched, now, is_refused) in [
         ("/p/shop/data", "db=2", "db=2", true),
         ("/p/shop/data", "db=2", "db=1", true),
+        ("/p/shop/data", "segment2=2", "segment1=1", true),
         ("/p/shop/data", "db=2 index=2", "db=1 index=1", true),
         ("/p/shop/data/conf", "conf=2", "conf=edited", false),
     ] {
@@ -698,6 +699,18 @@ fn a_deleted_directory_keeps_the_files_of_a_service_with_a_warning() {
         let fetch = copy.compare(&local(&files(checkout))).fetch(&remote);
         assert_eq!(fetch.taken, ["files/data/uploads", "files/data/uploads/photo"]);
     }
+}
+
+#[test]
+fn the_files_of_an_interrupted_fetch_are_not_sent_back() {
+    let mut copy = Copy::filled_with("");
+    let remote = states(&files("first=1 second=2"));
+    let empty = local(&files(""));
+    let comparison = copy.compare(&empty);
+    copy.record = comparison.before_fetch(&remote, &comparison.fetch(&remote));
+    copy.files = files("second=2");
+    copy.up(&files("first=1")).unwrap();
+    assert_eq!(copy.files, files("second=2"));
 }
 
 #[test]

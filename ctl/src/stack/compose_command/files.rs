@@ -234,6 +234,18 @@ impl<'a> Copies<'a> {
             local: &local,
         };
         let fetch = comparison.fetch(&found);
+        let planned_record = comparison.before_fetch(&found, &fetch);
+        remote.apply(copy, &update.volume, Vec::new(), &planned_record).await?;
+        let described = remote.describe(&self.swarm).await;
+        let Some(copy) = described
+            .as_ref()
+            .filter(|now| now.record.as_ref() == Some(&planned_record))
+        else {
+            return Err(Error::Task {
+                message: "another command has changed the swarm's copy meanwhile".to_owned(),
+                hint: "run the command again".to_owned(),
+            });
+        };
         set_aside(&comparison, &fetch.set_aside)?;
         apply(&fetch, update, &downloads)?;
         keep_owners(&comparison, &fetch.taken, &found);
