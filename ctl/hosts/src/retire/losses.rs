@@ -149,12 +149,13 @@ pub(super) fn target_problems(
     problems
 }
 
-/// Names the services that have not yet run on the node, and that mount several of its volumes. Nothing else would keep
-/// those volumes together when they move.
+/// Names the services that have not yet run, and that might not be able to follow the volumes that they mount from the
+/// node. Only a common home makes a move keep those volumes together, on a node that the service accepts.
 pub(super) fn separation_problems(node: &Node, records: &[VolumeRecord], services: &[Service]) -> Vec<Error> {
-    let records: Vec<&VolumeRecord> = records.iter().filter(|record| record.node_id == node.id).collect();
     let mut problems = Vec::new();
-    for service in services.iter().filter(|service| !has_home(service)) {
+    let records_here = records.iter().filter(|record| record.node_id == node.id);
+    let volumes_here: BTreeSet<&String> = records_here.map(|record| &record.name).collect();
+    for service in services {
         let name = &service.spec.name;
         let Some(container) = &service.spec.task_template.container_spec else {
             continue;
@@ -162,13 +163,20 @@ pub(super) fn separation_problems(node: &Node, records: &[VolumeRecord], service
         let is_mounted = |record: &VolumeRecord| container.mounts.iter().any(|mount| mount.source == record.name);
         let writers: BTreeSet<&String> = records
             .iter()
-            .filter(|record| is_movable(record) && is_mounted(record))
+            .filter(|record| record.node_id == node.id && is_movable(record) && is_mounted(record))
             .map(|record| &record.service)
             .collect();
-        let has_run_here = records.iter().any(|record| record.service == *name);
-        if writers.len() > 1 && !has_run_here {
+        let has_run = records
+            .iter()
+            .any(|record| record.service == *name && volumes_here.contains(&record.name));
+        let is_grouped = has_home(service)
+            && services
+                .iter()
+                .filter(|other| writers.contains(&other.spec.name))
+                .all(has_home);
+        if !writers.is_empty() && !has_run && !is_grouped {
             problems.push(Error::usage(
-                format!("service {name} mounts volumes of several services, which might move to different nodes"),
+                format!("service {name} mounts volumes of other services, and might not be able to follow them"),
                 format!("give all of these services the label {HOME}=true, so that --move-volumes moves them together"),
             ));
         }
@@ -404,6 +412,11 @@ mod tests {
         let services: Vec<Service> = from_value(json!([{"Spec": spec}])).unwrap();
         let node = node("a", "reachable");
         assert_eq!(separation_problems(&node, &records, &services).len(), 1);
+        let mut services = services;
+        services[0].spec.labels.insert(HOME.to_owned(), "true".to_owned());
+        services.push(from_value(json!({"Spec": {"Name": "db"}})).unwrap());
+        assert_eq!(separation_problems(&node, &records[..1], &services).len(), 1);
+        services[1].spec.labels.insert(HOME.to_owned(), "true".to_owned());
         assert!(separation_problems(&node, &records[..1], &services).is_empty());
     }
 
