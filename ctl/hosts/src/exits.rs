@@ -1,7 +1,8 @@
 //! Decides without I/O which exits of tasks count against a reboot or an upgrade.
 //!
-//! A task may exit once because its database was rebooting, so an exit alone is only a reason to monitor the finished
-//! hosts. The slots that kept exiting before the run began say nothing about it, and are ignored.
+//! A *run* reboots or upgrades the hosts in turn, and a later command can resume it. One exit does not stop the run,
+//! because the task's database may have been rebooting. It only makes the run monitor the hosts that it has restarted.
+//! Slots that were crash-looping before the run are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,8 @@ pub(crate) struct Exits {
     seen: BTreeSet<String>,
     /// The tasks that were meant to keep running at the last poll, by their nodes' IDs.
     running: BTreeMap<String, Vec<Task>>,
-    began: Timestamp,
+    /// Each service's time of update when it was first polled, by its ID.
+    updated_at: BTreeMap<String, Timestamp>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,16 +47,13 @@ impl Exits {
     /// Starts from the swarm's `tasks`, for a run that `began` at this time.
     pub(crate) fn new(tasks: &[Task], began: Timestamp) -> Self {
         let just_before = Timestamp(began.0 - UNSTABLE_SERVICE_WINDOW)..began;
-        let mut exits = Self {
-            began,
-            ..Self::default()
-        };
+        let mut exits = Self::default();
         let mut slots = BTreeSet::new();
         for task in tasks {
             if task.status.state == TaskState::Running && task.job_iteration.is_none() {
                 exits.running_services.insert(task.service_id.clone());
             }
-            if !has_exited(task) || !just_before.contains(&task.status.timestamp) {
+            if !ended_unexpectedly(task) || !just_before.contains(&task.status.timestamp) {
                 continue;
             }
             let is_first = slots.insert(Slot::of(task));
@@ -70,7 +69,7 @@ impl Exits {
     }
 
     /// Returns the tasks that ran on the node at the last call, and that its history now lacks. With a short task
-    /// history, an exit leaves no other trace. A service that was updated or scaled during the run does not count.
+    /// history, an exit leaves no other trace. A service that was updated or scaled meanwhile does not count.
     pub(crate) fn take_vanished(&mut self, node: &str, tasks: &[Task], services: &[Service]) -> Vec<Task> {
         let keeps_running = |task: &&Task| {
             task.status.state == TaskState::Running
@@ -78,22 +77,31 @@ impl Exits {
                 && task.job_iteration.is_none()
         };
         let running = tasks.iter().filter(keeps_running).cloned().collect();
-        let mut vanished = self.running.insert(node.to_owned(), running).unwrap_or_default();
-        vanished.retain(|earlier| {
+        let previously_running = self.running.insert(node.to_owned(), running).unwrap_or_default();
+        let mut unchanged_services = BTreeSet::new();
+        for service in services {
+            let first_seen = self.updated_at.entry(service.id.clone()).or_insert(service.updated_at);
+            if *first_seen == service.updated_at {
+                unchanged_services.insert(&service.id);
+            }
+        }
+        let has_vanished = |earlier: &Task| {
             let is_listed = tasks.iter().any(|task| task.id == earlier.id);
-            let service = services.iter().find(|service| service.id == earlier.service_id);
-            let counts = service.is_some_and(|service| service.updated_at < self.began);
-            counts && !is_listed && !self.unstable_slots.contains(&Slot::of(earlier))
-        });
-        vanished
+            let is_excused = self.unstable_slots.contains(&Slot::of(earlier));
+            unchanged_services.contains(&earlier.service_id) && !is_listed && !is_excused
+        };
+        previously_running.into_iter().filter(has_vanished).collect()
     }
 
     /// Returns the tasks whose exits count, and that no earlier call has returned.
     pub(crate) fn take_new<'a>(&mut self, tasks: &'a [Task]) -> Vec<&'a Task> {
         let mut new = Vec::new();
         for task in tasks {
-            let has_quit = task.status.state == TaskState::Complete && self.running_services.contains(&task.service_id);
-            let counts = (has_exited(task) || has_quit) && !self.unstable_slots.contains(&Slot::of(task));
+            // Even an exit that the restart policy allows takes a running service down.
+            let service_was_running = self.running_services.contains(&task.service_id);
+            let stops_running_service = service_was_running && task.status.state == TaskState::Complete;
+            let is_excused = self.unstable_slots.contains(&Slot::of(task));
+            let counts = (ended_unexpectedly(task) || stops_running_service) && !is_excused;
             if counts && self.seen.insert(task.id.clone()) {
                 new.push(task);
             }
@@ -103,7 +111,7 @@ impl Exits {
 }
 
 /// Returns whether a task that is meant to keep running has ended by itself.
-fn has_exited(task: &Task) -> bool {
+fn ended_unexpectedly(task: &Task) -> bool {
     let policy = task.spec.restart_policy.as_ref();
     let may_complete = policy.is_some_and(|policy| policy.condition != RestartCondition::Any);
     let has_quit = task.status.state == TaskState::Complete && !may_complete;
@@ -149,13 +157,13 @@ mod tests {
 
     #[test]
     fn a_running_task_that_vanishes_has_exited_unless_its_service_was_updated() {
-        for (updated_at, expected) in [(1, 1), (31, 0)] {
-            let services: Vec<Service> = from_value(json!([{"ID": "s", "UpdatedAt": minute(updated_at)}])).unwrap();
+        let services = |at| -> Vec<Service> { from_value(json!([{"ID": "s", "UpdatedAt": minute(at)}])).unwrap() };
+        for (updated_at, expected) in [(31, 1), (32, 0)] {
             let mut running = task("running", 2);
             running.desired_state = TaskState::Running;
             let mut exits = Exits::new(&[], minute(30));
-            assert!(exits.take_vanished("node", &[running], &services).is_empty());
-            assert_eq!(exits.take_vanished("node", &[], &services).len(), expected);
+            assert!(exits.take_vanished("node", &[running], &services(31)).is_empty());
+            assert_eq!(exits.take_vanished("node", &[], &services(updated_at)).len(), expected);
         }
     }
 

@@ -12,7 +12,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use serde_json::json;
 use sha2::{Digest, Sha256};
-use shoal_api::types::{MaintenanceRenewal, MaintenanceRequest, MaintenanceRun, Node};
+use shoal_api::types::{MaintenanceRenewal, MaintenanceRequest, MaintenanceRun, Node, Timestamp};
 use shoal_client::Client;
 use shoal_client::maintenance::{PATH, change_run, describe, fetch_run};
 use shoal_client::nodes::list_nodes;
@@ -75,6 +75,12 @@ impl Maintenance {
         self.earlier.as_ref().filter(|run| {
             run.state == RunState::Abandoned && run.purpose == self.purpose && run.arguments == self.arguments
         })
+    }
+
+    /// Returns when the abandoned run began that this command resumes or replaces.
+    pub(crate) fn unfinished_since(&self) -> Option<Timestamp> {
+        let abandoned = self.earlier.as_ref().filter(|run| run.state == RunState::Abandoned)?;
+        Some(abandoned.created_at)
     }
 
     /// Returns whether the resumed run has stopped during this node's turn.

@@ -98,8 +98,6 @@ pub(crate) struct Rollout {
     /// Records the run with the managers, and asks them for grants.
     pub(crate) maintenance: Maintenance,
     monitor: Monitor,
-    /// When the run began, if an earlier command began it.
-    resumed_since: Option<Timestamp>,
     client: Client,
     restart: Restart,
     pub(crate) timeout: Duration,
@@ -174,7 +172,6 @@ impl Rollout {
             ssh,
             maintenance,
             monitor,
-            resumed_since,
             client: client.clone(),
             restart,
             timeout: options.timeout,
@@ -275,10 +272,10 @@ impl Rollout {
         runner::apply(Operation::Hosts, self.monitor.check(&manager, &finished, next)).await
     }
 
-    /// Waits for the services that a resumed run has taken down. This command never saw them running, so its own
+    /// Waits for the services that an unfinished run has taken down. This command never saw them running, so its own
     /// snapshots would excuse them.
     async fn await_earlier_outages(&self, manager: &Client, finished: &[FinishedHost<'_>]) -> Result<(), Error> {
-        let Some(began) = self.resumed_since else {
+        let Some(began) = self.maintenance.unfinished_since() else {
             return Ok(());
         };
         let poll = async || {

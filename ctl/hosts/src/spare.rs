@@ -167,7 +167,7 @@ impl Snapshot {
                 "{name} reads a local volume, so it stops and waits if only this host has the data"
             ));
             // The managers have granted the reboot, and their analysis now counts that wait as a loss.
-            if is_in_maintenance(node) {
+            if self.nodes.iter().any(|now| now.id == node.id && is_in_maintenance(now)) {
                 return;
             }
         }
