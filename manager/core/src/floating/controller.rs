@@ -62,7 +62,8 @@ pub(crate) struct Controller {
     failed_at: BTreeMap<NodeId, Timestamp>,
     /// When this leader first saw each of these holders of an expiring address without its daemon.
     disconnected_at: BTreeMap<NodeId, Timestamp>,
-    /// When the holder of each of these addresses was told to probe it, for `PROBE_REPORT_TIME`.
+    /// When the holder of each of these addresses may have begun to probe it. For `PROBE_REPORT_TIME`, a report
+    /// without a conflict proves nothing.
     probed_at: BTreeMap<IpAddr, Timestamp>,
     /// The runs of the administrator's command.
     pub(crate) command: Runs<FloatingCommand>,
@@ -129,6 +130,12 @@ impl Controller {
         }
         let last_conflicts = self.conflicts.insert(node, report.floating_conflicts.clone());
         self.is_due |= last_conflicts.as_ref() != Some(&report.floating_conflicts);
+        // A restarted daemon reports no conflict until it has probed again.
+        for address in last_conflicts.unwrap_or_default().into_keys() {
+            if !report.floating_conflicts.contains_key(&address) {
+                self.probed_at.insert(address, now);
+            }
+        }
     }
 
     /// Describes the other machine that the holder has found on its address.
@@ -140,10 +147,9 @@ impl Controller {
     /// uses it, because a former holder would answer that probe too.
     fn is_untaken(&self, record: Option<&FloatingAddress>) -> bool {
         let Some(record) = record else { return true };
-        let has_other_owner = match self.conflicts.get(&record.holder) {
-            Some(reported) => reported.contains_key(&record.address),
-            None => record.has_other_owner,
-        };
+        let is_result_known =
+            self.conflicts.contains_key(&record.holder) && !self.probed_at.contains_key(&record.address);
+        let has_other_owner = self.conflict(record).is_some() || (!is_result_known && record.has_other_owner);
         record.terms.probes_first && has_other_owner
     }
 
@@ -162,6 +168,12 @@ impl Controller {
             settings.addresses.clear();
         }
         self.failed_at.retain(|_, at| now.since(*at) < FAILED_HOLDER_PAUSE);
+        // A holder's first report to this leader may be from before its probe.
+        for record in tables.floating_addresses() {
+            if record.has_other_owner && !self.conflicts.contains_key(&record.holder) {
+                self.probed_at.insert(record.address, now);
+            }
+        }
         self.leaving.clear();
         self.probed_at.retain(|_, at| now.since(*at) < PROBE_REPORT_TIME);
         self.is_waiting = false;
@@ -387,8 +399,11 @@ impl Controller {
     fn without_untaken(&self, tables: &Tables, status: &FloatingStatus) -> FloatingStatus {
         let mut taken = status.clone();
         taken.addresses.retain(|view| {
-            let record = tables.floating_address(floating_id(view.address)).map(AsRef::as_ref);
-            !self.probed_at.contains_key(&view.address) && !self.is_untaken(record)
+            let record: Option<&FloatingAddress> =
+                tables.floating_address(floating_id(view.address)).map(AsRef::as_ref);
+            let is_first_holder = record.is_some_and(|record| record.terms.probes_first);
+            let awaits_probe = is_first_holder && self.probed_at.contains_key(&view.address);
+            !awaits_probe && !self.is_untaken(record)
         });
         taken
     }
