@@ -31,12 +31,14 @@ pub fn read_hidden(prompt: &str) -> Result<String, Error> {
     let hidden = TerminalMode::hidden()?;
     note(prompt);
     // A terminal delivers one line per read.
-    let line = input.fill_buf().map_err(failed)?;
+    let line = input.fill_buf().map_err(failed)?.to_vec();
+    // The buffer belongs to the process, so the next prompt would find this line again.
+    input.consume(line.len());
     drop(hidden);
     if line.last() == Some(&INTERRUPT) {
         return Err(failed(ErrorKind::Interrupted.into()));
     }
-    Ok(String::from_utf8_lossy(line).into_owned())
+    Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
 /// Reads a file of at most `limit` bytes.
