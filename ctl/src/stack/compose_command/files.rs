@@ -479,6 +479,13 @@ fn copy_and_remove(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Deletes the files that the copy no longer has from the checkout, and moves the downloaded ones into it.
 fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(), Error> {
+    // The root of a volume from before format version 17 is not among the compared paths.
+    for download in downloads {
+        let staged = download.staging.join(DOWNLOAD);
+        if update.volume.key(&download.root).is_empty() && !download.root.exists() {
+            take_entry(&staged, &download.root).map_err(Error::file("create", &download.root))?;
+        }
+    }
     // The reverse order deletes the entries of a directory before the directory.
     for path in fetch.deleted.iter().rev().map(|path| update.volume.local_path(path)) {
         with_writable_parent(&path, || remove_entry(&path)).map_err(Error::file("delete", &path))?;
