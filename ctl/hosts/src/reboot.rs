@@ -11,7 +11,7 @@ use std::io;
 
 use futures_util::future::join_all;
 use serde_json::Value;
-use shoal_api::types::{ContainerSummary, Node, NodeState, Service, Task, TaskState};
+use shoal_api::types::{ContainerSummary, Node, NodeState, Service, Task, TaskState, Timestamp};
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
 use shoal_console::error::{Error, Operation};
@@ -29,7 +29,7 @@ use crate::maintenance::Maintenance;
 use crate::monitor::Next;
 use crate::nodes::{inspect_node, is_task, list_services, set_node, task_history};
 use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
-use crate::spare::{Restart, absence, fails_on_node, is_in_maintenance};
+use crate::spare::{Restart, absence, fails_on_node, is_down_since, is_in_maintenance};
 use crate::ssh::Ssh;
 use crate::waiting::{Progress, wait_until_stable};
 use crate::{runner, script};
@@ -95,6 +95,9 @@ impl Reboot {
                 host.work = Some(describe_work(command.as_deref()));
                 host.notes = describe_standalone(&host.daemon).await?;
             }
+        }
+        if !is_resumed && let Some(began) = rollout.maintenance.unfinished_since() {
+            rollout.problems.extend(outages_of_replaced_run(client, began).await?);
         }
         Ok(Self {
             rollout,
@@ -199,6 +202,29 @@ fn failing_services(node: &Node, tasks: &[Task], services: &[Service]) -> Vec<Er
         }
     }
     problems
+}
+
+/// Returns an error for each service that an abandoned run has left down. A run that replaces it would forget that.
+async fn outages_of_replaced_run(client: &Client, began: Timestamp) -> Result<Vec<Error>, Error> {
+    let services = list_services(client).await?;
+    let mut problems = Vec::new();
+    for node in list_nodes(client).await? {
+        let is_finished = node.spec.labels.contains_key(REBOOT_FROM) && !is_in_maintenance(&node);
+        if !is_finished {
+            continue;
+        }
+        let tasks = task_history(client, &node).await?;
+        for service in services.iter().filter(|service| is_down_since(service, &tasks, began)) {
+            problems.push(Error::Task {
+                message: format!(
+                    "service {} has not recovered on {} since the unfinished reboot",
+                    service.spec.name, node.description.hostname
+                ),
+                hint: "repair it first; or, to go on without it, run `shoal swarm maintenance --cancel`".to_owned(),
+            });
+        }
+    }
+    Ok(problems)
 }
 
 fn describe_work(command: Option<&str>) -> String {
