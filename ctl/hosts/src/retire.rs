@@ -6,8 +6,8 @@ mod losses;
 mod paths;
 
 use shoal_api::types::{
-    ContainerSummary, DiskUsage, Forecast, Move, Node, NodeAvailability, NodeRole, NodeState, PlanRequest, Service,
-    SystemInfo,
+    ContainerSummary, DiskUsage, Forecast, LocalNodeState, Move, Node, NodeAvailability, NodeRole, NodeState,
+    PlanRequest, Service, SystemInfo,
 };
 use shoal_client::drain::wait_for_drain;
 use shoal_client::nodes::{list_nodes, resolve_for_change};
@@ -91,6 +91,13 @@ impl<'a> Retirement<'a> {
                 None
             }
         };
+        if let Some(login) = &login {
+            let info: SystemInfo = login.daemon.get("/info", ACTION).fetch().await?;
+            if info.swarm.local_node_state == LocalNodeState::Locked {
+                let message = format!("{} is locked, so it cannot leave the swarm", node.description.hostname);
+                problems.push(Error::usage(message, "first run `shoal swarm unlock` on that host"));
+            }
+        }
         let mut retirement = Self {
             ssh,
             client,

@@ -415,7 +415,15 @@ impl Turn<'_> {
     pub(crate) async fn await_node(&self) -> Result<(), Error> {
         let host = self.host();
         let poll = async || {
-            if let Some(obstacle) = rejoin(&host.daemon, &self.rollout.unlock_key).await? {
+            let rejoined = match rejoin(&host.daemon, &self.rollout.unlock_key).await {
+                // Someone may have rotated the key since the command began.
+                Err(error @ Error::Api { .. }) => match fetch_unlock_key(self.manager()).await {
+                    Ok(current_key) => rejoin(&host.daemon, &current_key).await,
+                    Err(_) => Err(error),
+                },
+                outcome => outcome,
+            };
+            if let Some(obstacle) = rejoined? {
                 return Ok(Progress::Waiting(obstacle));
             }
             let nodes = list_nodes(self.manager()).await?;
@@ -481,8 +489,8 @@ fn unfinished_maintenance(all: &[Node], selected: &[Node]) -> Vec<Error> {
         if spare::is_in_maintenance(node) && !is_selected {
             let name = &node.description.hostname;
             let hint = format!(
-                "finish it with `shoal node reboot {name}`, or give it up with `shoal swarm maintenance --cancel`; if no \
-                 run is left, remove the node's label {MAINTENANCE}"
+                "finish it with `shoal node reboot {name}` and the same --run as before, or give it up with `shoal swarm \
+                 maintenance --cancel`; if no run is left, remove the node's label {MAINTENANCE}"
             );
             problems.push(Error::usage(format!("node {name} is still in maintenance"), hint));
         }
