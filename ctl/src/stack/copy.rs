@@ -13,6 +13,7 @@ use hyper::Method;
 use shoal_api::types::{FileEdit, FileEdits, FileKind, FileStatRequest, FileStatResponse, FileState, NodeState};
 use shoal_client::{Call, Client};
 use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::edits::{LocalFiles, RemoteFiles, infer_record};
 use shoal_plan::{CopyOnNode, CopyUpdate, CopyVolume, RECORD_PATH, SentRecord, SwarmFacts};
 use shoal_spawn::spawn_blocking;
@@ -133,6 +134,11 @@ impl<'a> RemoteCopy<'a> {
         if let Some(record) = &copy.record {
             return Ok(record.clone());
         }
+        note(&format!(
+            "WARNING: the earlier release did not record what it sent from {}, so files that you have deleted or moved \
+             into place since then stay as they are in the swarm; `shoal compose replace FILE` sends each",
+            update.volume.root.display()
+        ));
         let remote = self.examine(local.keys().cloned().collect()).await?;
         Ok(infer_record(update, local, &remote, copy.created_at))
     }

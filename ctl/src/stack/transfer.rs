@@ -95,14 +95,6 @@ impl<'a> Sender<'a> {
         if !self.is_dry_run {
             self.note_fetched_paths(&comparison, &outcome);
         }
-        if copy.record.is_none() {
-            let path = self.disk.directory.relative(&update.volume.root);
-            note(&format!(
-                "WARNING: the earlier release did not record what it sent to {}, so files that you have deleted or \
-                 moved into place since then stay as they are in the swarm; `shoal compose replace FILE` sends each",
-                path.display()
-            ));
-        }
         warn_of_kept(&comparison, &outcome.kept);
         warn_of_overridden(&comparison, &outcome.overridden);
         let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();

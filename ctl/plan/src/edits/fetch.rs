@@ -52,9 +52,11 @@ impl Comparison<'_> {
                 fetch.unsent.push(path.clone());
                 continue;
             }
-            if let Change::Edited(file) = self.change(path)
-                && file.state.kind != FileKind::Directory
-            {
+            // The record of an old volume is only inferred, so a file that seems unedited may never have been sent.
+            let is_unconfirmed = self.update.volume.is_old() && !self.has_own_version(path);
+            let is_edited = matches!(self.change(path), Change::Edited(_));
+            let has_content = local.is_some_and(|state| state.kind != FileKind::Directory);
+            if has_content && (is_edited || is_unconfirmed) {
                 fetch.set_aside.push(path.clone());
             }
             if found.is_some() {

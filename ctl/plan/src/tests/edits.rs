@@ -714,6 +714,19 @@ fn the_files_of_an_interrupted_fetch_are_not_sent_back() {
 }
 
 #[test]
+fn a_fetch_from_an_old_volume_sets_aside_what_may_never_have_been_sent() {
+    let mut copy = Copy::filled_with("");
+    let [old_volume, ..] = CopyVolume::named_after(&copy.directory, &copy.directory.path);
+    copy.update.volume = old_volume;
+    let checkout = local(&files("moved=1 swapped=2"));
+    let remote = states(&files("swapped=1"));
+    let filled_at = serde_json::from_str("\"1970-01-01T00:01:00Z\"").unwrap();
+    copy.record = infer_record(&copy.update, &checkout, &remote, filled_at);
+    let fetch = copy.compare(&checkout).fetch(&remote);
+    assert_eq!(fetch.set_aside, ["files/data/moved", "files/data/swapped"]);
+}
+
+#[test]
 fn a_fetch_sets_a_refused_backup_aside() {
     let mut copy = Copy::filled_with("conf=1");
     copy.files = files("conf=1 db=2 index=2");
