@@ -14,6 +14,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Move, MoveSubject, Node, Task, VolumeRecord, WaitForVolumes};
 use shoal_syntax::label::{HOME_PATHS_ON, SNAPSHOT_BINDS, STANDBY};
+use shoal_syntax::template_name::may_be_template;
 
 use crate::limits::GROUP_TREES_MAX;
 use crate::names::display_name;
@@ -97,12 +98,26 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
 fn takes_unmounted(tables: &Tables, slots: &SlotSet, source: &Node, record: &VolumeRecord) -> bool {
     // A removed service has no spec, so it may need any of its volumes when it is deployed again.
     let may_be_needed = record.is_written || tables.service(slots.next[0].service).is_none();
-    if !may_be_needed || !slots.has_user(record) {
+    let belongs_to_member = may_be_needed && slots.has_user(record);
+    if !belongs_to_member && !is_of_finished_run(tables, slots, record) {
         return false;
     }
     // The volume stays if another service mounts it.
     let mut users = tables.copy_records(source.id, &record.name);
     !users.any(|other| records::is_in_use(tables, other))
+}
+
+/// Returns whether `compose run` has used the volume together with one of the group's. Its next run needs both on one
+/// node, and no service ties them together meanwhile.
+fn is_of_finished_run(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> bool {
+    let Some(user) = &record.user else { return false };
+    if !may_be_template(&user.service_name) || tables.service_named(&user.service_name).is_some() {
+        return false;
+    }
+    tables.service_volume_records(&user.service_name).any(|used| {
+        let mut sharers = tables.copy_records(record.node, &used.name);
+        sharers.any(|sharer| sharer.is_current && slots.has_user(sharer))
+    })
 }
 
 /// Refuses a member that needs a host path of its home, because a move copies only volumes.

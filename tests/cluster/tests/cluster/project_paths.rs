@@ -156,6 +156,30 @@ fn data_that_was_fetched_after_a_backup_is_not_sent_into_the_restored_copy() {
 }
 
 #[test]
+fn a_move_takes_along_the_volumes_that_a_finished_run_has_used_with_the_group() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    let project = Project::new(&swarm);
+    let file = "
+services:
+  db: {image: IMAGE, command: sleep 1000, stop_signal: KILL, volumes: ['data:/data']}
+  backup: {image: IMAGE, profiles: [tools], volumes: ['data:/data:ro', 'saved:/saved']}
+volumes: {data: , saved: }
+";
+    project.write("compose.yaml", &file.replace("IMAGE", &image));
+    let script = "shoal compose up -d && shoal compose exec db sh -c 'echo row >/data/rows' &&
+        shoal compose run backup cp /data/rows /saved &&
+        home=$(shoal service ps --format '{{.Node}}' shop_db) &&
+        shoal service move shop_db $(shoal node ls --format '{{.Hostname}}' | grep -vx $home)";
+    project.shell(script).ok();
+    assert_eq!(
+        project.shoal("compose run backup cat /data/rows /saved/rows").ok(),
+        "row\nrow"
+    );
+}
+
+#[test]
 fn on_a_node_a_copied_project_is_used_only_on_request() {
     let swarm = Swarm::new(Client::Shoal, 1, 0);
     let registry = swarm.start_registry();
