@@ -36,6 +36,10 @@ pub struct SentRecord {
     /// Of two copies that have started from each other's data, the one with the higher generation was chosen later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u32>,
+    /// The volume's name, if it is from before format version 17. Services see the record of such a volume, and may
+    /// copy it to another together with their data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume: Option<String>,
 }
 
 /// Says that a checkout has no changes left in a path from before a restore or a failover.
@@ -162,6 +166,12 @@ impl SentRecord {
             self.succeed(earlier, earlier_stack);
             self.add_fetcher(checkout);
         }
+    }
+
+    /// Returns whether the record describes the volume in which it was found.
+    #[must_use]
+    pub fn belongs_to(&self, volume: &str) -> bool {
+        self.volume.as_ref().is_none_or(|own| own == volume)
     }
 
     /// Records that this copy is now preferred to the one that another stack has of the same data.

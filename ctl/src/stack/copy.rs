@@ -95,11 +95,12 @@ impl<'a> RemoteCopy<'a> {
                 .query("path", RECORD_PATH)
                 .bytes()
                 .await?;
-            // In a volume from an older release, a service can write to the record. A damaged record is treated as
-            // missing, so `Self::record` infers a new one.
+            // In a volume from an older release, a service can write to the record. A damaged record, or another
+            // volume's, is treated as missing, so `Self::record` infers a new one.
             copy.record = first_file(&archive)
                 .ok()
-                .and_then(|content| serde_json::from_slice(&content).ok());
+                .and_then(|content| serde_json::from_slice::<SentRecord>(&content).ok())
+                .filter(|record| record.belongs_to(self.volume));
         }
         Ok(())
     }

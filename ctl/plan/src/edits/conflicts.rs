@@ -13,6 +13,7 @@ use shoal_values::refusal::Refusal;
 
 use super::Comparison;
 use super::changes::Change;
+use crate::sent_record::Version;
 
 /// The files that only keep an otherwise empty directory in version control.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
@@ -137,7 +138,8 @@ impl Comparison<'_> {
         let first = first.display();
         // For a volume from before format version 17, the record is only inferred. Without a base, it is unknown
         // whether a service has changed the file.
-        let is_unknown = self.update.volume.is_old() && paths.iter().any(|path| self.base(path).is_none());
+        let lacks_base = |path: &String| self.base(path).is_none_or(|base| *base == Version::unknown());
+        let is_unknown = self.update.volume.is_old() && paths.iter().any(lacks_base);
         let problem = if is_unknown {
             "changed here, and may have changed in the swarm"
         } else {

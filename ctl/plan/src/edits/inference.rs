@@ -26,7 +26,10 @@ pub fn infer_record(
         Some(mounted_at) => mounted_at.min(created_at),
         None => created_at,
     };
-    let mut record = SentRecord::default();
+    let mut record = SentRecord {
+        volume: Some(update.volume.name.clone()),
+        ..SentRecord::default()
+    };
     for (path, file) in local {
         let is_unedited = file.changed_at <= filled_at.unix_timestamp_nanos();
         let sent = if is_unedited {

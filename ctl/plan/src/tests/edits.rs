@@ -724,6 +724,8 @@ fn a_fetch_from_an_old_volume_sets_aside_what_may_never_have_been_sent() {
     copy.record = infer_record(&copy.update, &checkout, &remote, filled_at);
     let fetch = copy.compare(&checkout).fetch(&remote);
     assert_eq!(fetch.set_aside, ["files/data/moved", "files/data/swapped"]);
+    assert!(copy.record.belongs_to(&copy.update.volume.name));
+    assert!(!copy.record.belongs_to("shop_files-backups"));
 }
 
 #[test]
