@@ -130,10 +130,9 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
     let chain = match finish(&mut order, kind, request.der()).await {
         Ok(chain) => chain,
         Err(error) if order.state().status == OrderStatus::Invalid => {
-            let message = challenge_error(&account, order.url())
-                .await
-                .map(|detail| format!("validation failed: {detail}; {advice}"));
-            return Err(JobError::refusal(message.unwrap_or_else(|| error.to_string())));
+            let challenge_detail = challenge_error(&account, order.url()).await;
+            let message = invalid_order_message(&error, challenge_detail, &advice);
+            return Err(JobError::refusal(message));
         }
         Err(error) => return Err(http.classify(error)),
     };
@@ -272,6 +271,28 @@ async fn challenge_error(account: &Account, url: &str) -> Option<String> {
         .find_map(|challenge| challenge.error.as_ref()?.detail.clone())
 }
 
+/// Explains why an order is invalid. If the CA could not be asked about the challenge, the order's own error may still
+/// show that the validation failed.
+fn invalid_order_message(error: &Error, challenge_detail: Option<String>, advice: &str) -> String {
+    let order_detail = match error {
+        Error::Api(problem) if is_validation_problem(problem) => problem.detail.clone(),
+        _ => None,
+    };
+    match challenge_detail.or(order_detail) {
+        Some(detail) => format!("validation failed: {detail}; {advice}"),
+        None => error.to_string(),
+    }
+}
+
+/// Returns whether the problem has a type that a failed challenge causes (RFC 8555, section 6.7).
+fn is_validation_problem(problem: &Problem) -> bool {
+    let kind = problem.r#type.as_deref().unwrap_or_default();
+    matches!(
+        kind.strip_prefix("urn:ietf:params:acme:error:"),
+        Some("connection" | "dns" | "incorrectResponse" | "tls" | "unauthorized")
+    )
+}
+
 /// Returns the identifier by which the CA knows the issued certificate (RFC 9773).
 fn identifier(certificate: &Certificate) -> Option<CertificateIdentifier<'static>> {
     let issued = certificate.issued.as_ref()?;
@@ -309,6 +330,20 @@ pub(super) async fn check_renewal(job: &mut Job<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_validation_is_explained_without_its_challenge() {
+        let error = |kind: &str| {
+            let problem =
+                serde_json::json!({"type": format!("urn:ietf:params:acme:error:{kind}"), "detail": "refused"});
+            Error::Api(serde_json::from_value(problem).unwrap())
+        };
+        assert_eq!(
+            invalid_order_message(&error("connection"), None, "open port 80"),
+            "validation failed: refused; open port 80"
+        );
+        assert!(!invalid_order_message(&error("serverInternal"), None, "open port 80").contains("port 80"));
+    }
 
     #[test]
     fn only_a_lost_or_deactivated_account_is_replaced() {
