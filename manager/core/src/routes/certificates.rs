@@ -1,6 +1,10 @@
 //! Decides which certificates to obtain, renew or drop, and how long to wait after a failure.
 //!
-//! All of it follows from the store, so a new leader continues each order and each back-off. A certificate stays until
+//! [`decide`] returns the work that is due. The caller performs it, applies each result to the certificate with one of
+//! the `record_*` functions, and stores the certificate. Besides a host, the *subject* of a [`Certificate`] may be the
+//! ACME account or the swarm's own CA, which are obtained and retried in the same way.
+//!
+//! All the state is in the store, so a new leader continues each order and each back-off. A certificate stays until
 //! it expires even without a route, so that removing and deploying a stack orders nothing.
 //!
 //! A host whose domain has a DNS provider uses DNS-01, and any other HTTP-01.
@@ -48,20 +52,21 @@ pub struct Agenda {
     pub wake: Option<Timestamp>,
 }
 
-impl Agenda {
-    /// Returns whether the time has come. If it has not, the agenda wakes then.
-    fn due_or_wake(&mut self, at: Timestamp, now: Timestamp) -> bool {
-        if at > now {
-            self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
-        }
-        at <= now
-    }
+/// Compares deadlines with the current time, and remembers the earliest one that is still ahead.
+struct Deadlines {
+    now: Timestamp,
+    next: Option<Timestamp>,
+}
 
-    fn cleanup_due_or_wake(&mut self, certificate: &Certificate, now: Timestamp) -> bool {
-        certificate
-            .challenge_record
-            .as_ref()
-            .is_some_and(|record| self.due_or_wake(record.remove_at, now))
+impl Deadlines {
+    fn is_due(&mut self, deadline: Timestamp) -> bool {
+        if deadline <= self.now {
+            return true;
+        }
+        if self.next.is_none_or(|next| deadline < next) {
+            self.next = Some(deadline);
+        }
+        false
     }
 }
 
@@ -69,73 +74,102 @@ impl Agenda {
 #[must_use]
 pub fn decide(tables: &Tables, now: Timestamp) -> Agenda {
     let mut agenda = Agenda::default();
-    let wanted = wanted(tables);
-    // The orders that count against the CA's limit. The agenda wakes when one of them stops counting.
-    let mut orders = 0;
-    for &ordered_at in tables.certificates().flat_map(|certificate| &certificate.ordered_at) {
-        if !agenda.due_or_wake(ordered_at + ORDER_WINDOW, now) {
-            orders += 1;
-        }
-    }
+    let mut deadlines = Deadlines { now, next: None };
+    let mut orders = count_recent_orders(tables, &mut deadlines);
     let settings_changed_at = settings_version(tables);
+    let wanted = wanted(tables);
+
     for (subject, issuer) in &wanted {
         let certificate = starting_point(tables, subject, issuer);
-        if certificate.order.is_none() && agenda.cleanup_due_or_wake(&certificate, now) {
+        let has_open_order = certificate.order.is_some();
+        if !has_open_order && is_cleanup_due(&certificate, &mut deadlines) {
             agenda.due.push((Action::CleanUp, certificate));
-            continue;
-        }
-        // A change of the settings ends the back-off if it may have fixed the last failure.
-        let settings_may_fix_it =
-            settings_changed_at > certificate.meta.version && depends_on_settings(tables, &certificate);
-        if !settings_may_fix_it && !agenda.due_or_wake(certificate.retry_at, now) {
+        } else if is_backing_off(tables, &certificate, settings_changed_at, &mut deadlines) {
             if has_failed_test(&certificate) {
                 agenda.to_test.push(certificate);
             }
-            continue;
-        }
-        if certificate.order.is_some() || agenda.due_or_wake(certificate.renew_at, now) {
-            let places_acme_order =
-                certificate.order.is_none() && !issuer.is_empty() && matches!(subject, CertificateSubject::Host(_));
-            if places_acme_order {
+        } else if has_open_order || deadlines.is_due(certificate.renew_at) {
+            let needs_new_order = !has_open_order && is_acme_host(&certificate);
+            if needs_new_order {
+                if orders >= ORDERS_MAX {
+                    continue;
+                }
                 orders += 1;
             }
-            if !places_acme_order || orders <= ORDERS_MAX {
-                agenda.due.push((Action::Obtain, certificate));
-            }
-        } else if certificate.check_at.is_some_and(|at| agenda.due_or_wake(at, now)) {
+            agenda.due.push((Action::Obtain, certificate));
+        } else if certificate.check_at.is_some_and(|at| deadlines.is_due(at)) {
             agenda.due.push((Action::CheckRenewal, certificate));
         }
     }
+
     for certificate in tables.certificates() {
-        if !wanted.contains_key(&certificate.subject) {
-            retire(tables, certificate, now, &mut agenda);
+        if wanted.contains_key(&certificate.subject) {
+            continue;
+        }
+        let is_kept = is_kept_without_route(tables, certificate, &mut deadlines);
+        if is_cleanup_due(certificate, &mut deadlines) {
+            agenda.due.push((Action::CleanUp, Certificate::clone(certificate)));
+        } else if !is_kept {
+            agenda.due.push((Action::Remove, Certificate::clone(certificate)));
         }
     }
+
+    agenda.wake = deadlines.next;
     agenda
 }
 
-/// Plans the cleanup and the removal of a certificate that no route wants.
-fn retire(tables: &Tables, certificate: &Certificate, now: Timestamp, agenda: &mut Agenda) {
-    let is_needed = match &certificate.subject {
+/// Returns how many orders still count against the CA's limit.
+fn count_recent_orders(tables: &Tables, deadlines: &mut Deadlines) -> usize {
+    let mut orders = 0;
+    for &ordered_at in tables.certificates().flat_map(|certificate| &certificate.ordered_at) {
+        let has_left_window = deadlines.is_due(ordered_at + ORDER_WINDOW);
+        if !has_left_window {
+            orders += 1;
+        }
+    }
+    orders
+}
+
+/// Returns whether this is a host's certificate from an ACME CA. Only those need an order.
+fn is_acme_host(certificate: &Certificate) -> bool {
+    matches!(certificate.subject, CertificateSubject::Host(_)) && !certificate.issuer.is_empty()
+}
+
+fn is_cleanup_due(certificate: &Certificate, deadlines: &mut Deadlines) -> bool {
+    let record = certificate.challenge_record.as_ref();
+    record.is_some_and(|record| deadlines.is_due(record.remove_at))
+}
+
+/// Returns whether the next attempt must wait. New settings end the back-off if they may have fixed the last failure.
+fn is_backing_off(
+    tables: &Tables,
+    certificate: &Certificate,
+    settings_changed_at: Version,
+    deadlines: &mut Deadlines,
+) -> bool {
+    let has_new_settings = settings_changed_at > certificate.meta.version;
+    if has_new_settings && depends_on_settings(tables, certificate) {
+        return false;
+    }
+    !deadlines.is_due(certificate.retry_at)
+}
+
+/// Returns whether a certificate that no route needs stays in the store.
+fn is_kept_without_route(tables: &Tables, certificate: &Certificate, deadlines: &mut Deadlines) -> bool {
+    match &certificate.subject {
         CertificateSubject::Host(_) => {
             // Even without a valid certificate, its orders still count against the CA's limit.
-            let expiry = certificate
-                .issued
-                .as_ref()
-                .map(|issued| issued.not_after)
-                .unwrap_or_default();
-            let kept_until = expiry.max(certificate.meta.updated_at + ORDER_WINDOW);
-            !agenda.due_or_wake(kept_until, now)
+            let mut kept_until = certificate.meta.updated_at + ORDER_WINDOW;
+            if let Some(issued) = &certificate.issued {
+                kept_until = kept_until.max(issued.not_after);
+            }
+            !deadlines.is_due(kept_until)
         }
         CertificateSubject::SwarmCa => true,
-        account @ CertificateSubject::Account(_) => {
-            AcmeSettings::of(tables).is_none_or(|acme| acme.subject() == *account)
+        // An account stays until the settings name another one.
+        CertificateSubject::Account(_) => {
+            AcmeSettings::of(tables).is_none_or(|acme| acme.subject() == certificate.subject)
         }
-    };
-    if agenda.cleanup_due_or_wake(certificate, now) {
-        agenda.due.push((Action::CleanUp, certificate.clone()));
-    } else if !is_needed {
-        agenda.due.push((Action::Remove, certificate.clone()));
     }
 }
 
@@ -197,24 +231,19 @@ fn wanted(tables: &Tables) -> BTreeMap<CertificateSubject, &str> {
 /// has the new one.
 #[must_use]
 pub fn starting_point(tables: &Tables, subject: &CertificateSubject, issuer: &str) -> Certificate {
-    let fresh = Certificate::new(CertificateId::from_random(0), subject.clone(), issuer.to_owned());
-    match (tables.certificate_of(subject), subject) {
-        (Some(stored), _) if stored.issuer == issuer => Certificate::clone(stored),
-        (Some(stored), CertificateSubject::Host(_)) => {
-            let challenge_record = stored.challenge_record.clone();
-            Certificate {
-                meta: stored.meta,
-                issued: stored.issued.clone(),
-                challenge_record,
-                ..fresh
-            }
-        }
-        (Some(stored), _) => Certificate {
-            meta: stored.meta,
-            ..fresh
-        },
-        (None, _) => fresh,
+    let mut fresh = Certificate::new(CertificateId::from_random(0), subject.clone(), issuer.to_owned());
+    let Some(stored) = tables.certificate_of(subject) else {
+        return fresh;
+    };
+    if stored.issuer == issuer {
+        return Certificate::clone(stored);
     }
+    fresh.meta = stored.meta;
+    if matches!(subject, CertificateSubject::Host(_)) {
+        fresh.issued = stored.issued.clone();
+        fresh.challenge_record = stored.challenge_record.clone();
+    }
+    fresh
 }
 
 /// Records that an order was placed, which counts against the CA's rate limits.
@@ -304,8 +333,7 @@ pub fn record_success(certificate: &mut Certificate, issued: Issued, now: Timest
     } else {
         issued.not_after
     };
-    let is_from_acme = is_host && !certificate.issuer.is_empty();
-    certificate.check_at = is_from_acme.then_some(now);
+    certificate.check_at = is_acme_host(certificate).then_some(now);
     certificate.issued = Some(issued);
     certificate.order = None;
     certificate.refusals = 0;
