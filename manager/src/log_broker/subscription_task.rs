@@ -1,8 +1,11 @@
 //! The actor for one log subscription, which performs the actions that its [`SubscriptionState`] returns.
 //!
 //! A subscription serves one client, the *subscriber*, that reads the logs of one service or task, the *target*.
+//!
+//! The actor tracks where the target's tasks run, asks those nodes for their logs, and ends the stream. Each node's
+//! `Publication` queues its lines for the subscriber directly. If the subscriber wants them in time order, they go to a
+//! [`Merge`] instead, and the actor forwards them from there.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -18,7 +21,7 @@ use tokio::task::JoinSet;
 
 use super::merge::Merge;
 use super::subscription_state::{SubscriptionAction, SubscriptionState};
-use super::subscriptions::SubscriptionGuard;
+use super::subscriptions::{Subscriber, SubscriptionGuard};
 use super::{IncompleteLogs, LogLine, LogLines, LogStream, now};
 use crate::handle::ManagerHandle;
 use crate::limits::LOG_BATCHES_QUEUED;
@@ -69,71 +72,64 @@ impl SubscriptionTask {
     /// Runs until the logs are complete or the subscriber disconnects.
     pub(crate) async fn run(mut self) {
         let subscriber = Arc::clone(&self.guard.subscriber);
+        let outcome = self.serve(&subscriber).await;
+        if let Err(error) = outcome {
+            // Drop the actor first, so that a slow subscriber does not keep the manager's handle alive.
+            drop(self);
+            let _disconnected = subscriber.lines.send(Err(error)).await;
+        }
+    }
+
+    /// Alternates between performing the state's actions and waiting for an event. Returns `Ok` if the logs are
+    /// complete or the subscriber has disconnected.
+    async fn serve(&mut self, subscriber: &Subscriber) -> Result<(), IncompleteLogs> {
         let stopped = stopped(self.manager.leadership());
         tokio::pin!(stopped);
         loop {
-            // Lines are waiting for a slow subscriber, so the target is not quiet.
+            // A full queue counts as activity, so that followed logs do not end while lines wait for a slow subscriber.
             if subscriber.lines.capacity() == 0 {
                 subscriber.state().record_activity(Instant::now());
             }
             let actions = subscriber.state().step(Instant::now());
             for action in actions {
-                if action == SubscriptionAction::End && subscriber.state().is_incomplete() {
-                    return self.fail(IncompleteLogs::Missing).await;
-                }
-                if self.perform(action).await.is_break() {
-                    return;
+                match action {
+                    SubscriptionAction::Request { node, resume } => self.request_logs(node, resume),
+                    SubscriptionAction::Warn { node, task, text } => {
+                        let line = self.warning_line(node, task, text);
+                        let has_disconnected = subscriber.lines.send(Ok(vec![line])).await.is_err();
+                        if has_disconnected {
+                            return Ok(());
+                        }
+                    }
+                    SubscriptionAction::End => {
+                        if subscriber.state().is_incomplete() {
+                            return Err(IncompleteLogs::Missing);
+                        }
+                        return Ok(());
+                    }
                 }
             }
+
             let wake = subscriber.state().next_wake(Instant::now());
             let can_merge = subscriber.state().can_merge();
             tokio::select! {
-                Ok(permit) = subscriber.lines.reserve(), if can_merge => {
-                    // The state stays locked until the lines are queued.
-                    permit.send(Ok(subscriber.state().merge.as_mut().map(Merge::take).unwrap_or_default()));
-                    subscriber.merged.notify_waiters();
-                }
-                () = subscriber.lines.closed() => return,
-                () = &mut stopped => break,
+                Ok(permit) = subscriber.lines.reserve(), if can_merge => forward_merged_lines(subscriber, permit),
+                () = subscriber.lines.closed() => return Ok(()),
+                () = &mut stopped => return Err(IncompleteLogs::ManagerStopped),
                 () = subscriber.changed.notified() => {}
                 change = self.changes.recv(), if self.options.follow => match change {
-                    Ok(set) if !set.resynced => self.apply_changes(&set),
-                    Ok(_) | Err(RecvError::Lagged(_)) => self.resync().await,
-                    Err(RecvError::Closed) => break,
+                    Ok(set) if set.resynced => self.resync().await,
+                    Ok(set) => self.apply_changes(&set),
+                    Err(RecvError::Lagged(_)) => self.resync().await,
+                    Err(RecvError::Closed) => return Err(IncompleteLogs::ManagerStopped),
                 },
                 Some(_finished) = self.requests.join_next() => {}
                 () = tokio::time::sleep_until(wake.into()) => {}
             }
         }
-        self.fail(IncompleteLogs::ManagerStopped).await;
     }
 
-    /// Ends the logs with an error. The task is dropped before the error is sent, so that a slow subscriber does not
-    /// keep the manager's handle alive.
-    async fn fail(self, error: IncompleteLogs) {
-        let lines = self.guard.subscriber.lines.clone();
-        drop(self);
-        let _disconnected = lines.send(Err(error)).await;
-    }
-
-    /// Returns `Break` if the logs are complete or the subscriber has disconnected.
-    async fn perform(&mut self, action: SubscriptionAction) -> ControlFlow<()> {
-        match action {
-            SubscriptionAction::Request { node, resume } => {
-                self.request_logs(node, resume);
-                ControlFlow::Continue(())
-            }
-            SubscriptionAction::Warn { node, task, text } => {
-                let line = self.warning_line(node, task, text);
-                match self.guard.subscriber.lines.send(Ok(vec![line])).await {
-                    Ok(()) => ControlFlow::Continue(()),
-                    Err(_disconnected) => ControlFlow::Break(()),
-                }
-            }
-            SubscriptionAction::End => ControlFlow::Break(()),
-        }
-    }
-
+    /// Asks a node, in the background, to publish its logs to this manager.
     fn request_logs(&mut self, node: NodeId, resume: Option<LogResume>) {
         let Some(address) = self.manager.own_address() else {
             return;
@@ -250,6 +246,16 @@ impl SubscriptionTask {
         }
         Ok(())
     }
+}
+
+/// Queues the merge's next lines for the subscriber, and wakes the publications that wait for room in the merge.
+fn forward_merged_lines(subscriber: &Subscriber, permit: mpsc::Permit<'_, Result<Vec<LogLine>, IncompleteLogs>>) {
+    // The state stays locked until the lines are queued.
+    let mut state = subscriber.state();
+    let lines = state.merge.as_mut().map(Merge::take).unwrap_or_default();
+    permit.send(Ok(lines));
+    drop(state);
+    subscriber.merged.notify_waiters();
 }
 
 /// Waits until this manager stops, through demotion or shutdown. No changes arrive after that.
