@@ -3,6 +3,9 @@
 //! An open [`View`] keeps the container's overlay mounted, and overlayfs does not allow a second mount of the same
 //! upper directory. Concurrent requests therefore share one view, and a start or removal first closes it. The
 //! container's lock is held only while a view is opened or closed, so a slow client never delays a stop.
+//!
+//! Each request holds an [`Access`]. Together they own the [`SharedView`], so the last request to end unmounts it.
+//! [`Files`] keeps only a [`Registration`], with which it can share the view, cancel its requests or wait for them.
 
 use std::collections::HashMap;
 use std::io;
@@ -11,7 +14,7 @@ use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use shoal_image::archive::{ArchiveError, Root};
 use shoal_runtime::spec::IdMappings;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 
 use super::Files;
@@ -19,7 +22,9 @@ use super::view::{Scope, View};
 use crate::limits::COPY_WAIT;
 use crate::threads::unbounded;
 use crate::volumes::VolumeHold;
-use crate::{ContainerError, ContainerRecord};
+use crate::{ContainerError, ContainerRecord, ContainerView};
+
+const CANCELLED: &str = "the request was cancelled because the container is being started or removed";
 
 /// The entry of an open view in [`Files`]. It does not keep the view open.
 #[derive(Debug, Clone)]
@@ -27,6 +32,26 @@ pub(super) struct Registration {
     shared: Weak<SharedView>,
     /// Sending true cancels the requests that use the view. The channel closes when the view has been unmounted.
     cancel: watch::Sender<bool>,
+}
+
+impl Registration {
+    fn is_mounted(&self) -> bool {
+        !self.cancel.is_closed()
+    }
+
+    /// Waits until the last request has ended and the view is unmounted.
+    async fn unmounted(&self) {
+        self.cancel.closed().await;
+    }
+
+    fn cancel_requests(&self) {
+        self.cancel.send_replace(true);
+    }
+
+    /// Returns the view, unless it is being unmounted or does not cover `scope`.
+    fn share(&self, scope: Scope) -> Option<Arc<SharedView>> {
+        self.shared.upgrade().filter(|shared| shared.view.covers(scope))
+    }
 }
 
 #[derive(Debug)]
@@ -44,6 +69,7 @@ pub(super) struct Access {
     /// Declared after the view, because a plugin may detach the storage when its volume is released.
     _volumes: Option<VolumeHold>,
     runtime: Handle,
+    /// Counts the request against the limit on threads that copy files.
     _thread: OwnedSemaphorePermit,
 }
 
@@ -56,67 +82,75 @@ impl Files {
             Scope::WithMounts => Some(self.mounts.hold_volumes(&record).await?),
             Scope::RootOnly => None,
         };
-        loop {
-            if let Some(shared) = self.try_open_view(&record.id, scope).await? {
-                return Ok(Access {
-                    record,
-                    shared,
-                    _volumes: volumes,
-                    runtime: Handle::current(),
-                    _thread: thread,
-                });
-            }
-        }
+        let shared = self.share_or_open_view(&record.id, scope).await?;
+        Ok(Access {
+            record,
+            shared,
+            _volumes: volumes,
+            runtime: Handle::current(),
+            _thread: thread,
+        })
     }
 
-    /// Shares the container's open view, or opens one. Returns `None` if the caller must try again, after this has
-    /// waited for an unsuitable view to close or for the container's exit to be recorded.
-    async fn try_open_view(
-        self: &Arc<Self>,
-        id: &str,
-        scope: Scope,
-    ) -> Result<Option<Arc<SharedView>>, ContainerError> {
-        let lock = self.fences.lock_unfenced(id).await?;
-        let container = self.containers.inspect(id)?;
-        let mut state = self.containers.watch(id)?;
-        if let Some(open) = self.find(id).filter(|open| !open.cancel.is_closed()) {
-            let shared = open.shared.upgrade().filter(|shared| shared.view.covers(scope));
-            drop(lock);
-            if shared.is_none() {
-                open.cancel.closed().await;
+    async fn share_or_open_view(self: &Arc<Self>, id: &str, scope: Scope) -> Result<Arc<SharedView>, ContainerError> {
+        loop {
+            let lock = self.fences.lock_unfenced(id).await?;
+            let container = self.containers.inspect(id)?;
+            let mut states = self.containers.watch(id)?;
+
+            if let Some(registration) = self.find(id).filter(Registration::is_mounted) {
+                if let Some(shared) = registration.share(scope) {
+                    return Ok(shared);
+                }
+                // This request needs a new view, which cannot be mounted until the old one is gone.
+                drop(lock);
+                registration.unmounted().await;
+                continue;
             }
-            return Ok(shared);
-        }
-        let this = Arc::clone(self);
-        let initial_state = container.state.clone();
-        let opened = unbounded(move || {
-            // The thread keeps the lock, because it continues if this future is dropped.
-            let _lock = lock;
-            let view = this.opener.open(&container, scope)?;
-            Ok(view.map(|view| this.register(&container.record.id, view)))
-        });
-        let opened = opened.await?;
-        if opened.is_none() {
-            // The process has exited, but the recorded state does not show that yet.
-            let has_timed_out = timeout(COPY_WAIT, state.wait_for(|state| *state != initial_state))
-                .await
-                .is_err();
+
+            let initial_state = container.state.clone();
+            if let Some(shared) = self.open_view(container, scope, lock).await? {
+                return Ok(shared);
+            }
+
+            // The process has just exited. Try again when the recorded state shows that.
+            let state_change = states.wait_for(|state| *state != initial_state);
+            let has_timed_out = timeout(COPY_WAIT, state_change).await.is_err();
             if has_timed_out {
                 return Err(ContainerError::Conflict(format!(
                     "container {id} is exiting: try again when it has stopped"
                 )));
             }
         }
-        Ok(opened)
+    }
+
+    /// Opens and registers a view on a blocking thread, and then releases the container's `lock`. Returns `None` if the
+    /// container's process has exited but its state does not say so yet.
+    async fn open_view(
+        self: &Arc<Self>,
+        container: ContainerView,
+        scope: Scope,
+        lock: OwnedMutexGuard<()>,
+    ) -> Result<Option<Arc<SharedView>>, ContainerError> {
+        let this = Arc::clone(self);
+        unbounded(move || {
+            // The thread keeps the lock, because it continues if this future is dropped.
+            let _lock = lock;
+            let view = this.opener.open(&container, scope)?;
+            Ok(view.map(|view| this.register(&container.record.id, view)))
+        })
+        .await
     }
 
     /// Waits for the requests that use the container's files, and cancels those that take too long. The caller must
     /// hold the container's lock.
     pub(crate) async fn close_files(&self, id: &str) -> Result<(), ContainerError> {
-        let Some(open) = self.find(id) else { return Ok(()) };
-        if timeout(COPY_WAIT, open.cancel.closed()).await.is_err() {
-            open.cancel.send_replace(true);
-            timeout(COPY_WAIT, open.cancel.closed()).await.map_err(|_| {
+        let Some(registration) = self.find(id) else {
+            return Ok(());
+        };
+        if timeout(COPY_WAIT, registration.unmounted()).await.is_err() {
+            registration.cancel_requests();
+            timeout(COPY_WAIT, registration.unmounted()).await.map_err(|_| {
                 let remedy = "check that the file servers of its volumes are responding";
                 ContainerError::Conflict(format!(
                     "the files of container {id} are in use by another request: {remedy}"
@@ -201,5 +235,3 @@ impl Access {
         }
     }
 }
-
-const CANCELLED: &str = "the request was cancelled because the container is being started or removed";
