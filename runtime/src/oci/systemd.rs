@@ -1,4 +1,11 @@
 //! Asks systemd to manage a container's scope, by running its D-Bus client `busctl`.
+//!
+//! A *scope* is a systemd unit that owns the cgroup of processes which systemd did not start. The methods are described
+//! in `org.freedesktop.systemd1(5)`.
+//!
+//! `busctl` takes a D-Bus signature, and then the values as separate words. In a signature, `s` is a string, `b` a
+//! boolean, `u` a `u32`, `v` a variant, `(...)` a struct, and `a` an array of what follows. A list of properties is
+//! therefore `a(sv)`. An array is written as its length, followed by its items.
 
 use std::io;
 use std::process::{Command, Stdio};
@@ -10,7 +17,23 @@ use crate::oci::error::{Context, Result};
 
 /// Starts the scope with the process `pid` in it, and waits until systemd has set up its cgroup.
 pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: &[Property]) -> Result<()> {
-    let mut properties = vec![
+    let mut properties = base_properties(scope, location, pid);
+    properties.extend_from_slice(limits);
+
+    let deadline = Instant::now() + SCOPE_TIMEOUT;
+    let what = format!("start the systemd unit {}", scope.unit);
+    queue_start_job(scope, &properties, deadline).context(&what)?;
+    wait_until_in_scope(location, pid, deadline).context(what)
+}
+
+/// Returns the properties of a new scope, apart from its resource limits.
+fn base_properties(scope: &Scope, location: &CgroupLocation, pid: u32) -> Vec<Property> {
+    let io_accounting = if location.v2 {
+        "IOAccounting"
+    } else {
+        "BlockIOAccounting"
+    };
+    vec![
         property("Description", "s", ["OCI container"]),
         property("Slice", "s", [&scope.slice]),
         // An array begins with its length.
@@ -19,33 +42,36 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
         property("DefaultDependencies", "b", [false]),
         // Otherwise a failed unit would keep its name.
         property("CollectMode", "s", ["inactive-or-failed"]),
-    ];
-    let io_kind = if location.v2 { "IO" } else { "BlockIO" };
-    let accounting = ["CPU", "Memory", "Tasks", io_kind];
-    properties.extend(accounting.map(|kind| property(&format!("{kind}Accounting"), "b", [true])));
-    properties.extend_from_slice(limits);
-
-    // The arguments are the unit's name, the job mode, the properties, and an empty array of auxiliary units.
-    let words = [
-        vec![scope.unit.clone(), "fail".to_owned()],
-        array(&properties),
-        vec!["0".to_owned()],
+        property("CPUAccounting", "b", [true]),
+        property("MemoryAccounting", "b", [true]),
+        property("TasksAccounting", "b", [true]),
+        property(io_accounting, "b", [true]),
     ]
-    .concat();
-    let deadline = Instant::now() + SCOPE_TIMEOUT;
-    let what = format!("start the systemd unit {}", scope.unit);
-    loop {
-        match call("StartTransientUnit", "ssa(sv)a(sa(sv))", &words) {
-            // The empty scope of an earlier container with this name is still being stopped.
-            Err(error) if error.to_string().contains("already") && Instant::now() < deadline => {
-                std::thread::sleep(Duration::from_millis(50));
-            }
-            outcome => break outcome.context(&what)?,
-        }
-    }
+}
 
-    // The call only queues a job. systemd moves the process after it has written the limits, so the scope is ready
-    // once the process appears in the hierarchy that systemd itself manages.
+/// Asks systemd to create the scope, which it does asynchronously. Retries until `deadline` while the name is taken.
+fn queue_start_job(scope: &Scope, properties: &[Property], deadline: Instant) -> io::Result<()> {
+    let job_mode = "fail";
+    let auxiliary_units = array(&[]);
+    let mut words = vec![scope.unit.clone(), job_mode.to_owned()];
+    words.extend(array(properties));
+    words.extend(auxiliary_units);
+    loop {
+        let Err(error) = call("StartTransientUnit", "ssa(sv)a(sa(sv))", &words) else {
+            return Ok(());
+        };
+        // The empty scope of an earlier container with this name may still be stopping.
+        let is_name_taken = error.to_string().contains("already");
+        if !is_name_taken || Instant::now() >= deadline {
+            return Err(error);
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Waits until systemd has moved `pid` into the scope. It writes the limits first, so the scope is then ready.
+fn wait_until_in_scope(location: &CgroupLocation, pid: u32, deadline: Instant) -> io::Result<()> {
+    // Look only at the hierarchy that systemd itself manages: `name=systemd` in cgroup v1, and the only one in v2.
     let mut systemd_cgroup = location.clone();
     systemd_cgroup.directories = match location.directory("name=systemd") {
         Some(directory) => vec![(directory.to_owned(), Vec::new())],
@@ -53,7 +79,7 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
     };
     while !cgroup::all_pids(&systemd_cgroup).contains(&pid) {
         if Instant::now() > deadline {
-            return Err(io::Error::other("it did not start in time; see systemd's journal")).context(what);
+            return Err(io::Error::other("it did not start in time; see systemd's journal"));
         }
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -62,14 +88,16 @@ pub(super) fn start(scope: &Scope, location: &CgroupLocation, pid: u32, limits: 
 
 /// Changes the properties of a running scope.
 pub(super) fn set_properties(scope: &Scope, properties: &[Property]) -> Result<()> {
-    // `true` is the argument `runtime`: the change is not kept across a reboot.
-    let words = [vec![scope.unit.clone(), "true".to_owned()], array(properties)].concat();
+    let only_until_reboot = true;
+    let mut words = vec![scope.unit.clone(), only_until_reboot.to_string()];
+    words.extend(array(properties));
     call("SetUnitProperties", "sba(sv)", &words).context(format_args!("update the systemd unit {}", scope.unit))
 }
 
-/// Succeeds if the scope does not exist. systemd stops it by itself when it notices that it is empty.
+/// Stops the scope. Succeeds if it does not exist, because systemd stops an empty scope by itself.
 pub(super) fn stop(scope: &Scope) -> Result<()> {
-    match call("StopUnit", "ss", &[scope.unit.clone(), "replace".to_owned()]) {
+    let job_mode = "replace";
+    match call("StopUnit", "ss", &[scope.unit.clone(), job_mode.to_owned()]) {
         Err(error) if error.to_string().contains("not loaded") => Ok(()),
         outcome => outcome.context(format_args!("stop the systemd unit {}", scope.unit)),
     }
@@ -82,15 +110,11 @@ fn array(properties: &[Property]) -> Vec<String> {
 
 /// Calls a method of systemd's manager. `signature` gives the D-Bus types of the arguments that `words` spell out.
 fn call(method: &str, signature: &str, words: &[String]) -> io::Result<()> {
+    let service = "org.freedesktop.systemd1";
+    let object = "/org/freedesktop/systemd1";
+    let interface = "org.freedesktop.systemd1.Manager";
     let output = Command::new("busctl")
-        .args([
-            "--system",
-            "--",
-            "call",
-            "org.freedesktop.systemd1",
-            "/org/freedesktop/systemd1",
-        ])
-        .args(["org.freedesktop.systemd1.Manager", method, signature])
+        .args(["--system", "--", "call", service, object, interface, method, signature])
         .args(words)
         .stdin(Stdio::null())
         .output()
