@@ -1,12 +1,15 @@
-//! Moves groups between Docker and Shoal, one at a time: the second half of `start`, and `revert` and `status`.
-//!
-//! `step` decides, and `driver` repeats its steps until a group has arrived. `members` reads what a system shows of a
-//! group, and `readiness` judges that. `services`, `containers` and `volumes` act. `records` brings the stored groups
-//! up to date.
+//! Moves workloads between Docker and Shoal for `shoal migrate start` and `shoal migrate revert`, one group at a time.
 //!
 //! A *group* is a set of services and standalone containers, its *members*, that must move together. Its stored
 //! [`Record`] has its phase. A group is *settled* while it serves in one of the two systems, and *interrupted* if an
 //! earlier run has left it between them.
+//!
+//! This file chooses which groups move, in which order and to which system. A [`Driver`] then moves each group by
+//! repeating three things:
+//!
+//! 1. Read the members' state in both systems (`members`, `readiness`).
+//! 2. Choose the next step (`crate::step`).
+//! 3. Perform it (`services`, `containers`, `volumes`).
 
 mod containers;
 mod driver;
@@ -36,7 +39,7 @@ use members::Members;
 use records::Refreshed;
 pub use status::{GroupStatus, status};
 
-/// Says that the swarm has no record of a group.
+/// The message for a swarm that has no migration records.
 pub const NO_MIGRATION: &str = "no migration is in progress: it has not begun, or it is finished";
 
 /// What Shoal's members are created from: Docker's objects, and their names in Shoal.
@@ -46,7 +49,8 @@ pub(crate) struct Originals<'a> {
     pub(crate) translator: &'a Translator,
 }
 
-/// Moves every group that was not reverted, or `only` that one. Stops at the first that fails.
+/// Moves groups to Shoal: the one that `only` names, or else all that the user has not reverted. Stops at the first
+/// group that fails.
 pub(crate) async fn start(
     fleet: &Fleet,
     originals: Originals<'_>,
@@ -55,34 +59,40 @@ pub(crate) async fn start(
     timeout: Duration,
 ) -> Result<(), Error> {
     let stored = state::load(fleet).await?;
-    check_unfinished(&stored)?;
+    check_finish_not_begun(&stored)?;
     let Refreshed { records, conflicts } = records::refresh(&stored, groups, originals.inventory);
     store_changes(fleet, &stored, &records).await?;
     let selected = select(records, only)?.into_iter();
     let (settled, interrupted): (Vec<_>, Vec<_>) = selected.partition(|record| record.phase.is_settled());
-    let driver = |record| Driver::new(fleet, Some(originals), record, timeout);
+    let is_group_named = only.is_some();
 
     // An interrupted group may be down, so it comes first.
     for record in interrupted {
         let goal = interrupted_goal(&record);
-        driver(record).run(goal).await?;
-        if goal == System::Docker && only.is_some() {
+        Driver::new(fleet, Some(originals), record, timeout).run(goal).await?;
+        // The user asked for this group in Shoal, so its return to Docker is not a success.
+        if goal == System::Docker && is_group_named {
             return Err(Error::Task {
                 message: "the group's interrupted revert had to be completed first".to_owned(),
                 hint: "run the command again".to_owned(),
             });
         }
     }
+
+    // Fail if a moved group has gained a member in Docker. Checking earlier would leave the interrupted groups down.
     Error::all(conflicts)?;
+
     for record in settled {
         let is_reverted = record.phase == Phase::Docker && record.is_reverted;
-        if is_reverted && only.is_none() {
+        if is_reverted && !is_group_named {
             let name = &record.group.name;
             note(&format!(
                 "{name}: stays in Docker, because it was reverted; --group {name} moves it again"
             ));
         } else {
-            driver(record).run(System::Shoal).await?;
+            Driver::new(fleet, Some(originals), record, timeout)
+                .run(System::Shoal)
+                .await?;
         }
     }
     Ok(())
@@ -117,10 +127,12 @@ fn interrupted_goal(record: &Record) -> System {
     }
 }
 
-/// Moves every group back to Docker, or `only` that one. `timeout` is how long a group may take to become ready.
+/// Moves groups back to Docker: the one that `only` names, or else all. `timeout` is how long a group may take to
+/// become ready.
 ///
 /// # Errors
-/// Fails with every group that has not arrived, or if another migration is at work.
+/// Fails if another migration is running. A group that fails to move does not stop the others, and the error lists all
+/// such groups.
 pub async fn revert(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> Result<(), Error> {
     let lock = state::lock(fleet).await?;
     let steps = lock.hold(Box::pin(revert_groups(fleet, only, timeout)));
@@ -129,23 +141,20 @@ pub async fn revert(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> Res
 
 async fn revert_groups(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> Result<(), Error> {
     let stored = state::load(fleet).await?;
-    check_unfinished(&stored)?;
+    check_finish_not_begun(&stored)?;
     if stored.is_empty() {
         return Err(Error::Activity {
             message: NO_MIGRATION.to_owned(),
         });
     }
     let mut failures = Vec::new();
-    for record in select(stored, only)? {
+    for mut record in select(stored, only)? {
         if record.phase == Phase::Docker {
             print_line(&format!("{}: serves in Docker", record.group.name))?;
             continue;
         }
-        let record = Record {
-            is_reverted: true,
-            failure: String::new(),
-            ..record
-        };
+        record.is_reverted = true;
+        record.failure.clear();
         record.store(fleet).await?;
         if let Err(error) = Driver::new(fleet, None, record, timeout).run(System::Docker).await {
             failures.push(error);
@@ -154,8 +163,8 @@ async fn revert_groups(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> 
     Error::all(failures)
 }
 
-/// Fails unless each of the `begun` groups serves in Shoal, and Docker has neither started a member nor had a volume
-/// written since. Only then does Shoal have all their data.
+/// Checks for `shoal migrate finish` that Shoal has all the data of the groups whose move has `begun`. Fails if a move
+/// is incomplete, or if a member was started or a volume was written in Docker after the move.
 pub(crate) async fn check_moved(fleet: &Fleet, begun: &[Record]) -> Result<(), Error> {
     for record in begun {
         if record.phase != Phase::Shoal {
@@ -180,7 +189,7 @@ pub(crate) async fn check_moved(fleet: &Fleet, begun: &[Record]) -> Result<(), E
 }
 
 /// Fails once `shoal migrate finish` has begun, after which no group can move.
-fn check_unfinished(records: &[Record]) -> Result<(), Error> {
+fn check_finish_not_begun(records: &[Record]) -> Result<(), Error> {
     if records.iter().any(|record| record.is_finished) {
         return Err(Error::Task {
             message: "the hosts have begun to leave Docker, so no group can move".to_owned(),
@@ -190,7 +199,7 @@ fn check_unfinished(records: &[Record]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns all records, or `only` that of the named group.
+/// Returns the record of the group that `only` names, or all records if it is `None`.
 fn select(mut records: Vec<Record>, only: Option<&str>) -> Result<Vec<Record>, Error> {
     let Some(name) = only else { return Ok(records) };
     records.retain(|record| record.group.name == name);
