@@ -220,14 +220,14 @@ fn journal_field_name(key: &str) -> String {
 }
 
 /// Splits a GELF message into chunks, unless it fits into one. Each begins with the magic bytes, the message's ID, its
-/// sequence number and the number of chunks. Returns no chunks if there would be more than collectors accept.
+/// sequence number and the number of chunks.
+///
+/// A message that needs more chunks than collectors accept stays whole. The socket then refuses it with `EMSGSIZE`,
+/// which the sender logs, as for the other formats.
 fn chunks(message: Vec<u8>, id: [u8; 8]) -> Vec<Vec<u8>> {
     let count = message.len().div_ceil(GELF_CHUNK_BYTES);
-    if count == 1 {
+    if count == 1 || count > GELF_CHUNKS_MAX {
         return vec![message];
-    }
-    if count > GELF_CHUNKS_MAX {
-        return Vec::new();
     }
     let mut chunks = Vec::new();
     for (number, part) in message.chunks(GELF_CHUNK_BYTES).enumerate() {
@@ -355,6 +355,14 @@ mod tests {
                 .iter()
                 .all(|chunk| usize::from(chunk[11]) <= GELF_CHUNKS_MAX)
         );
+    }
+
+    #[test]
+    fn a_gelf_message_with_oversized_attributes_is_left_for_the_socket_to_refuse() {
+        let key = "k".repeat(GELF_CHUNKS_MAX * GELF_CHUNK_BYTES);
+        let packets = encode_with_attribute(LogFormat::Gelf, "hi", &key);
+        assert_eq!(packets.len(), 1);
+        assert!(packets[0].len() > usize::from(u16::MAX));
     }
 
     #[test]
