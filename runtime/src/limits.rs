@@ -77,6 +77,9 @@ pub const STALE_CGROUP_BACKOFF: Backoff = Backoff {
 /// How long the keeper waits for a child to read the description of what it must start. The child does nothing else
 /// meanwhile, so only a stuck one takes this long.
 pub const TASK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest that the keeper sleeps while it holds a lease. The timeout of epoll does not count suspended time, so
+/// this is how long a container with an expired lease can run after the host resumes.
+pub const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A takeover searches the memory of a keeper of format version 1 for the deadline of its lease. A value further ahead
 /// than this is not taken for that deadline. The daemon of that version granted 10 seconds at a time.
 pub const RECOVERED_LEASE_MAX: Duration = Duration::from_secs(600);

@@ -99,11 +99,13 @@ impl Keeper {
     pub(super) fn run(mut self) -> Result<(), KeepError> {
         while !self.shutting_down {
             self.maintain_pool();
-            let timeout = self.base.timers.next();
+            let timeouts = [self.base.timers.next(), self.lease.next_check()];
+            let timeout = timeouts.into_iter().flatten().min();
             let events = self.base.poller.wait(timeout).map_err(KeepError::Poll)?;
             for event in events {
                 self.handle_event(event);
             }
+            self.lease.enforce(&mut self.base, &mut self.containers);
             while let Some(timer) = self.base.timers.pop() {
                 self.handle_timer(timer);
             }
@@ -156,7 +158,6 @@ impl Keeper {
             }),
             TimerKind::ExitUnknown(serial) => self.stop_waiting_for_exit_status(serial),
             TimerKind::RemoveCgroup(serial) => self.clean_up(serial),
-            TimerKind::LeaseEnd => self.lease.enforce(&mut self.base, &mut self.containers),
             TimerKind::OomScan => self.scan_for_oom_kills(),
             TimerKind::RefillPool => self.launcher.pool().end_rest(),
             TimerKind::RemoveStale => self.launcher.pool().remove_stale_cgroups(&mut self.base.timers),

@@ -27,8 +27,6 @@ pub(super) enum TimerKind {
     RefillPool,
     /// Reads the output of a throttled container again.
     ResumeOutput(Serial),
-    /// The lease expires, unless it was renewed.
-    LeaseEnd,
     /// Checks for OOM kills. This is delayed because the kernel sends the notification before it updates the counter.
     OomScan,
 }

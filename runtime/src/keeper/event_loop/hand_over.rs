@@ -76,6 +76,6 @@ impl Keeper {
                 eprintln!("watch child process {}: {error}", child.pid);
             }
         }
-        self.lease.hold_until(&mut self.base.timers, handover.lease);
+        self.lease.hold_until(handover.lease);
     }
 }

@@ -147,7 +147,7 @@ impl Keeper {
                 Ok(Answer::Done)
             }
             KeeperRequest::HoldLease { until_ms } => {
-                self.lease.hold_until(&mut base.timers, Duration::from_millis(until_ms));
+                self.lease.hold_until(Duration::from_millis(until_ms));
                 Ok(Answer::Done)
             }
             KeeperRequest::CreateNetworkNamespace { user } => {

@@ -153,7 +153,7 @@ impl Keeper {
         }
         container.phase = Phase::Starting { reply, by };
         if container.record.leased {
-            self.lease.schedule_check(&mut self.base.timers);
+            self.lease.schedule_check();
         }
         Ok(())
     }
