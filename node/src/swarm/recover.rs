@@ -55,7 +55,14 @@ impl SwarmNode {
         let node = member.identity.current().holder.node;
         if let Err(error) = outcome {
             member.state = previous;
-            self.state_file.store(&member.state)?;
+            // A full disk fails this write too. The manager must still be restarted, which is retried if it fails.
+            if let Err(failure) = self.state_file.store(&member.state) {
+                let failure: &(dyn std::error::Error + 'static) = &SwarmError::from(failure);
+                tracing::error!(
+                    error = failure,
+                    "failed to store the previous addresses after a failed recovery"
+                );
+            }
             self.restart_manager().await;
             return Err(error);
         }
