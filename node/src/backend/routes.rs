@@ -230,7 +230,7 @@ fn proxy_node(node: Node, error: Option<&NodeError>) -> ProxyNode {
         None => String::new(),
         Some(_) if is_too_old => "its version of shoald has no proxy: upgrade it".to_owned(),
         // Clients show the node's name beside the error.
-        Some(NodeError::Failed { message, node: _ }) => message.clone(),
+        Some(NodeError::Failed { message, .. }) => message.clone(),
         Some(error @ (NodeError::Unavailable(_) | NodeError::Local(_))) => error.to_string(),
     };
     ProxyNode {

@@ -250,8 +250,7 @@ impl SwarmUsageBackend for SwarmUsage {
                 "node {hostname} is too old to delete a volume for a manager: upgrade it, or run `shoal volume rm {name}` there"
             )));
         }
-        let removed = shoal_api::remove_volume_from_node(&PeerNode::new(&self.nodes.peers, &node), name).await;
-        removed.map_err(|error| ApiError::unavailable(error.to_string()))
+        shoal_api::remove_volume_from_node(&PeerNode::new(&self.nodes.peers, &node), name).await
     }
 }
 

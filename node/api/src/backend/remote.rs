@@ -51,7 +51,7 @@ pub enum NodeError {
     Unavailable(String),
     /// Another node answered with an error. Both texts are escaped.
     #[error("node {node} returned an error: {message}")]
-    Failed { node: String, message: String },
+    Failed { node: String, status: u16, message: String },
     /// This node failed to produce its own document.
     #[error(transparent)]
     Local(ApiError),

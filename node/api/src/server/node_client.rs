@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 use crate::limits::NODE_RESPONSE_BYTES_MAX;
 use crate::types::ErrorResponse;
-use crate::{ApiError, Caller, NodeError, RemoteNode};
+use crate::{ApiError, Caller, ErrorKind, NodeError, RemoteNode};
 
 /// Fetches a JSON document from one of the endpoints that a node serves to managers.
 ///
@@ -26,12 +26,29 @@ pub async fn get_from_node<T: DeserializeOwned>(node: &dyn RemoteNode, path_and_
 ///
 /// # Errors
 /// Fails if the node is unreachable or refuses.
-pub async fn remove_volume_from_node(node: &dyn RemoteNode, name: &str) -> Result<(), NodeError> {
+pub async fn remove_volume_from_node(node: &dyn RemoteNode, name: &str) -> Result<(), ApiError> {
     // A plugin's volume can have any name.
     let escaped: String = name.bytes().map(percent_encode_byte).collect();
     exchange(node, Method::DELETE, &format!("/volumes/{escaped}"))
         .await
         .map(drop)
+        .map_err(removal_error)
+}
+
+/// Keeps the status with which a node refused to remove a volume, because clients retry a conflict and accept a missing
+/// volume.
+fn removal_error(error: NodeError) -> ApiError {
+    let refusals = [
+        ErrorKind::InvalidParameter,
+        ErrorKind::NotFound,
+        ErrorKind::Conflict,
+        ErrorKind::System,
+    ];
+    let kind = match &error {
+        NodeError::Failed { status, .. } => refusals.into_iter().find(|kind| kind.status() == *status),
+        NodeError::Unavailable(_) | NodeError::Local(_) => None,
+    };
+    ApiError::new(kind.unwrap_or(ErrorKind::Unavailable), error.to_string())
 }
 
 /// Sends a request without a body, and returns the body of a successful response.
@@ -49,6 +66,7 @@ async fn exchange(node: &dyn RemoteNode, method: Method, path_and_query: &str) -
     let response: ErrorResponse = decode(node, &document).map_err(unavailable)?;
     Err(NodeError::Failed {
         node: node.name().to_owned(),
+        status: head.status.as_u16(),
         message: response.message.escape_debug().to_string(),
     })
 }
@@ -117,4 +135,21 @@ pub(super) fn connection_lost(node: &dyn RemoteNode) -> ApiError {
         "lost the connection to node {}: check its state with 'shoal node ls'",
         node.name()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_removal_keeps_its_status() {
+        for (status, expected) in [(404, 404), (409, 409), (500, 500), (304, 503), (401, 503)] {
+            let error = NodeError::Failed {
+                node: "worker".to_owned(),
+                status,
+                message: String::new(),
+            };
+            assert_eq!(removal_error(error).kind.status(), expected);
+        }
+    }
 }
