@@ -243,7 +243,8 @@ pub trait SecretBackend: Send + Sync + 'static {
     /// Returns the new secret's ID.
     async fn create_secret(&self, spec: SecretSpec) -> Result<String, ApiError>;
 
-    /// `version` is the object version that the client last read. Only the labels may change.
+    /// `version` is the object version that the client last read. The labels and the content may change, but not the
+    /// name. New content creates a new secret, which takes over the name.
     async fn update_secret(&self, id: &str, version: u64, spec: SecretSpec) -> Result<(), ApiError>;
 
     async fn remove_secret(&self, id: &str) -> Result<(), ApiError>;
@@ -256,7 +257,7 @@ pub trait SecretBackend: Send + Sync + 'static {
     /// Returns the new config's ID.
     async fn create_config(&self, spec: ConfigSpec) -> Result<String, ApiError>;
 
-    /// `version` is the object version that the client last read. Only the labels may change.
+    /// Like [`Self::update_secret`], for a config.
     async fn update_config(&self, id: &str, version: u64, spec: ConfigSpec) -> Result<(), ApiError>;
 
     async fn remove_config(&self, id: &str) -> Result<(), ApiError>;

@@ -98,7 +98,8 @@ pub enum ControlRequest {
         kind: SecretOrConfigKind,
         spec: Box<SecretOrConfigSpec>,
     },
-    /// Replaces the labels. The data must be absent or unchanged. Reply: `Done`.
+    /// Replaces the labels. If the data, template driver or secret driver differs, creates a new object, which takes
+    /// over the name. Absent data counts as unchanged. Reply: `Done`.
     #[serde(rename = "UpdatePayload")]
     UpdateSecretOrConfig {
         kind: SecretOrConfigKind,

@@ -1,5 +1,6 @@
 //! Describes requests for the audit log, and serves that log. An entry names the fields that a request changes, but
-//! never has their values, which may be secret.
+//! omits their values, which may be secret. The exception is the command line of an exec or a one-off task, which is
+//! recorded with its arguments.
 
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::Response;
