@@ -15,7 +15,7 @@ use clap::{Args, ValueEnum};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use shoal_api::types::{ImageInspect, Platform, ReleaseRequest, ReleaseService, ServiceSpec};
-use shoal_client::images::{Lookup, pin_image, with_tag};
+use shoal_client::images::{Lookup, pin_image, split, with_tag};
 use shoal_client::{Client, registry_auth};
 use shoal_compose::{IMAGE_LABEL, Pull, Stack, StackService};
 use shoal_console::error::Error;
@@ -26,6 +26,7 @@ use shoal_syntax::label::PRE_START;
 
 use super::members::StackObjects;
 use crate::limits::CONCURRENT_LOOKUPS_MAX;
+use crate::output::reference::familiar;
 
 /// The length of the digest in the label of a service with `pre_start` steps.
 const PRE_START_DIGEST_BYTES: usize = 8;
@@ -95,12 +96,15 @@ impl Pin {
         }
     }
 
-    /// Pins an image that the manager has by its registry's digest, or by its ID if it is in no registry.
+    /// Pins an image that the manager has by its digest in the repository of `name`, or else by its ID. A digest from
+    /// another repository may not exist under this name.
     pub(super) fn pulled(name: &str, found: &ImageInspect) -> Self {
+        let (wanted, _tag) = split(name);
         let registry_digest = found
             .repo_digests
             .iter()
-            .find_map(|reference| reference.split_once('@'));
+            .filter_map(|reference| reference.split_once('@'))
+            .find(|(repository, _digest)| familiar(repository) == familiar(&wanted));
         let digest = registry_digest.map_or(found.id.as_str(), |(_repository, digest)| digest);
         Self::local(name, digest, found)
     }
@@ -535,4 +539,29 @@ pub(super) fn image(spec: &ServiceSpec) -> &str {
 /// Returns the digest to which the service's image is pinned.
 pub(super) fn digest(spec: &ServiceSpec) -> Option<&str> {
     image(spec).split_once('@').map(|(_name, digest)| digest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pulled_image_is_pinned_by_the_digest_of_its_own_repository() {
+        let found = ImageInspect {
+            id: "sha256:id".to_owned(),
+            repo_digests: vec![
+                "alpine@sha256:hub".to_owned(),
+                "registry.test:5000/base@sha256:own".to_owned(),
+            ],
+            ..ImageInspect::default()
+        };
+        for (name, expected) in [
+            ("alpine:3", "hub"),
+            ("docker.io/library/alpine:3", "hub"),
+            ("registry.test:5000/base:1", "own"),
+            ("retagged:1", "id"),
+        ] {
+            assert_eq!(Pin::pulled(name, &found).image, format!("{name}@sha256:{expected}"));
+        }
+    }
 }
