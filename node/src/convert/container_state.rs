@@ -48,7 +48,11 @@ pub(super) fn api_state(view: &ContainerView, health: Health) -> ContainerState 
             started_at: timestamp(*started_at),
             ..state
         },
-        (None, RunState::Lost | RunState::Removed { .. }) => ContainerState { dead: true, ..state },
+        (None, RunState::Lost | RunState::Removed { .. }) => ContainerState {
+            dead: true,
+            exit_code: i64::from(view.state.exit_code()),
+            ..state
+        },
     }
 }
 

@@ -174,6 +174,9 @@ pub struct LogSettings {
     pub attributes: BTreeMap<String, String>,
 }
 
+/// The exit code of a container whose process left no exit status, as in Docker.
+const UNKNOWN_EXIT_CODE: i32 = 255;
+
 /// How a run of a container ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitInfo {
@@ -195,7 +198,7 @@ impl ExitInfo {
         let finished_at = now();
         let error = error.to_owned();
         Self {
-            code: 255,
+            code: UNKNOWN_EXIT_CODE,
             signal: None,
             oom_killed: false,
             started_at,
@@ -242,11 +245,13 @@ impl RunState {
         matches!(self, Self::Created { pid: 1.. } | Self::Running { .. })
     }
 
-    /// Zero if the container has not exited.
-    pub(crate) fn exit_code(&self) -> i32 {
+    /// Zero if the container has not exited, and 255 if it was lost.
+    #[must_use]
+    pub fn exit_code(&self) -> i32 {
         match self {
             Self::Exited(ExitInfo { code, .. }) | Self::Removed { exit_code: code } => *code,
-            Self::Created { .. } | Self::Running { .. } | Self::Lost => 0,
+            Self::Created { .. } | Self::Running { .. } => 0,
+            Self::Lost => UNKNOWN_EXIT_CODE,
         }
     }
 }
@@ -550,6 +555,11 @@ mod tests {
         }
         mark.set_modified(std::time::SystemTime::now()).unwrap();
         assert_eq!(dir.unless_unsynced(Durability::Synced), Durability::Unsynced);
+    }
+
+    #[test]
+    fn a_lost_container_does_not_report_success() {
+        assert_eq!(RunState::Lost.exit_code(), 255);
     }
 
     #[test]
