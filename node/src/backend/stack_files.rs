@@ -20,6 +20,7 @@ use shoal_proto::model::NodeState;
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::access::Right;
 use shoal_syntax::human::byte_size;
+use shoal_syntax::project_files::SENT_RECORD_PATH;
 use shoal_syntax::reason::ErrorCode;
 use shoal_volume::{Depth, FileEdit, VolumeFiles};
 use shoal_worker::WorkerHandle;
@@ -92,7 +93,7 @@ impl StackFilesBackend for StackFiles {
         volume: &str,
         request: FileStatRequest,
     ) -> Result<FileStatResponse, ApiError> {
-        let (files, permit) = self.open(stack, volume).await?;
+        let (mut files, permit) = self.open(stack, volume).await?;
         let depth = if request.recursive {
             Depth::Recursive
         } else {
@@ -100,6 +101,9 @@ impl StackFilesBackend for StackFiles {
         };
         blocking(move || {
             let _permit = permit;
+            if request.paths.iter().any(|path| path == SENT_RECORD_PATH) {
+                files.check_record().map_err(files_error)?;
+            }
             let found = files.describe(&request.paths, depth).map_err(files_error)?;
             Ok(FileStatResponse {
                 created_at: crate::convert::timestamp(files.created_at()),

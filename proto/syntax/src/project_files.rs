@@ -1,5 +1,8 @@
 //! The name and the bounds of the one-layer images that carry the files of a stack's project.
 
+/// The path, in a volume with a project's files, of the record of what clients have sent to it.
+pub const SENT_RECORD_PATH: &str = ".shoal-sent.json";
+
 /// The repository of every such image. No registry can have it, because the domain `invalid` never resolves (RFC 2606).
 pub const REPOSITORY: &str = "shoal.invalid/project-files";
 

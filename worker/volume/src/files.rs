@@ -10,6 +10,7 @@
 mod edit;
 mod error;
 mod plan;
+mod record;
 mod staging;
 mod state;
 mod tree;

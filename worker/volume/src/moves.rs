@@ -33,6 +33,9 @@ pub struct VolumeDefinition {
     /// When a restore or a failover last replaced the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_at: Option<Timestamp>,
+    /// See [`Volume::record_digest`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record_digest: Option<String>,
     pub anonymous: bool,
 }
 
@@ -101,6 +104,7 @@ impl Volumes {
             options,
             mut created_at,
             recovered_at,
+            record_digest,
             anonymous,
             ..
         } = self.inspect(name)?;
@@ -117,6 +121,7 @@ impl Volumes {
             labels,
             created_at,
             recovered_at,
+            record_digest,
             anonymous,
         })
     }
@@ -176,6 +181,7 @@ impl Volumes {
                 options,
                 created_at,
                 recovered_at,
+                record_digest,
                 anonymous,
                 ..
             } = volume.clone();
@@ -185,6 +191,7 @@ impl Volumes {
                 options,
                 created_at,
                 recovered_at,
+                record_digest,
                 anonymous,
                 data_directory: None,
             };

@@ -1,9 +1,9 @@
 //! On-disk volume store: one directory per volume, with `volume.json` next to the data.
 //!
 //! To *populate* an empty volume is to copy into it what the container's image has at the mount's target, as Docker
-//! does. The copy is made in `_data.new` and then renamed or moved into `_data`.
+//! does. The copy is made in `_data.new`, synced, and then renamed or moved into `_data`.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Component, Path, PathBuf};
@@ -27,6 +27,7 @@ use super::moves::VolumeLocks;
 use super::plugin_mounts::PluginMounts;
 use super::plugin_records::PluginRecords;
 use super::{DriverOptions, VolumeError, copy};
+use crate::limits::SEPARATE_SYNCS_MAX;
 
 /// This node's volumes. Clones share state. Methods that are not async do blocking disk I/O, and those without `plugin`
 /// in their name list, create and remove only local volumes.
@@ -78,6 +79,8 @@ pub struct Volume {
     pub created_at: Timestamp,
     /// When a restore or a failover last replaced the data.
     pub recovered_at: Option<Timestamp>,
+    /// The expected digest of the record of sent files, if a client has ever written one.
+    pub record_digest: Option<String>,
     /// The volume was created without a name, so a prune removes it by default.
     pub anonymous: bool,
 }
@@ -92,6 +95,8 @@ pub(super) struct VolumeMetadata {
     pub(super) created_at: Timestamp,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) recovered_at: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) record_digest: Option<String>,
     pub(super) anonymous: bool,
     /// `None` until the volume has been examined for a swarm.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -227,6 +232,7 @@ impl Volumes {
             options,
             created_at,
             recovered_at,
+            record_digest,
             anonymous,
             ..
         } = read_metadata(name, &directory)?;
@@ -242,6 +248,7 @@ impl Volumes {
             options,
             created_at,
             recovered_at,
+            record_digest,
             anonymous,
         })
     }
@@ -288,6 +295,7 @@ impl Volumes {
                 options: request.options.clone(),
                 created_at: now(),
                 recovered_at: None,
+                record_digest: None,
                 anonymous: request.anonymous,
                 data_directory: None,
             };
@@ -495,7 +503,35 @@ fn copy_to_staging(directory: &Path, destination: &Path, content: ImageContent<'
     let created = fs::create_dir(&staging).and_then(|()| copy_owner_and_mode(destination, &staging));
     created.map_err(|error| VolumeError::file("create", &staging, error))?;
     copy::populate(&staging, content.layers, content.target)?;
+    sync_staging(&staging).map_err(|error| VolumeError::file("sync", &staging, error))?;
     Ok(staging)
+}
+
+/// Makes a copy durable before its rename. Otherwise a power cut could leave truncated files in a volume that counts as
+/// populated. An empty copy is not synced, so that its container does not wait for the disk.
+fn sync_staging(staging: &Path) -> io::Result<()> {
+    if is_empty(staging)? {
+        return Ok(());
+    }
+    let mut paths = vec![staging.to_owned()];
+    let mut unlisted = vec![staging.to_owned()];
+    while let Some(directory) = unlisted.pop() {
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            let kind = entry.file_type()?;
+            if kind.is_dir() {
+                unlisted.push(entry.path());
+            }
+            // Symlinks, FIFOs and devices must not be opened. They are synced with their directory.
+            if kind.is_dir() || kind.is_file() {
+                paths.push(entry.path());
+            }
+            if paths.len() > SEPARATE_SYNCS_MAX {
+                return Ok(rustix::fs::syncfs(File::open(staging)?)?);
+            }
+        }
+    }
+    paths.iter().try_for_each(|path| File::open(path)?.sync_all())
 }
 
 /// Moves staged entries into the data directory without overwriting what a container has written meanwhile.
@@ -535,7 +571,6 @@ pub(super) fn now() -> Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::fs::File;
     use std::os::unix::fs::{PermissionsExt, symlink};
     use std::sync::LazyLock;
 
@@ -549,6 +584,15 @@ mod tests {
             anonymous: false,
             content,
         }
+    }
+
+    #[test]
+    fn syncing_a_copy_does_not_follow_symlinks() {
+        let staging = tempfile::tempdir().unwrap();
+        fs::create_dir(staging.path().join("deep")).unwrap();
+        fs::write(staging.path().join("deep/file"), "data").unwrap();
+        symlink("missing", staging.path().join("deep/link")).unwrap();
+        sync_staging(staging.path()).unwrap();
     }
 
     #[test]

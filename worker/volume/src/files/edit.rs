@@ -31,13 +31,13 @@ pub(crate) struct EditTurns {
 }
 
 /// The right to edit one volume, until it is dropped.
-struct Turn<'a> {
+pub(super) struct Turn<'a> {
     turns: &'a EditTurns,
     volume: &'a str,
 }
 
 impl EditTurns {
-    fn wait<'a>(&'a self, volume: &'a str) -> Result<Turn<'a>, FilesError> {
+    pub(super) fn wait<'a>(&'a self, volume: &'a str) -> Result<Turn<'a>, FilesError> {
         let edited = self.edited.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self
             .finished
@@ -101,11 +101,12 @@ impl VolumeFiles {
         let synced = sync(&self.tree, &plan.steps);
         applied
             .and(synced)
+            .and_then(|()| self.remember_record(edits))
             .map_err(|error| FilesError::Partial(Box::new(error)))
     }
 
     /// Fails if a move has locked the volume, or the open directory is no longer the volume's.
-    fn check_current(&self) -> Result<(), FilesError> {
+    pub(super) fn check_current(&self) -> Result<(), FilesError> {
         let name = &self.volume.name;
         // Checking as if the volume did not exist yet makes every lock of a move refuse the edit.
         let exists = false;

@@ -290,3 +290,24 @@ fn only_a_plain_volume_of_the_stack_with_the_recorded_data_is_opened() {
         Err(FilesError::Volume(VolumeError::NotFound(_)))
     ));
 }
+
+#[test]
+fn a_record_that_a_service_has_put_back_counts_as_a_restore() {
+    let record = shoal_syntax::project_files::SENT_RECORD_PATH;
+    let host = TestHost::new();
+    let recovered_at = || {
+        let mut files = host.files();
+        files.check_record().unwrap();
+        files.recovered_at()
+    };
+    host.edit(&[edit(record, None, file("first"))], "first").unwrap();
+    host.edit(&[edit(record, file("first"), file("second"))], "second")
+        .unwrap();
+    assert_eq!(recovered_at(), None);
+    assert!(host.volumes.definition("site").unwrap().record_digest.is_some());
+
+    fs::write(host.data.join(record), "first").unwrap();
+    let noticed_at = recovered_at();
+    assert!(noticed_at.is_some());
+    assert_eq!(recovered_at(), noticed_at);
+}
