@@ -8,6 +8,7 @@
 //! A *local path* is a path of the checkout, and an *inner path* is its place in the volume. The volume's *record* says
 //! which files were last sent to it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::Mount;
@@ -16,7 +17,7 @@ use shoal_syntax::label::FILL_FROM;
 use crate::directory::{Directory, name_for, normalize, overlap};
 use crate::facts::{CopyOnNode, SwarmFacts};
 use crate::sent_record::SentRecord;
-use crate::spec::{mounts, volume_label};
+use crate::spec::{mounts, target_path, targets, volume_label};
 
 /// The name of a mounted file or directory in its image or volume. It is not stored as the root, because the root could
 /// not have its mode and owner.
@@ -159,6 +160,23 @@ impl CopyVolume {
     /// Returns the local path that a mount of this volume stands for.
     pub(crate) fn mounted_path(&self, mount: &Mount) -> PathBuf {
         self.local_path(mount.volume_options.as_ref().map_or("", |options| &options.subpath))
+    }
+
+    /// Returns the local paths over which a deployed service mounts something else, inside its mount of this volume.
+    pub(crate) fn mount_points(&self, swarm: &SwarmFacts) -> BTreeSet<PathBuf> {
+        let mut mount_points = BTreeSet::new();
+        for service in &swarm.services {
+            for outer in mounts(&service.spec).filter(|mount| mount.source == self.name) {
+                for target in targets(&service.spec) {
+                    if let Ok(below) = target.strip_prefix(target_path(outer))
+                        && !below.as_os_str().is_empty()
+                    {
+                        mount_points.insert(self.mounted_path(outer).join(below));
+                    }
+                }
+            }
+        }
+        mount_points
     }
 
     /// Returns the image from which the deployed services fill the volume if their node lacks it.

@@ -28,10 +28,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{FileEdit, FileKind, FileState};
+use shoal_syntax::project_files::SENT_RECORD_PATH;
 
 use crate::directory::Directory;
 use crate::limits::FILES_NAMED_MAX;
-use crate::sent_record::{RECORD_PATH, SentRecord, Version};
+use crate::sent_record::{SentRecord, Version};
 use crate::transfers::CopyUpdate;
 
 use self::changes::Change;
@@ -70,7 +71,8 @@ pub struct Outcome {
     /// The files that this checkout lacks, and that are not deleted because it may never have had them, or because they
     /// have a service's data.
     pub kept: Vec<String>,
-    /// The files that this checkout has in an earlier version, which another checkout has since replaced in the copy.
+    /// The files that this checkout has in an earlier version, which another checkout or a service has since
+    /// replaced in the copy.
     pub overridden: Vec<String>,
 }
 
@@ -130,7 +132,7 @@ impl<'a> Comparison<'a> {
         let is_mounted = self.mounted_ancestors(&local).next().is_some();
         let lives_elsewhere = self.update.left_out.iter().any(|left_out| local.starts_with(left_out));
         let is_volume_root = path.is_empty();
-        is_mounted && !lives_elsewhere && !is_volume_root && path != RECORD_PATH
+        is_mounted && !lives_elsewhere && !is_volume_root && path != SENT_RECORD_PATH
     }
 
     /// Returns the update's paths that are at or above a local path, the innermost first.

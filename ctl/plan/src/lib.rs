@@ -72,7 +72,7 @@ pub use ports::describe_homes;
 pub use questions::Questions;
 pub use secret_files::{EditedSecret, SecretName, protected_secrets, unedited_secrets};
 pub use sent_paths::{Deployment, Unsent, differs_from_deployed};
-pub use sent_record::{FileRecord, MountedPath, RECORD_PATH, Reconciled, SentRecord, Version};
+pub use sent_record::{FileRecord, MountedPath, Reconciled, SentRecord, Version};
 pub use shoal_values::refusal::Refusal;
 pub use successors::{check_predecessors, may_have_predecessors};
 pub use transfers::{CopyUpdate, Images, ImmutableTree, InlineFile, Transfers};

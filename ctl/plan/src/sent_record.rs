@@ -13,9 +13,6 @@ use shoal_api::types::{FileState, Timestamp};
 
 use crate::limits::FETCHING_CHECKOUTS_MAX;
 
-/// The record's path in the volume.
-pub const RECORD_PATH: &str = ".shoal-sent.json";
-
 /// What checkouts have sent to a copy, and fetched from it. The keys of its maps are paths in the volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

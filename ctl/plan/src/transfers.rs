@@ -14,6 +14,7 @@ use crate::directory::{Directory, overlap};
 use crate::disk::{FileInfo, Found};
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::Meaning;
+use crate::intent::Meaning;
 use crate::limits::{
     INLINE_FILE_BYTES_MAX, INLINE_FILES_BYTES_MAX, INLINE_FILES_MAX, SECRET_OR_CONFIG_NAME_LENGTH_MAX,
 };
@@ -90,6 +91,9 @@ pub struct CopyUpdate {
     pub borrowed_paths: BTreeSet<PathBuf>,
     /// The paths that are below one of `paths`, but are not stored in this volume.
     pub left_out: Vec<PathBuf>,
+    /// The paths in the volume over which deployed services mount something else, by their local names.
+    pub mount_points: BTreeSet<PathBuf>,
+    pub meaning: Meaning,
     /// A node may yet have to create the volume, so it needs an image of the paths.
     pub needs_fill: bool,
     /// This checkout's identifier in the volume's record of sent files.
@@ -113,6 +117,8 @@ impl CopyUpdate {
             edit_only_paths: BTreeSet::new(),
             borrowed_paths: BTreeSet::new(),
             left_out: Vec::new(),
+            mount_points: volume.mount_points(input.swarm),
+            meaning: input.intent.meaning,
             needs_fill: false,
             checkout: checkout(input),
             first_mounted_at: users.map(|service| service.created_at).min(),

@@ -15,8 +15,9 @@ use shoal_client::{Call, Client};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::edits::{LocalFiles, RemoteFiles, infer_record};
-use shoal_plan::{CopyOnNode, CopyUpdate, CopyVolume, RECORD_PATH, SentRecord, SwarmFacts};
+use shoal_plan::{CopyOnNode, CopyUpdate, CopyVolume, SentRecord, SwarmFacts};
 use shoal_spawn::spawn_blocking;
+use shoal_syntax::project_files::SENT_RECORD_PATH;
 use shoal_syntax::reason::ErrorCode;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
@@ -82,17 +83,17 @@ impl<'a> RemoteCopy<'a> {
 
     async fn read_record(self, copy: &mut CopyOnNode) -> Result<(), Error> {
         let request = FileStatRequest {
-            paths: vec![RECORD_PATH.to_owned()],
+            paths: vec![SENT_RECORD_PATH.to_owned()],
             recursive: false,
         };
         let mut found: FileStatResponse = self.call(Method::POST, "stat", READ).json(&request).fetch().await?;
         copy.created_at = found.created_at;
         copy.recovered_at = found.recovered_at;
-        copy.record_file = found.files.remove(RECORD_PATH);
+        copy.record_file = found.files.remove(SENT_RECORD_PATH);
         if copy.record_file.is_some() {
             let archive = self
                 .call(Method::GET, "archive", READ)
-                .query("path", RECORD_PATH)
+                .query("path", SENT_RECORD_PATH)
                 .bytes()
                 .await?;
             // In a volume from an older release, a service can write to the record. A damaged record, or another
@@ -225,7 +226,7 @@ fn record_edit(copy: &CopyOnNode, content: &[u8]) -> FileEdit {
         ..FileState::default()
     };
     FileEdit {
-        path: RECORD_PATH.to_owned(),
+        path: SENT_RECORD_PATH.to_owned(),
         old: copy.record_file.clone(),
         new: Some(new),
         in_place: false,

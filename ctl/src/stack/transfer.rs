@@ -16,10 +16,9 @@ use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_console::streams::note;
 use shoal_plan::edits::{Comparison, Outcome, RemoteFiles};
-use shoal_plan::{
-    CopyOnNode, CopyUpdate, Images, ImmutableTree, OtherCopy, RECORD_PATH, SentRecord, SwarmFacts, TOP, Transfers,
-};
+use shoal_plan::{CopyOnNode, CopyUpdate, Images, ImmutableTree, OtherCopy, SentRecord, SwarmFacts, TOP, Transfers};
 use shoal_syntax::human::counted;
+use shoal_syntax::project_files::SENT_RECORD_PATH;
 
 use super::copy::{RemoteCopy, encode};
 use super::disk::LocalDisk;
@@ -240,7 +239,7 @@ impl<'a> Sender<'a> {
                 append_parents(archive, path_in_volume, &mut added_parents)?;
                 tree.append_to(archive, path_in_volume, Times::Own)?;
             }
-            append_file(archive, RECORD_PATH, &record_json)
+            append_file(archive, SENT_RECORD_PATH, &record_json)
         };
         send_image(self.client, self.stack(), self.is_dry_run, Box::new(append)).await
     }
@@ -290,11 +289,11 @@ fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
     note(&warning);
 }
 
-/// Warns of the files that are not sent because another checkout has sent a newer version.
+/// Warns of the files that are not sent because the copy has a newer version, from another checkout or a service.
 fn warn_of_overridden(comparison: &Comparison<'_>, overridden: &[String]) {
     let Some(first) = overridden.first() else { return };
     note(&format!(
-        "WARNING: the swarm keeps another checkout's version of {}; `shoal compose replace {}` would send this one's",
+        "WARNING: the swarm keeps later changes of {}; `shoal compose replace {}` would send this checkout's version",
         comparison.list(overridden),
         comparison.display(first).display()
     ));

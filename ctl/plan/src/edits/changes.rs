@@ -45,6 +45,15 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Returns whether a file has been written since this checkout sent or fetched it, even if with the same content.
+    pub(super) fn is_rewritten(&self, path: &str) -> bool {
+        let (Some(file), Some(base)) = (self.local.get(path), self.base(path)) else {
+            return false;
+        };
+        let has_comparable_stamp = base.checkout == self.update.checkout && !base.stamp.is_empty();
+        has_comparable_stamp && base.stamp != file.stamp
+    }
+
     /// Returns whether any checkout has fetched the file in this state.
     fn equals_fetched_version(&self, path: &str, file: &LocalFile) -> bool {
         let Some(record) = self.record.files.get(path) else {

@@ -47,6 +47,13 @@ impl Comparison<'_> {
         is_changed_in_copy || is_reverted || undone.contains(path) || self.is_owned_by_other_checkout(path)
     }
 
+    /// Returns whether the user has written a sent file again with the same content, while a service has changed or
+    /// deleted it. In Compose, that would reset a setting, or put a job into a queue once more.
+    pub(super) fn is_reset(&self, path: &str, found: Option<&FileState>) -> bool {
+        let local = self.local.get(path).map(|file| &file.state);
+        self.is_rewritten(path) && !self.has_own_version(path) && !is_same_content(local, found)
+    }
+
     /// Returns whether the checkout has deleted the path together with all other files of a writable mounted directory.
     /// The user may be tidying up data that now lives in the swarm, where its last copy is.
     pub(super) fn is_in_emptied_mount(&self, path: &str) -> bool {

@@ -56,7 +56,7 @@ impl Comparison<'_> {
             let is_unconfirmed = self.update.volume.is_old() && !self.has_own_version(path);
             let is_edited = matches!(self.change(path), Change::Edited(_));
             let has_content = local.is_some_and(|state| state.kind != FileKind::Directory);
-            if has_content && (is_edited || is_unconfirmed) {
+            if has_content && (is_edited || is_unconfirmed || self.is_reset(path, found)) {
                 fetch.set_aside.push(path.clone());
             }
             if found.is_some() {
@@ -186,6 +186,9 @@ impl Comparison<'_> {
             && self.is_same(file, sent)
         {
             sent.is_superseded = false;
+            if sent.checkout == *checkout {
+                sent.stamp.clone_from(&file.stamp);
+            }
             known.own.remove(checkout);
         } else {
             known

@@ -124,7 +124,7 @@ impl Comparison<'_> {
     fn delete_extra_files(&self, remote: &RemoteFiles, outcome: &mut Outcome) {
         let is_extra = |path: &str| self.covers(path) && !self.local.contains_key(path);
         for (path, found) in remote {
-            if is_extra(path) {
+            if is_extra(path) && !self.leads_to_mount_point(path) {
                 outcome.edits.push(FileEdit {
                     path: path.clone(),
                     old: Some(found.clone()),
@@ -139,6 +139,12 @@ impl Comparison<'_> {
                 known.own.remove(&self.update.checkout);
             }
         }
+    }
+
+    /// Returns whether a service mounts something at or below the path. Deleting it would detach that mount.
+    fn leads_to_mount_point(&self, path: &str) -> bool {
+        let local = self.update.volume.local_path(path);
+        self.update.mount_points.iter().any(|point| point.starts_with(&local))
     }
 
     /// Turns the copy's state of a local file from `found` into `new`, if they differ, and records its version.

@@ -24,14 +24,6 @@ impl<'a> Comparison<'a> {
         mounts.into_iter().collect()
     }
 
-    /// Returns whether a fetched file has been written again, even if with the same content.
-    pub(super) fn is_rewritten(&self, path: &str) -> bool {
-        let (Some(file), Some(base)) = (self.local.get(path), self.base(path)) else {
-            return false;
-        };
-        self.has_own_version(path) && !base.stamp.is_empty() && base.stamp != file.stamp
-    }
-
     /// Fails if the checkout seems to have a backup, and sending its edits would not make the copy equal to it.
     pub(super) fn check_is_no_restore(&self, remote: &RemoteFiles) -> Result<(), Refusal> {
         let differing = self.differences_from_backup(remote);
@@ -86,7 +78,8 @@ impl<'a> Comparison<'a> {
         let restored_mounts = self.restored_mounts();
         // The files that a service has changed or deleted since the backup.
         for (path, file) in self.local {
-            let may_be_of_backup = self.is_rewritten(path) || restored_mounts.contains(self.recorded_mount_of(path));
+            let is_rewritten_data = self.has_own_version(path) && self.is_rewritten(path);
+            let may_be_of_backup = is_rewritten_data || restored_mounts.contains(self.recorded_mount_of(path));
             let is_put_back = may_be_of_backup && self.is_unedited(path) && !self.is_overridden(path);
             if is_put_back && self.covers(path) && !is_same_content(Some(&file.state), remote.get(path)) {
                 differing.push(path.clone());

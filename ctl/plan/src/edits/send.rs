@@ -13,6 +13,7 @@ use shoal_values::refusal::Refusal;
 
 use super::changes::Change;
 use super::{ALL_EXECUTE, Comparison, LocalFile, OWNER_EXECUTES, Outcome, RemoteFiles};
+use crate::intent::Meaning;
 use crate::limits::ORIGINS_MAX;
 use crate::sent_record::{SentRecord, Version};
 
@@ -81,6 +82,11 @@ impl Comparison<'_> {
             let found = remote.get(path);
             match self.change(path) {
                 Change::None if self.is_overridden(path) => outcome.overridden.push(path.clone()),
+                Change::None if self.is_reset(path, found) => match self.update.meaning {
+                    Meaning::Compose => conflicts.push(path.clone()),
+                    // A script that generates the file before each `shoal up` must keep working.
+                    Meaning::Swarm => outcome.overridden.push(path.clone()),
+                },
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
                 Change::Missing => {}

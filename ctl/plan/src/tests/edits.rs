@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{FileEdit, FileKind, FileState, Timestamp};
+use shoal_syntax::project_files::SENT_RECORD_PATH;
 
 use crate::edits::{Comparison, LocalFile, LocalFiles, RemoteFiles, infer_record};
 use crate::limits::FETCHING_CHECKOUTS_MAX;
@@ -84,6 +85,8 @@ impl Copy {
             edit_only_paths: BTreeSet::new(),
             borrowed_paths: BTreeSet::new(),
             left_out: Vec::new(),
+            mount_points: BTreeSet::new(),
+            meaning: Meaning::Compose,
             needs_fill: false,
             checkout: "first".to_owned(),
             first_mounted_at: None,
@@ -569,7 +572,7 @@ fn the_record_keeps_its_stored_form() {
     let stored = r#"{"paths":{"files/data":{"is_written":true,"origins":["12ab/data"]}},"files":{"files/data/a":{"sent":{"state":{"Kind":"file","Content":"00ff","Size":2,"Mode":420,"UID":1000,"GID":100,"Modified":7},"checkout":"12ab","stamp":"1-2-3-4"},"own":{"34cd":{"state":{"Kind":"symlink","Content":"b","Mode":511,"Modified":8},"checkout":"34cd"},"56ef":null}}},"fetchers":["34cd","56ef"]}"#;
     let record: SentRecord = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&record).unwrap(), stored);
-    assert_eq!(RECORD_PATH, ".shoal-sent.json");
+    assert_eq!(SENT_RECORD_PATH, ".shoal-sent.json");
 }
 
 #[test]
@@ -796,4 +799,38 @@ fn a_new_mount_gets_the_owners_of_fetched_files_only_if_it_has_their_data() {
         let lock = outcome.edits.last().unwrap();
         assert_eq!(lock.new.as_ref().unwrap().uid, owner, "{checkout}");
     }
+}
+
+#[test]
+fn a_sent_file_that_is_written_again_conflicts_with_a_change_by_a_service() {
+    for by_service in ["", "job=done"] {
+        let mut copy = Copy::filled_with("");
+        copy.send(&stamped("job=new", "first")).unwrap();
+        copy.files = files(by_service);
+        copy.send(&stamped("job=new", "first")).unwrap();
+
+        let again = stamped("job=new", "second");
+        let remote = states(&copy.files);
+        assert!(
+            copy.send(&again)
+                .unwrap_err()
+                .problem
+                .starts_with("./data/job changed both")
+        );
+        assert_eq!(copy.compare(&again).fetch(&remote).set_aside, ["files/data/job"]);
+        copy.update.meaning = Meaning::Swarm;
+        assert_eq!(
+            copy.compare(&again).send(&remote).unwrap().overridden,
+            ["files/data/job"]
+        );
+    }
+}
+
+#[test]
+fn a_replacement_keeps_the_mount_points_of_nested_mounts() {
+    let mut copy = Copy::filled_with("a=1");
+    copy.files = files("a=1 b=1 nested=");
+    copy.update.mount_points.insert("/p/shop/data/nested".into());
+    copy.replace(&files("a=1"));
+    assert_eq!(copy.files, files("a=1 nested="));
 }
