@@ -23,10 +23,10 @@ pub async fn change_run(client: &Client, action: &'static str, request: &Mainten
         .map_err(Error::or_unsupported)
 }
 
-/// Names a run in a message: "the reboot that alice@laptop began at TIME".
+/// Names a run in a message: "the reboot by alice@laptop (begun at TIME)". The owner may only have resumed it.
 #[must_use]
 pub fn describe(run: &MaintenanceRun) -> String {
     let began = run.created_at.to_string();
     let to_the_second = began.split(['.', 'Z']).next().unwrap_or_default();
-    format!("the {} that {} began at {to_the_second}Z", run.purpose, run.owner)
+    format!("the {} by {} (begun at {to_the_second}Z)", run.purpose, run.owner)
 }

@@ -326,7 +326,7 @@ fn a_run_belongs_to_its_client_until_that_is_silent_and_is_then_a_problem() {
     let mut swarm = Swarm::form(1, FormatVersion::CURRENT, "an abandoned run");
     begin(&mut swarm, "alice").unwrap();
     ask_for(&mut swarm, "alice", HostId(1)).unwrap();
-    assert!(refusal(begin(&mut swarm, "bob")).contains("the reboot that alice@laptop began"));
+    assert!(refusal(begin(&mut swarm, "bob")).contains("the reboot by alice@laptop (begun at"));
     assert!(refusal(maintain(&mut swarm, MaintenanceRequest::Cancel)).contains("is still running"));
 
     swarm.run_for(seconds(120));
@@ -334,7 +334,9 @@ fn a_run_belongs_to_its_client_until_that_is_silent_and_is_then_a_problem() {
     assert!(problems.contains("MaintenanceAbandoned"), "{problems}");
 
     begin(&mut swarm, "bob").unwrap();
-    assert!(refusal(ask_for(&mut swarm, "alice", HostId(1))).contains("no longer carries out"));
+    assert!(
+        refusal(ask_for(&mut swarm, "alice", HostId(1))).contains("no longer carries out the reboot by bob@laptop")
+    );
     assert!(refusal(ask_for(&mut swarm, "bob", HostId(2))).contains("has not finished with h1"));
 }
 

@@ -38,10 +38,10 @@ pub(crate) fn view(tables: &Tables, now: Timestamp) -> Option<MaintenanceView> {
     })
 }
 
-/// Names a run in a message: "the reboot that alice@laptop began at TIME".
+/// Names a run in a message: "the reboot by alice@laptop (begun at TIME)". The owner may only have resumed it.
 pub(crate) fn describe(run: &MaintenanceRun) -> String {
     format!(
-        "the {} that {} began at {}",
+        "the {} by {} (begun at {})",
         run.purpose,
         run.owner,
         utc(run.meta.created_at)
