@@ -29,6 +29,8 @@ const DIAL_STDIO: &str = include_str!("../scripts/dial-stdio.sh");
 const SCRIPT_START: &str = "shoal-output\n";
 /// The start of the daemon's first response. On an API connection, it marks the end of the login scripts' output.
 const RESPONSE_START: &str = "HTTP/1.";
+/// The exit code for a failure of `ssh` itself. A remote command may exit with it too.
+const EXIT_SSH_ERROR: i32 = 255;
 
 /// The standard input and output of an `ssh` process. Dropping the stream kills the process.
 pub struct SshStream {
@@ -227,10 +229,15 @@ async fn wait(mut child: Child, stderr: JoinHandle<Vec<u8>>, subject: &str) -> i
         Err(_elapsed) => Vec::new(),
     };
     let stderr = String::from_utf8_lossy(&stderr).replace("\r\n", "\n");
-    Err(io::Error::other(format!(
-        "{subject} failed ({status}): {}",
-        stderr.trim()
-    )))
+    let message = match stderr.trim() {
+        // A session prints nothing when its control master loses the connection.
+        "" if status.code() == Some(EXIT_SSH_ERROR) => {
+            format!("the SSH connection was lost, or {subject} failed ({status})")
+        }
+        "" => format!("{subject} failed ({status})"),
+        reason => format!("{subject} failed ({status}): {reason}"),
+    };
+    Err(io::Error::other(message))
 }
 
 impl AsyncRead for SshStream {
@@ -300,6 +307,23 @@ mod tests {
         let mut stream = SshStream::spawn_script(login, "sh").unwrap();
         stream.read_to_string(&mut output).await.unwrap();
         assert_eq!(output, "a!b\\n0");
+    }
+
+    #[tokio::test]
+    async fn a_silent_failure_has_no_empty_reason() {
+        for (script, expected) in [
+            (
+                "exit 255",
+                "the SSH connection was lost, or sh failed (exit status: 255)",
+            ),
+            ("exit 3", "sh failed (exit status: 3)"),
+        ] {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", script]);
+            let mut stream = SshStream::spawn_script(shell, "sh").unwrap();
+            let error = stream.read_to_end(&mut Vec::new()).await.unwrap_err();
+            assert_eq!(error.to_string(), expected);
+        }
     }
 
     #[test]
