@@ -7,12 +7,12 @@
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};
 use std::hash::{BuildHasher, RandomState};
+use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
-use std::{fmt, io};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 use shoal_client::limits::MANAGER_TIMEOUT;
@@ -30,7 +30,12 @@ use crate::script;
 
 const GREETING: &str = include_str!("../scripts/greeting.sh");
 
+/// The passwords that sudo has accepted, the latest first. Whoever prompts holds this lock. They belong to the process,
+/// because a command may make several [`Ssh`] values, and standard input has a password only once.
+static PASSWORDS: Mutex<Vec<String>> = Mutex::const_new(Vec::new());
+
 /// What the logins of one command share. It must outlive their connections.
+#[derive(Debug)]
 pub struct Ssh {
     /// Holds the control sockets.
     directory: PathBuf,
@@ -38,8 +43,6 @@ pub struct Ssh {
     next_socket: AtomicUsize,
     /// Limits the logins that are in progress.
     logins: Semaphore,
-    /// The passwords that sudo has accepted, the latest first. Whoever prompts holds this lock.
-    passwords: Mutex<Vec<String>>,
     config: ConfigDir,
 }
 
@@ -95,7 +98,6 @@ impl Ssh {
             directory,
             next_socket: AtomicUsize::new(0),
             logins: Semaphore::new(CONCURRENT_LOGINS_MAX),
-            passwords: Mutex::default(),
             config: config.clone(),
         })
     }
@@ -179,7 +181,7 @@ impl Ssh {
         match greeting.way {
             "root" => connection.shell.sudo = Sudo::NotNeeded,
             "sudo" => {}
-            "password" => self.find_password(&mut connection).await?,
+            "password" => Self::find_password(&mut connection).await?,
             "terminal" => {
                 let user = greeting.user;
                 return Err(Error::Task {
@@ -195,7 +197,7 @@ impl Ssh {
     /// Starts a control master. The boolean is true if the attempt took so long that a failure counts as a timeout.
     async fn log_in(&self, destination: &Destination, control: &str, prompts: Prompts) -> (io::Result<Master>, bool) {
         let _prompting = match prompts {
-            Prompts::Allowed => Some(self.passwords.lock().await),
+            Prompts::Allowed => Some(PASSWORDS.lock().await),
             Prompts::Forbidden => None,
         };
         let _permit = self.logins.acquire().await;
@@ -205,14 +207,14 @@ impl Ssh {
     }
 
     /// Asks for a password only if sudo accepts none of the earlier ones.
-    async fn find_password(&self, connection: &mut Connection) -> Result<(), Error> {
-        let known = self.passwords.lock().await.clone();
+    async fn find_password(connection: &mut Connection) -> Result<(), Error> {
+        let known = PASSWORDS.lock().await.clone();
         for password in &known {
             if connection.try_password(password).await.is_ok() {
                 return Ok(());
             }
         }
-        let mut passwords = self.passwords.lock().await;
+        let mut passwords = PASSWORDS.lock().await;
         // While this waited for the lock, the user may have entered passwords for other hosts. New ones are at the
         // front of the list.
         let added = passwords.len() - known.len();
@@ -251,15 +253,6 @@ async fn ask_password(destination: &Destination) -> Result<String, Error> {
         return Err(not_root(destination, "sudo needs a password, and none was given"));
     }
     Ok(password.to_owned())
-}
-
-/// Leaves out the passwords.
-impl fmt::Debug for Ssh {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Ssh")
-            .field("directory", &self.directory)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Drop for Ssh {
