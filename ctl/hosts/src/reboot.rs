@@ -112,6 +112,12 @@ impl Reboot {
         self.rollout.hosts.is_empty()
     }
 
+    /// Returns the names of the hosts that are turned off, and are not rebooted.
+    #[must_use]
+    pub fn left_out(&self) -> &[String] {
+        &self.rollout.left_out
+    }
+
     /// Checks that the swarm can spare each host.
     ///
     /// # Errors

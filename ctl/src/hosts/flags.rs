@@ -33,6 +33,18 @@ impl ConfirmFlags {
         confirm(self.yes, "Continue?")?;
         Ok(true)
     }
+
+    /// Turns a closed standard output into a failure, for a command that still has work to do. Otherwise
+    /// `shoal node reboot --all | head` would stop halfway and exit with 0.
+    pub(super) fn unfinished(&self, error: Error) -> Error {
+        if self.dry_run || !matches!(error, Error::OutputClosed) {
+            return error;
+        }
+        Error::Task {
+            message: "standard output was closed before the command had finished".to_owned(),
+            hint: "run the same command again, without a pipe that closes early".to_owned(),
+        }
+    }
 }
 
 /// Returns whether a command with this value of `--yes` asks its questions.
@@ -109,6 +121,19 @@ impl From<SetupFlags> for SetupOptions {
             opens_firewalls: flags.open_firewall,
             packages: flags.packages.package,
             ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_output_is_a_failure_except_in_a_dry_run() {
+        for (dry_run, code) in [(false, 1), (true, 0)] {
+            let flags = ConfirmFlags { dry_run, yes: true };
+            assert_eq!(flags.unfinished(Error::OutputClosed).exit_code(), code);
         }
     }
 }

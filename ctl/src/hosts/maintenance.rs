@@ -77,21 +77,19 @@ pub(crate) struct RetireArgs {
 }
 
 pub(crate) async fn upgrade(args: UpgradeArgs, endpoint: Endpoint) -> Result<u8, Error> {
-    let Some(client) = connect_after_repair(&args, endpoint).await? else {
+    let unfinished = |error| args.rolling.confirm.unfinished(error);
+    let Some(client) = connect_after_repair(&args, endpoint).await.map_err(unfinished)? else {
         return Ok(EXIT_SUCCESS);
     };
     let mut upgrade = Upgrade::gather(&client, &args.packages.package, args.rolling.options()).await?;
-    let exceptions = match upgrade.left_out() {
-        [] => String::new(),
-        names => format!(", except for {}", names.join(", ")),
-    };
+    let exceptions = except_for(upgrade.left_out());
     if upgrade.is_done() {
         print_line(&format!("Every host already runs this release{exceptions}."))?;
         return Ok(EXIT_SUCCESS);
     }
-    print_plan(&upgrade.plan().await?)?;
+    print_plan(&upgrade.plan().await?).map_err(unfinished)?;
     if args.rolling.confirm.proceed()? {
-        upgrade.apply().await?;
+        upgrade.apply().await.map_err(unfinished)?;
         print_line(&format!("The swarm is upgraded{exceptions}."))?;
     }
     Ok(EXIT_SUCCESS)
@@ -116,10 +114,12 @@ async fn connect_after_repair(args: &UpgradeArgs, endpoint: Endpoint) -> Result<
 
 pub(crate) async fn reboot(args: RebootArgs, client: &Client) -> Result<u8, Error> {
     let mut reboot = Reboot::gather(client, &args.nodes, args.run, args.rolling.options()).await?;
-    print_plan(&reboot.plan().await?)?;
+    let unfinished = |error| args.rolling.confirm.unfinished(error);
+    print_plan(&reboot.plan().await?).map_err(unfinished)?;
     if args.rolling.confirm.proceed()? && !reboot.is_empty() {
-        reboot.apply().await?;
-        print_line("The reboots are finished.")?;
+        let exceptions = except_for(reboot.left_out());
+        reboot.apply().await.map_err(unfinished)?;
+        print_line(&format!("The reboots are finished{exceptions}."))?;
     }
     Ok(EXIT_SUCCESS)
 }
@@ -132,11 +132,14 @@ pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Erro
         locator: args.locate.into(),
     };
     let mut retirement = Retirement::gather(&ssh, client, &args.node, options).await?;
-    retirement.plan().iter().try_for_each(|line| print_line(line))?;
+    let unfinished = |error| args.confirm.unfinished(error);
+    for line in retirement.plan() {
+        print_line(&line).map_err(unfinished)?;
+    }
     if !args.confirm.proceed()? {
         return Ok(EXIT_SUCCESS);
     }
-    retirement.apply().await?;
+    retirement.apply().await.map_err(unfinished)?;
     if retirement.leaves_two_managers() {
         note("WARNING: the swarm has two managers, so losing either one blocks all changes; promote a third");
     }
@@ -149,6 +152,14 @@ pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Erro
         note("WARNING: its host was not checked for data; if it still exists, look before you delete it");
     }
     Ok(EXIT_SUCCESS)
+}
+
+/// Returns the end of the closing sentence, which names the hosts that were left out.
+fn except_for(left_out: &[String]) -> String {
+    match left_out {
+        [] => String::new(),
+        names => format!(", except for {}", names.join(", ")),
+    }
 }
 
 fn print_plan(plan: &RolloutPlan) -> Result<(), Error> {

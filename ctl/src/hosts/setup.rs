@@ -105,14 +105,16 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
         ..setup.into()
     };
     let mut creation = Creation::gather(&ssh, selection, swarm, &options).await?;
+    let unfinished = |error| confirm.unfinished(error);
     if let Some(plan) = creation.setup.describe() {
         print(&format!(
             "{plan}The context {context:?} becomes the current one, for `docker` too.\n"
-        ))?;
+        ))
+        .map_err(unfinished)?;
     }
     creation.setup.check()?;
     if confirm.proceed()? {
-        creation.apply().await?;
+        creation.apply().await.map_err(unfinished)?;
         print_line("The swarm is ready. Deploy a Compose project with `shoal up`.")?;
     }
     Ok(EXIT_SUCCESS)
@@ -131,12 +133,13 @@ pub(crate) async fn add(args: AddArgs, client: &Client) -> Result<u8, Error> {
         ..setup.into()
     };
     let mut addition = Addition::gather(&ssh, client, &destinations, args.role, &options, args.locate.into()).await?;
+    let unfinished = |error| confirm.unfinished(error);
     if let Some(plan) = addition.setup.describe() {
-        print(&plan)?;
+        print(&plan).map_err(unfinished)?;
     }
     addition.setup.check()?;
     if confirm.proceed()? {
-        addition.apply().await?;
+        addition.apply().await.map_err(unfinished)?;
         print_line("The nodes are ready.")?;
         if args.role.is_none() {
             offer_managers(client, confirm.asks()).await?;
