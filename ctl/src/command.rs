@@ -299,7 +299,10 @@ impl Command {
         let returns_container_code = self.is_run();
         let outcome = match client {
             Ok(client) => match self.run_with(&client).await {
-                Err(error) => Err(client.explain_lost_connection(error).await),
+                Err(error) => {
+                    let error = client.endpoint().explain_lost_swarm(error);
+                    Err(client.explain_lost_connection(error).await)
+                }
                 Ok(code) => Ok(code),
             },
             Err(error) => Err(error),

@@ -72,6 +72,18 @@ pub(crate) struct LearnedManagers {
     pub(crate) addresses: Vec<String>,
 }
 
+impl LearnedManagers {
+    /// Returns whether a manager has the host name of `address`, with any user.
+    fn has_host(&self, address: &DaemonAddress) -> bool {
+        let DaemonAddress::Ssh(wanted) = address else {
+            return false;
+        };
+        self.addresses
+            .iter()
+            .any(|text| matches!(DaemonAddress::parse(text), Ok(DaemonAddress::Ssh(host)) if host.name == wanted.name))
+    }
+}
+
 impl SwarmContext {
     #[must_use]
     pub fn new(name: String, swarm: String, managers: Vec<DaemonAddress>) -> Self {
@@ -81,6 +93,31 @@ impl SwarmContext {
             managers,
             learned: LearnedManagers::default(),
         }
+    }
+
+    pub(crate) fn reconnect_hint(&self) -> String {
+        format!(
+            "connect again through one of the swarm's hosts with `shoal context connect --name {} HOST`",
+            self.name
+        )
+    }
+
+    /// Removes the addresses of managers that have left since the last command, and returns whether there were any.
+    ///
+    /// The context's own address stays. Otherwise, a command that is meant for that host, such as `system prune`,
+    /// would silently act on another.
+    pub(crate) fn forget_former_managers(&mut self, current: &LearnedManagers) -> bool {
+        let has_lost_manager = self.learned.nodes.iter().any(|id| !current.nodes.contains(id));
+        if !has_lost_manager {
+            return false;
+        }
+        let own = self.managers.first().cloned();
+        let count = self.managers.len();
+        self.managers.retain(|manager| {
+            let has_left = self.learned.has_host(manager) && !current.has_host(manager);
+            !has_left || Some(manager) == own.as_ref()
+        });
+        self.managers.len() < count
     }
 
     /// Returns the addresses to try after the context's own.
@@ -297,4 +334,23 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, E
 pub(crate) fn is_missing(path: &Path) -> bool {
     path.metadata()
         .is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_former_manager_is_forgotten_unless_it_is_the_own_host() {
+        let address = |name: &str| DaemonAddress::parse(&format!("ssh://ann@{name}")).unwrap();
+        let learned = |names: &[&str]| LearnedManagers {
+            nodes: names.iter().map(|name| format!("id-{name}")).collect(),
+            addresses: names.iter().map(|name| format!("ssh://{name}")).collect(),
+        };
+        let managers = ["own", "retired", "kept", "alias"].map(address).to_vec();
+        let mut context = SwarmContext::new("prod".to_owned(), "id".to_owned(), managers);
+        context.learned = learned(&["own", "retired", "kept"]);
+        assert!(context.forget_former_managers(&learned(&["kept"])));
+        assert_eq!(context.managers, ["own", "kept", "alias"].map(address));
+    }
 }

@@ -119,9 +119,9 @@ impl Client {
                 context.name
             ),
             hint: format!(
-                "connect again through one of the swarm's hosts with `shoal context connect --name {} HOST`, or add \
-                 --host {} to use this one",
-                context.name, endpoint.host
+                "{}, or add --host {} to use this one",
+                context.reconnect_hint(),
+                endpoint.host
             ),
         })
     }
@@ -149,6 +149,7 @@ async fn connect_to_fallback(endpoint: &Endpoint, context: &SwarmContext, hosts:
                 "WARNING: the manager at {} is unavailable; using {host}",
                 endpoint.host
             ));
+            note(&format!("If it was retired or demoted, {}.", context.reconnect_hint()));
             learn_managers(&client, &swarm, context).await;
             return Some(client);
         }
@@ -216,8 +217,13 @@ impl Client {
                 .retain(|candidate| candidate.host.user == endpoint.ssh_host().and_then(|host| host.user.clone()));
             addresses.extend(candidates.iter().map(|candidate| candidate.daemon().to_string()));
         }
-        let _ignored = endpoint
-            .config
-            .save_learned(&context.name, &LearnedManagers { nodes, addresses });
+        let learned = LearnedManagers { nodes, addresses };
+        // This command may have changed the context since it has read it.
+        if let Ok(Some(mut saved)) = endpoint.config.swarm_context(&context.name)
+            && saved.forget_former_managers(&learned)
+        {
+            let _ignored = endpoint.config.save_swarm_context(&saved);
+        }
+        let _ignored = endpoint.config.save_learned(&context.name, &learned);
     }
 }

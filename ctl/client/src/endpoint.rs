@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use shoal_console::error::{AddressOrigin, Error};
+use shoal_console::error::{AddressOrigin, Error, daemon_text};
 
 use crate::config::{ConfigDir, SwarmContext};
 use crate::destination::Destination;
@@ -98,6 +98,21 @@ impl Endpoint {
         self.swarm.as_deref()
     }
 
+    /// Replaces the advice to create a swarm, if the context names a swarm that its host has left.
+    pub fn explain_lost_swarm(&self, error: Error) -> Error {
+        let Some(context) = &self.swarm else { return error };
+        match error {
+            Error::Api { action, message, .. } if daemon_text::is_not_manager(&message) => Error::Task {
+                message: format!("failed to {action}: {} is not a swarm manager any more", self.host),
+                hint: context.reconnect_hint(),
+            },
+            Error::Several(errors) => {
+                Error::Several(errors.into_iter().map(|error| self.explain_lost_swarm(error)).collect())
+            }
+            other => other,
+        }
+    }
+
     pub fn is_unix_socket(&self) -> bool {
         matches!(self.host, DaemonAddress::Unix(_))
     }
@@ -121,5 +136,29 @@ impl Endpoint {
             Some(managers) => managers.dial(&self.dialer, &self.host).await,
             None => self.dialer.dial(&self.host).await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_context_whose_host_has_left_says_how_to_reconnect() {
+        let refusal = || Error::Api {
+            action: "list the nodes",
+            status: 503,
+            code: None,
+            message: "This node is not a swarm manager.".to_owned(),
+        };
+        let destination: Destination = "host1".parse().unwrap();
+        let mut endpoint = Endpoint::over_ssh(&destination, ConfigDir("unused".into()));
+        assert!(endpoint.explain_lost_swarm(refusal()).report().contains("swarm init"));
+
+        let context = SwarmContext::new("prod".to_owned(), "id".to_owned(), Vec::new());
+        endpoint.swarm = Some(Arc::new(context));
+        let report = endpoint.explain_lost_swarm(refusal()).report();
+        assert!(report.contains("context connect --name prod"), "{report}");
+        assert!(!report.contains("swarm init"), "{report}");
     }
 }

@@ -29,13 +29,24 @@ pub(crate) fn check_free(
 
 /// Changes the managers of the context that `client` uses. Does nothing unless `swarm create` made that context.
 pub(crate) fn change_managers(client: &Client, change: impl FnOnce(&mut Vec<DaemonAddress>)) -> Result<(), Error> {
-    let Some(saved) = client.endpoint().swarm_context() else {
+    let endpoint = client.endpoint();
+    let Some(selected) = endpoint.swarm_context() else {
         return Ok(());
     };
-    let mut context = SwarmContext::clone(saved);
+    // Connecting may have removed former managers from the file.
+    let Some(saved) = endpoint.config.swarm_context(&selected.name)? else {
+        return Ok(());
+    };
+    let mut context = SwarmContext::clone(&saved);
     change(&mut context.managers);
+    // A context needs an address. The client has then reached the swarm through a manager that it had only learned.
+    if context.managers.is_empty() {
+        context
+            .managers
+            .extend(endpoint.ssh_host().cloned().map(DaemonAddress::Ssh));
+    }
     if context.managers != saved.managers {
-        client.endpoint().config.save_swarm_context(&context)?;
+        endpoint.config.save_swarm_context(&context)?;
     }
     Ok(())
 }

@@ -102,7 +102,7 @@ async fn connect_after_repair(args: &UpgradeArgs, endpoint: Endpoint) -> Result<
     let repair = Repair::gather(&endpoint, connection.as_ref().ok(), &args.packages.package, &locator).await?;
     let lines = repair.plan();
     if lines.is_empty() {
-        return connection.map(Some);
+        return connection.map(Some).map_err(|error| endpoint.explain_lost_swarm(error));
     }
     lines.iter().try_for_each(|line| print_line(line))?;
     if !args.rolling.confirm.proceed()? {

@@ -78,6 +78,11 @@ pub fn doctor_kind(check: &DoctorCheck) -> Option<DoctorKind> {
     })
 }
 
+/// Recognizes the refusal of a daemon that is a worker, or is in no swarm.
+pub fn is_not_manager(message: &str) -> bool {
+    message.contains("not a swarm manager")
+}
+
 /// Recognizes the 404 response of a daemon that lacks the route.
 pub(super) fn is_unknown_route(message: &str) -> bool {
     message == "page not found"
