@@ -5,7 +5,16 @@
 //! source is opened *late*, just before it is attached, wherever that gives the same result. A late source can also lie
 //! inside an earlier mount. All other sources are opened early, before the process leaves the host's namespaces.
 //!
-//! With a user namespace, the sources are also *staged*: [`BindSources::stage`] carries them into that namespace.
+//! The calls come in this order:
+//!
+//! | Call | Mount namespace | When |
+//! |---|---|---|
+//! | `open` | The host's | Always |
+//! | `record_blank_namespace` | A copy of the blank one | If the container uses it (see `blank_namespace`) |
+//! | `open_overlays` | A copy of the host's | Otherwise |
+//! | `stage` | The same copy | Before entering a user namespace |
+//! | `Staged::reopen` | A second copy, owned by the user namespace | After entering it |
+//! | `take`, `open_late`, `reopen_without_namespaces` | The last one entered | For each mount, as needed |
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,16 +35,22 @@ use crate::init_process::user_namespace::{self, Remap};
 use crate::plan::{PlannedBind, PlannedKind, StartPlan};
 use crate::sys::{self, Propagate, SingleThread};
 
-/// Detached mounts that are ready to be attached, by the position of their mount in the plan.
-#[derive(Debug, Default)]
+/// The open sources, by the position of their mount in the plan.
+#[derive(Debug)]
 pub(super) struct BindSources {
     mounts: BTreeMap<usize, OwnedFd>,
-    /// The mounts are attached in the staging directory, and must be copied.
-    is_staged: bool,
-    /// `None` in a user namespace, from which the process cannot return.
-    host: Option<HostMounts>,
-    /// The container's mount namespace is a copy of the blank one (see `blank_namespace`), without the host's mounts.
-    pub(super) is_blank: bool,
+    namespace: MountNamespace,
+}
+
+/// The kind of mount namespace in which the sources will be attached.
+#[derive(Debug)]
+enum MountNamespace {
+    /// A copy of the host's, in which host paths can be opened directly.
+    HostCopy(HostMounts),
+    /// A copy of the blank one. The process returns to the host's to open a host path.
+    BlankCopy(HostMounts),
+    /// One that a user namespace owns, from which the process cannot return. The sources are in the staging tmpfs.
+    Staged,
 }
 
 /// The positions of the sources that `BindSources::stage` has attached.
@@ -52,8 +67,8 @@ impl BindSources {
     ) -> Result<Self, StartFailure> {
         let host = HostMounts::open().at(Stage::Namespace, || "the host's mounts".to_owned())?;
         let mut sources = Self {
-            host: Some(host),
-            ..Self::default()
+            mounts: BTreeMap::new(),
+            namespace: MountNamespace::HostCopy(host),
         };
         for (index, mount) in plan.mounts.iter().enumerate() {
             let source = match (&mount.kind, ipc_owner) {
@@ -75,6 +90,14 @@ impl BindSources {
         Ok(sources)
     }
 
+    /// Records that the process has entered a copy of the blank mount namespace, instead of a copy of the host's.
+    pub(super) fn record_blank_namespace(mut self) -> Self {
+        if let MountNamespace::HostCopy(host) = self.namespace {
+            self.namespace = MountNamespace::BlankCopy(host);
+        }
+        self
+    }
+
     /// Adds the overlay mounts. Must run in the container's mount namespace, before its root is mounted.
     pub(super) fn open_overlays(&mut self, plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<(), StartFailure> {
         for (index, mount) in plan.mounts.iter().enumerate() {
@@ -93,9 +116,13 @@ impl BindSources {
 
     /// Takes the source of the plan's mount at `index`. Returns `None` if it has none, or if it is to be opened late.
     pub(super) fn take(&mut self, index: usize) -> io::Result<Option<OwnedFd>> {
-        match self.mounts.remove(&index) {
-            Some(mount) if self.is_staged => clone_mount(mount, true).map(Some),
-            mount => Ok(mount),
+        let Some(mount) = self.mounts.remove(&index) else {
+            return Ok(None);
+        };
+        match self.namespace {
+            MountNamespace::HostCopy(_) | MountNamespace::BlankCopy(_) => Ok(Some(mount)),
+            // The kernel has locked a staged mount to its place, so only a clone can be attached elsewhere.
+            MountNamespace::Staged => clone_mount(mount, WITH_SUBMOUNTS).map(Some),
         }
     }
 
@@ -110,17 +137,17 @@ impl BindSources {
             let source = root.open(&bind.source, OFlags::PATH);
             return configure(bind, source.and_then(|source| clone_mount(source, bind.recursive)));
         }
-        match &self.host {
-            Some(host) if self.is_blank => host.visit(single, || open_bind(single, bind, None)),
-            Some(_) | None => open_bind(single, bind, None),
+        match &self.namespace {
+            MountNamespace::BlankCopy(host) => host.visit(single, || open_bind(single, bind, None)),
+            MountNamespace::HostCopy(_) | MountNamespace::Staged => open_bind(single, bind, None),
         }
     }
 
     /// Opens a source without the mount namespaces that are pinned below it, such as snapd's in `/run`. The kernel refuses
     /// to attach those. A copy of the host's namespace leaves them out, and keeps the peer groups.
     ///
-    /// Returns `None` if that cannot be tried: the source is in the container's root, or the process is in a user
-    /// namespace and cannot return to the host's mounts.
+    /// Returns `None` if that cannot be tried: the source is in the container's root file system, or the process is in
+    /// a user namespace and cannot return to the host's mounts.
     pub(super) fn reopen_without_namespaces(
         &self,
         single: &SingleThread,
@@ -129,7 +156,10 @@ impl BindSources {
         if bind.in_root {
             return None;
         }
-        let host = self.host.as_ref()?;
+        let host = match &self.namespace {
+            MountNamespace::HostCopy(host) | MountNamespace::BlankCopy(host) => host,
+            MountNamespace::Staged => return None,
+        };
         Some(host.visit(single, || {
             sys::unshare_namespaces(single, libc::CLONE_NEWNS).at(Stage::Namespace, || "mount".to_owned())?;
             open_bind(single, bind, None)
@@ -138,9 +168,19 @@ impl BindSources {
 
     /// Attaches the sources and the root in a tmpfs that becomes the working directory, before the process enters a user
     /// namespace. There, it could not search the host's directories. Copying the mount namespace keeps the working
-    /// directory, and locks the mounts' flags and submounts against the container's root.
+    /// directory, and locks the mounts' flags and submounts against the container's root user.
+    ///
+    /// Three mounts end up stacked on the root file system's mountpoint:
+    ///
+    /// ```text
+    /// top      a clone of `root/`, which `Staged::reopen` adds and the container uses
+    /// middle   the staging tmpfs
+    ///            root/       a clone of the bottom mount
+    ///            0, 3, ...   the sources, named by their position in the plan
+    /// bottom   the root file system as it was first mounted
+    /// ```
     pub(super) fn stage(self, root: Root) -> io::Result<Staged> {
-        let root_copy = clone_mount(&root, true)?;
+        let root_copy = clone_mount(&root, WITH_SUBMOUNTS)?;
         let staging = Root::new(new_mount("tmpfs", &[("mode", "755")], 0)?);
         attach(&staging, &root)?;
         attach(root_copy, staging.directory(Path::new(STAGED_ROOT))?)?;
@@ -160,17 +200,18 @@ impl BindSources {
 }
 
 impl Staged {
-    /// Returns the sources and the root in the new mount namespace. The root is on its mountpoint again.
+    /// Returns the sources and the root in the new mount namespace. The root is mounted over the staging tmpfs, so
+    /// its mountpoint leads to it again.
     pub(super) fn reopen(self) -> io::Result<(BindSources, Root)> {
         let mut sources = BindSources {
-            is_staged: true,
-            ..BindSources::default()
+            mounts: BTreeMap::new(),
+            namespace: MountNamespace::Staged,
         };
         for index in self.0 {
             let mount = open(index.to_string(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
             sources.mounts.insert(index, mount);
         }
-        let root = clone_path(STAGED_ROOT, true)?;
+        let root = clone_path(STAGED_ROOT, WITH_SUBMOUNTS)?;
         attach(&root, open_directory(".")?)?;
         Ok((sources, Root::new(root)))
     }
@@ -256,3 +297,5 @@ fn clone_source(bind: &PlannedBind) -> io::Result<OwnedFd> {
 }
 
 const STAGED_ROOT: &str = "root";
+/// The `recursive` argument of `clone_mount` and `clone_path`.
+const WITH_SUBMOUNTS: bool = true;

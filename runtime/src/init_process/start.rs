@@ -143,7 +143,7 @@ fn enter_namespaces(
         && let Some(root) = rootfs::open_detached(plan)
     {
         blank_namespace::enter_copy(single, &blank, namespaces, &root)?;
-        sources.is_blank = true;
+        sources = sources.record_blank_namespace();
         namespaces.create(channel)?;
         return Ok((sources, root));
     }
