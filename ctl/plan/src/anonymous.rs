@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use shoal_api::types::{Mount, MountType, ReleaseRequest, ServiceSpec, TaskState, UpdateOrder};
+use shoal_api::types::{Mount, MountType, ReleaseRequest, ServiceSpec, TaskState};
 use shoal_compose::{STACK_LABEL, StackService};
 use shoal_syntax::label::{self, ANONYMOUS, AUTOSCALE, CANARY, SNAPSHOT_SKIP, WAIT_FOR_VOLUMES};
 use shoal_values::refusal::Refusal;
@@ -13,7 +13,7 @@ use crate::directory::{name_for, normalize};
 use crate::facts::Input;
 use crate::intent::{Meaning, Names};
 use crate::select;
-use crate::spec::{container_mut, mounts, target_path, targets, volume_label};
+use crate::spec::{container_mut, mounts, stop_first, target_path, targets, volume_label};
 
 /// The end of each volume's name, which its node replaces with the slot's number.
 const SLOT: &str = "{{.Task.Slot}}";
@@ -283,20 +283,4 @@ fn generation_of(name: &str, stem: &str) -> Option<u32> {
     };
     let (generation, _slot) = numbered.split_once('-')?;
     generation.parse().ok()
-}
-
-/// Makes updates and rollbacks stop a task before they start its successor, so that the two never write to a volume at
-/// once. An order that the file sets stays.
-pub(crate) fn stop_first(spec: &mut ServiceSpec, written: &StackService) {
-    if written.has_order {
-        return;
-    }
-    if let Some(update) = &mut spec.update_config {
-        update.order = UpdateOrder::StopFirst;
-    }
-    if !written.has_rollback_order
-        && let Some(rollback) = &mut spec.rollback_config
-    {
-        rollback.order = UpdateOrder::StopFirst;
-    }
 }

@@ -5,6 +5,9 @@
 //!
 //! The functions see a service in three forms: `in_files` as in the Compose files, `deployed` as the swarm has it, and
 //! `spec` as it will be released. `Meaning::Compose` stands for `shoal compose`, and `Meaning::Swarm` for `shoal up`.
+//!
+//! To *recreate* a container is to give it a new identity. Despite its name, a release's `options.recreate` only
+//! replaces tasks: if the identity is unchanged, the new task *restarts* the same container.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +24,8 @@ use crate::container_names::CONTAINER_NAME_LABEL;
 use crate::directory::short_digest;
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::{Intent, Meaning, Names, Recreate};
-use crate::spec::{container, container_mut, has_home, is_bind, source_path};
-use crate::{anonymous, image_time, select};
+use crate::spec::{container, container_mut, has_home, is_bind, source_path, stop_first};
+use crate::{image_time, select};
 
 impl Intent {
     /// Applies `--scale` to the project.
@@ -132,6 +135,7 @@ pub fn keep_mode(spec: &mut ServiceSpec, in_files: &StackService, deployed: &Ser
     }
     // Or the service is deployed as a job, and the service that waits for it is gone or in an inactive profile.
     let was_job = deployed.mode.replicated_job.is_some() && spec.mode.replicated.is_some();
+    // The stack has only the names of inactive services, not their `depends_on`, so any of them may be waiting.
     let may_have_inactive_dependent = stack.dialect == Dialect::Project && !stack.inactive_services.is_empty();
     if was_job && (may_have_inactive_dependent || is_same_job(spec, in_files, deployed)) {
         spec.mode = deployed.mode.clone();
@@ -186,14 +190,15 @@ pub(crate) fn define(spec: &mut ServiceSpec, in_files: &StackService, input: Inp
     spec.task_template
         .restart_policy
         .get_or_insert(restart_on(RestartCondition::None));
-    stop_first(spec, in_files);
+    stop_first_unless_routed(spec, in_files);
 }
 
 /// Returns the identity of the service's container after the release, or `None` if it gets a swarm's life cycle.
 fn next_identity(spec: &ServiceSpec, in_files: &StackService, input: Input<'_>) -> Option<ContainerIdentity> {
     let earlier = input.swarm.deployed(&spec.name).and_then(ContainerIdentity::of);
     let definition = definition_digest(spec, in_files);
-    let must_recreate = is_forced(input.intent, &spec.name) || input.intent.renewed.contains(&spec.name);
+    let renews_anonymous_volumes = input.intent.renewed.contains(&spec.name);
+    let must_recreate = is_forced(input.intent, &spec.name) || renews_anonymous_volumes;
     let is_unchanged = earlier.as_ref().is_some_and(|earlier| earlier.definition == definition);
     // Even `shoal up` leaves a container of Compose alone until it has a reason to replace it.
     if is_unchanged && !must_recreate {
@@ -248,8 +253,18 @@ fn definition_digest(spec: &ServiceSpec, in_files: &StackService) -> String {
     short_digest(&serde_json::json!([task, spec.endpoint_spec]).to_string())
 }
 
-/// Sets the restart policy `on-failure` if a service of `shoal compose` has no `restart` key, so that it stays stopped
-/// after it succeeds. A service of `shoal up` keeps the swarm's default, and is always restarted.
+/// Sets the fallback restart policy, for a service that has no `restart` key and gets no container identity. (With an
+/// identity, `define` sets `none`, as in Compose.)
+///
+/// With `on-failure`, the service stays stopped after it succeeds. If the policy is unset, it is always restarted.
+///
+/// | Deployed service | `shoal compose` | `shoal up` |
+/// |---|---|---|
+/// | Does not exist | `on-failure` | unset |
+/// | Has no policy | unset | unset |
+/// | Has `on-failure` | `on-failure` | `on-failure` |
+/// | Has another policy, and an identity | `on-failure` | `on-failure` |
+/// | Has another policy, and no identity | `on-failure` | unset |
 pub fn let_complete(spec: &mut ServiceSpec, in_files: &StackService, deployed: Option<&ServiceSpec>, meaning: Meaning) {
     if in_files.lacks_restart && may_complete(deployed, meaning) {
         spec.task_template
@@ -281,30 +296,36 @@ fn restart_on(condition: RestartCondition) -> RestartPolicy {
 
 /// Makes an update stop a container before it starts the next, as Compose does. A service with a route is exempt,
 /// because routes are Shoal's own feature and are served without a gap.
-fn stop_first(spec: &mut ServiceSpec, in_files: &StackService) {
+fn stop_first_unless_routed(spec: &mut ServiceSpec, in_files: &StackService) {
     let has_route = [ROUTE, CANARY].iter().any(|label| spec.labels.contains_key(*label));
     if !has_route {
-        anonymous::stop_first(spec, in_files);
+        stop_first(spec, in_files);
     }
 }
 
-/// Labels a selected service as stopped if the command must not start it. Returns whether its tasks must be replaced
-/// even if its spec is unchanged, which is how an exited container starts again.
-pub(crate) fn start(spec: &mut ServiceSpec, input: Input<'_>) -> bool {
-    let Some(deployed) = input.swarm.service(&spec.name) else {
-        if input.intent.leaves_stopped {
-            spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+/// Labels a selected service as stopped if the command must not start it. A container that is kept stays as it is.
+pub(crate) fn mark_stopped(spec: &mut ServiceSpec, input: Input<'_>) {
+    if !input.intent.leaves_stopped {
+        return;
+    }
+    if let Some(deployed) = input.swarm.service(&spec.name) {
+        let is_kept = ContainerIdentity::of(spec) == ContainerIdentity::of(&deployed.spec);
+        if is_kept && !is_stopped(&deployed.spec) {
+            return;
         }
-        return false;
-    };
-    let is_recreated = ContainerIdentity::of(spec) != ContainerIdentity::of(&deployed.spec);
+    }
+    spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+}
+
+/// Returns whether a selected service's tasks must be replaced even if its spec is unchanged, which is how an exited
+/// container starts again.
+pub(crate) fn needs_new_tasks(spec: &ServiceSpec, input: Input<'_>) -> bool {
     if input.intent.leaves_stopped {
-        if is_recreated || is_stopped(&deployed.spec) {
-            spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
-        }
         return false;
     }
-
+    let Some(deployed) = input.swarm.service(&spec.name) else {
+        return false;
+    };
     // Compose starts every container that has exited, including one that runs a single command.
     let has_compose_life_cycle = input.intent.meaning == Meaning::Compose && ContainerIdentity::of(spec).is_some();
     let is_down = has_exited(deployed, input.swarm) || is_stopped(&deployed.spec);
@@ -400,5 +421,6 @@ fn stays_unhealthy(service: &Service, request: &ReleaseRequest, swarm: &SwarmFac
         released.is_some_and(|released| ContainerIdentity::of(&released.spec) != ContainerIdentity::of(&service.spec));
     let is_unhealthy = newest_tasks(service, swarm)
         .any(|task| task.status.state <= TaskState::Running && task.status.reason == Some(TaskReason::Unhealthy));
-    is_unhealthy && !is_recreated && !request.options.recreate.contains(name)
+    let is_restarted = request.options.recreate.contains(name);
+    is_unhealthy && !is_recreated && !is_restarted
 }

@@ -1,8 +1,9 @@
-//! Reads the parts of a service's spec that decide where it can run.
+//! Reads the parts of a service's spec that decide where it can run, and sets its update order.
 
 use std::path::{Path, PathBuf};
 
-use shoal_api::types::{ContainerSpec, Mount, MountType, PublishMode, ServiceSpec};
+use shoal_api::types::{ContainerSpec, Mount, MountType, PublishMode, ServiceSpec, UpdateOrder};
+use shoal_compose::StackService;
 use shoal_syntax::label::{AUTOSCALE, HOME, HOST_PATHS};
 
 use crate::directory::normalize;
@@ -145,4 +146,20 @@ pub(crate) fn found_paths(spec: &ServiceSpec) -> Vec<PathBuf> {
         .get(HOST_PATHS)
         .and_then(|label| serde_json::from_str(label).ok())
         .unwrap_or_default()
+}
+
+/// Makes updates and rollbacks stop a task before they start its successor, so that the two never write to a volume at
+/// once. An order that the file sets stays.
+pub(crate) fn stop_first(spec: &mut ServiceSpec, written: &StackService) {
+    if written.has_order {
+        return;
+    }
+    if let Some(update) = &mut spec.update_config {
+        update.order = UpdateOrder::StopFirst;
+    }
+    if !written.has_rollback_order
+        && let Some(rollback) = &mut spec.rollback_config
+    {
+        rollback.order = UpdateOrder::StopFirst;
+    }
 }

@@ -63,8 +63,8 @@ impl Plan<'_> {
                 }
                 self.define(&mut service.spec, written, mounter, notes);
             }
-            let replaces_tasks = life_cycle::start(&mut service.spec, input);
-            if replaces_tasks {
+            life_cycle::mark_stopped(&mut service.spec, input);
+            if life_cycle::needs_new_tasks(&service.spec, input) {
                 request.options.recreate.push(service.spec.name.clone());
             }
         }
