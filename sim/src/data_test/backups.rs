@@ -16,14 +16,14 @@ use crate::network::HostId;
 use crate::rng::SimRng;
 
 // The labels for a standby with manual failover, for one with automatic failover, and for backups.
-pub(super) const MANUAL: &[(&str, &str)] = &[("shoal.standby", "2s")];
-pub(super) const AUTOMATIC: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
+pub(super) const STANDBY_MANUAL_FAILOVER: &[(&str, &str)] = &[("shoal.standby", "2s")];
+pub(super) const STANDBY_AUTOMATIC_FAILOVER: &[(&str, &str)] = &[("shoal.standby", "2s"), (FAILOVER_AFTER, "1s")];
 pub(super) const BACKUPS: &[(&str, &str)] = &[
     ("shoal.backup.to", "rest:http://backups/db"),
     ("shoal.backup.secret", "keys"),
 ];
 const FAILOVER: BackupAction = BackupAction::Failover { is_forced: false };
-pub(super) const FORCED: BackupAction = BackupAction::Failover { is_forced: true };
+pub(super) const FORCED_FAILOVER: BackupAction = BackupAction::Failover { is_forced: true };
 pub(super) const RESTORE: BackupAction = BackupAction::Restore { at: None, node: None };
 pub(super) const FAULTS: [Fault; 3] = [Fault::Kill, Fault::Reboot, Fault::Partition];
 
@@ -63,11 +63,11 @@ pub(super) fn start(seed: u64, spec: ServiceSpec, case: &str) -> Swarm {
 }
 
 /// Returns the leader's backup state of `db.1`. Its `switch` is the restore or failover in progress.
-pub(super) fn record(swarm: &Swarm) -> Option<&BackupRecord> {
+pub(super) fn backup_record(swarm: &Swarm) -> Option<&BackupRecord> {
     swarm.tables()?.backup_record_of("db", 1).map(AsRef::as_ref)
 }
 
-pub(super) fn request(swarm: &mut Swarm, request: BackupAction) -> Result<ControlReply, ControlError> {
+pub(super) fn backup_request(swarm: &mut Swarm, request: BackupAction) -> Result<ControlReply, ControlError> {
     swarm.request(ControlRequest::RequestBackupAction {
         reference: "db".to_owned(),
         request,
@@ -76,11 +76,11 @@ pub(super) fn request(swarm: &mut Swarm, request: BackupAction) -> Result<Contro
 
 /// Performs a request, and returns its outcome.
 pub(super) fn perform(swarm: &mut Swarm, wanted: BackupAction, activity: Activity) -> String {
-    request(swarm, wanted).unwrap();
+    backup_request(swarm, wanted).unwrap();
     swarm.wait_until("it ends", |swarm| {
-        record(swarm).is_some_and(|record| record.switch.is_none() && record.job(activity).is_none())
+        backup_record(swarm).is_some_and(|record| record.switch.is_none() && record.job(activity).is_none())
     });
-    record(swarm).unwrap().outcomes[&activity].message.clone()
+    backup_record(swarm).unwrap().outcomes[&activity].message.clone()
 }
 
 /// Returns a host once for each copy that is staged on it, such as a standby copy.
@@ -97,7 +97,9 @@ pub(super) fn standbys(swarm: &Swarm) -> Vec<HostId> {
 pub(super) fn settle(swarm: &mut Swarm) {
     let began = swarm.world.now();
     swarm.wait_until("the slot settles", |swarm| {
-        let Some(object) = record(swarm) else { return false };
+        let Some(object) = backup_record(swarm) else {
+            return false;
+        };
         let service = swarm.tables().unwrap().service_named("db").unwrap();
         let has_standby = service.spec.labels.contains_key("shoal.standby");
         let is_fresh = object.standby.as_ref().is_some_and(|standby| standby.point.at > began);
@@ -116,7 +118,7 @@ pub(super) fn assert_has(text: &str, part: &str) {
 #[test]
 fn an_automatic_failover_waits_for_the_lease_and_the_old_node_sets_its_copy_aside() {
     for fault in FAULTS {
-        let mut swarm = start(1, labelled(AUTOMATIC), &format!("{fault:?}"));
+        let mut swarm = start(1, labelled(STANDBY_AUTOMATIC_FAILOVER), &format!("{fault:?}"));
         let [home, standby] = swarm.source_and_target();
         swarm.begin_fault(home, fault);
         swarm.expect_writers(&[standby]);
@@ -140,7 +142,7 @@ fn an_automatic_failover_waits_for_the_lease_and_the_old_node_sets_its_copy_asid
 fn a_copy_that_is_too_old_needs_a_manual_failover() {
     let mut swarm = start(
         2,
-        labelled(&[AUTOMATIC, &[("shoal.standby.max-age", "20s")]].concat()),
+        labelled(&[STANDBY_AUTOMATIC_FAILOVER, &[("shoal.standby.max-age", "20s")]].concat()),
         "",
     );
     let [home, standby] = swarm.source_and_target();
@@ -163,7 +165,7 @@ fn a_copy_that_is_too_old_needs_a_manual_failover() {
 fn without_a_lease_the_task_outlives_the_quorum_and_a_failover_needs_the_users_word() {
     // The label is added to a task that already runs.
     let mut swarm = Swarm::new(3, Some(service("data")), "");
-    swarm.update(|spec| spec.labels = labelled(MANUAL).labels);
+    swarm.update(|spec| spec.labels = labelled(STANDBY_MANUAL_FAILOVER).labels);
     settle(&mut swarm);
     let [home, standby] = swarm.source_and_target();
     for host in 0..MANAGERS {
@@ -178,13 +180,13 @@ fn without_a_lease_the_task_outlives_the_quorum_and_a_failover_needs_the_users_w
     swarm.run_for(seconds(60));
     assert_eq!((swarm.writers(), swarm.world.scenario.starts.len()), (vec![home], 1));
     assert_has(
-        &request(&mut swarm, FAILOVER).unwrap_err().message,
+        &backup_request(&mut swarm, FAILOVER).unwrap_err().message,
         "make sure that the host is off",
     );
     assert_has(&swarm.explain(), "shoal service failover db.1");
 
     swarm.begin_fault(home, Fault::Reboot);
-    perform(&mut swarm, FORCED, Activity::Failover);
+    perform(&mut swarm, FORCED_FAILOVER, Activity::Failover);
     // The old host boots without a connection, and still has the task in its saved assignments.
     swarm.world.boot(home);
     swarm.run_for(seconds(30));
@@ -195,14 +197,14 @@ fn without_a_lease_the_task_outlives_the_quorum_and_a_failover_needs_the_users_w
 
 #[test]
 fn a_planned_failover_or_move_loses_nothing() {
-    let mut swarm = start(4, labelled(MANUAL), "");
+    let mut swarm = start(4, labelled(STANDBY_MANUAL_FAILOVER), "");
     let [home, standby] = swarm.source_and_target();
     assert_has(&perform(&mut swarm, FAILOVER, Activity::Failover), "with all writes");
     settle(&mut swarm);
     assert_eq!((swarm.writers(), standbys(&swarm)), (vec![standby], vec![home]));
     swarm.request(swarm.move_request(standby, home)).unwrap();
     assert_has(
-        &request(&mut swarm, FAILOVER).unwrap_err().message,
+        &backup_request(&mut swarm, FAILOVER).unwrap_err().message,
         "a move of its volumes",
     );
     swarm.settle();
@@ -215,7 +217,7 @@ fn a_planned_failover_or_move_loses_nothing() {
 
 #[test]
 fn the_standby_survives_a_source_that_is_lost_during_a_move() {
-    let mut swarm = start(5, labelled(AUTOMATIC), "");
+    let mut swarm = start(5, labelled(STANDBY_AUTOMATIC_FAILOVER), "");
     let [home, standby] = swarm.source_and_target();
     swarm.submit(swarm.move_request(home, standby));
     swarm.run_to_phase(MovePhase::Stopping);
@@ -227,7 +229,7 @@ fn the_standby_survives_a_source_that_is_lost_during_a_move() {
 
 #[test]
 fn the_only_copy_outlives_its_service_and_its_homes_removal() {
-    let mut swarm = start(6, labelled(MANUAL), "");
+    let mut swarm = start(6, labelled(STANDBY_MANUAL_FAILOVER), "");
     let [home, standby] = swarm.source_and_target();
     let remove = ControlRequest::RemoveService {
         reference: "db".to_owned(),
@@ -237,7 +239,7 @@ fn the_only_copy_outlives_its_service_and_its_homes_removal() {
     swarm.run_for(seconds(10));
     swarm
         .request(ControlRequest::CreateService {
-            spec: Box::new(labelled(MANUAL)),
+            spec: Box::new(labelled(STANDBY_MANUAL_FAILOVER)),
         })
         .unwrap();
     swarm.run_for(seconds(10));
@@ -245,7 +247,7 @@ fn the_only_copy_outlives_its_service_and_its_homes_removal() {
     swarm.request(forget("data", home)).unwrap();
     swarm.run_for(seconds(10));
     assert_has(&swarm.explain(), "only its standby copy has its data");
-    perform(&mut swarm, FORCED, Activity::Failover);
+    perform(&mut swarm, FORCED_FAILOVER, Activity::Failover);
     swarm.expect_writers(&[standby]);
     swarm.request(remove).unwrap();
     swarm.run_until("the record is deleted", |tables| {
@@ -256,7 +258,7 @@ fn the_only_copy_outlives_its_service_and_its_homes_removal() {
 
 #[test]
 fn the_standby_follows_failure_domains_and_drains_without_a_gap() {
-    let mut swarm = start(7, labelled(MANUAL), "");
+    let mut swarm = start(7, labelled(STANDBY_MANUAL_FAILOVER), "");
     swarm.update(|spec| spec.task.placement.constraints.clear());
     for host in (0..HOSTS).rev() {
         let node = swarm
@@ -283,13 +285,13 @@ fn the_standby_follows_failure_domains_and_drains_without_a_gap() {
     assert_eq!(standbys(&swarm).len(), 1);
     swarm.update(|spec| spec.labels.clear());
     swarm.wait_until("the copy is deleted", |swarm| {
-        standbys(swarm).is_empty() && record(swarm).is_none()
+        standbys(swarm).is_empty() && backup_record(swarm).is_none()
     });
 }
 
 #[test]
 fn the_standby_waits_for_a_reboot_of_its_node_but_not_for_ever() {
-    let mut spec = labelled(MANUAL);
+    let mut spec = labelled(STANDBY_MANUAL_FAILOVER);
     spec.task.placement.constraints.clear();
     let mut swarm = start(14, spec, "");
     let lost = standbys(&swarm)[0];
@@ -301,7 +303,7 @@ fn the_standby_waits_for_a_reboot_of_its_node_but_not_for_ever() {
 
 #[test]
 fn survive_counts_on_an_automatic_failover_only() {
-    for (labels, survives) in [(AUTOMATIC, true), (MANUAL, false)] {
+    for (labels, survives) in [(STANDBY_AUTOMATIC_FAILOVER, true), (STANDBY_MANUAL_FAILOVER, false)] {
         let mut swarm = start(8, labelled(labels), "");
         let home = format!("h{}", swarm.copies()[0].0);
         let Ok(ControlReply::FailuresAnalyzed(found)) = swarm.request(ControlRequest::Survive { by: String::new() })
@@ -337,7 +339,7 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
     swarm.inject(swarm.world.leader().unwrap(), Fault::Reboot, seconds(140));
     assert_eq!(count(&swarm), 9);
     assert_has(
-        &request(&mut swarm, RESTORE).unwrap_err().message,
+        &backup_request(&mut swarm, RESTORE).unwrap_err().message,
         "name one, such as db.1",
     );
     let removal = ControlRequest::RemoveSecretOrConfig {
@@ -370,13 +372,13 @@ fn a_failed_restore_changes_nothing_and_one_works_without_the_old_node() {
 
 #[test]
 fn a_restore_keeps_the_standby_copy_of_a_lost_node() {
-    let mut swarm = start(12, labelled(&[MANUAL, BACKUPS].concat()), "");
+    let mut swarm = start(12, labelled(&[STANDBY_MANUAL_FAILOVER, BACKUPS].concat()), "");
     perform(&mut swarm, BackupAction::Backup, Activity::Backup);
     swarm.lose_and_remove(swarm.copies()[0]);
-    let copy = record(&swarm).unwrap().standby.as_ref().unwrap().copy.id;
-    request(&mut swarm, RESTORE).unwrap();
+    let copy = backup_record(&swarm).unwrap().standby.as_ref().unwrap().copy.id;
+    backup_request(&mut swarm, RESTORE).unwrap();
     swarm.wait_until("the copy is released", |swarm| {
-        record(swarm)
+        backup_record(swarm)
             .unwrap()
             .jobs
             .iter()
@@ -386,7 +388,11 @@ fn a_restore_keeps_the_standby_copy_of_a_lost_node() {
 
 #[test]
 fn a_removed_home_does_not_make_the_copy_too_old() {
-    let labels = [MANUAL[0], (FAILOVER_AFTER, "1h"), ("shoal.standby.max-age", "20s")];
+    let labels = [
+        STANDBY_MANUAL_FAILOVER[0],
+        (FAILOVER_AFTER, "1h"),
+        ("shoal.standby.max-age", "20s"),
+    ];
     let mut swarm = start(13, labelled(&labels), "");
     let [home, standby] = swarm.source_and_target();
     swarm.begin_fault(home, Fault::Reboot);
@@ -397,7 +403,7 @@ fn a_removed_home_does_not_make_the_copy_too_old() {
 
 #[test]
 fn the_labels_are_refused_where_they_cannot_work() {
-    let mut swarm = start(11, labelled(MANUAL), "");
+    let mut swarm = start(11, labelled(STANDBY_MANUAL_FAILOVER), "");
     let mut refused =
         |change: fn(&mut ServiceSpec), part| assert_has(&swarm.try_update(change).unwrap_err().message, part);
     refused(|spec| spec.task.container.mounts.clear(), "no named local volume");
@@ -426,7 +432,7 @@ fn the_labels_are_refused_where_they_cannot_work() {
     let mut old = Swarm::form(11, FormatVersion::V8, "");
     assert_has(
         &old.request(ControlRequest::CreateService {
-            spec: Box::new(labelled(MANUAL)),
+            spec: Box::new(labelled(STANDBY_MANUAL_FAILOVER)),
         })
         .unwrap_err()
         .message,
@@ -438,7 +444,7 @@ fn the_labels_are_refused_where_they_cannot_work() {
 /// starts that lacked writes.
 fn run(seed: u64) -> usize {
     let mut rng = SimRng::new(!seed);
-    let mut spec = labelled(&[AUTOMATIC, BACKUPS].concat());
+    let mut spec = labelled(&[STANDBY_AUTOMATIC_FAILOVER, BACKUPS].concat());
     spec.task.container.mounts.push(mount("log", "/log"));
     spec.task.placement.constraints.clear();
     let mut swarm = start(seed, spec, "generated");
@@ -447,13 +453,13 @@ fn run(seed: u64) -> usize {
         let other = HostId(rng.index(HOSTS));
         let node = Some(format!("h{}", other.0));
         let outcome = match rng.index(8) {
-            0 => request(&mut swarm, FAILOVER),
-            1 => request(&mut swarm, RESTORE),
-            2 => request(&mut swarm, BackupAction::Restore { at: None, node }),
-            3 => request(&mut swarm, BackupAction::Backup),
+            0 => backup_request(&mut swarm, FAILOVER),
+            1 => backup_request(&mut swarm, RESTORE),
+            2 => backup_request(&mut swarm, BackupAction::Restore { at: None, node }),
+            3 => backup_request(&mut swarm, BackupAction::Backup),
             4 => swarm.request(swarm.move_request(other, other)),
             5 => swarm.try_update(|spec| spec.task.force_update += 1),
-            _ => request(&mut swarm, BackupAction::Cancel),
+            _ => backup_request(&mut swarm, BackupAction::Cancel),
         };
         let mut victims = Vec::new();
         let fault_count = 1 + rng.index(2);

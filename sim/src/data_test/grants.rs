@@ -217,7 +217,7 @@ impl Team {
 
     /// Mostly returns a host that someone has left in maintenance, as a command that is run again does.
     fn choose_host(&mut self) -> HostId {
-        self.swarm.run_until("there is a leader", |_| true);
+        self.swarm.wait_for_leader();
         let tables = self.swarm.tables().unwrap();
         let unfinished = self.swarm.world.hosts.iter().find(|host| {
             let node = tables.node(host.node).unwrap();

@@ -8,7 +8,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{COMPOSE_CONTAINER, HOME_PATHS_ON};
 
-use super::backups::{BACKUPS, FAULTS, FORCED, RESTORE, assert_has, seconds, standbys};
+use super::backups::{BACKUPS, FAULTS, FORCED_FAILOVER, RESTORE, assert_has, seconds, standbys};
 use super::group_moves::{SOURCE, STANDBY, TARGET, shop};
 use super::project::{Project, data, labelled, member, on};
 use super::swarm::{Fault, forget};
@@ -207,7 +207,9 @@ fn no_member_starts_on_the_old_home_after_a_forced_failover() {
             .unwrap_err(),
         "make sure that the host is off",
     );
-    project.request_action("s_web", FORCED, Activity::Failover).unwrap();
+    project
+        .request_action("s_web", FORCED_FAILOVER, Activity::Failover)
+        .unwrap();
     project.swarm.world.boot(SOURCE);
     project.swarm.run_for(seconds(10));
     assert_eq!(project.swarm.world.hosts[SOURCE.0].kernel.running().count(), 0);
@@ -297,7 +299,9 @@ fn a_failover_needs_a_choice_about_each_host_path() {
     project.fresh_standby();
     assert_has(&project.problems(), "snapshots leave out /mnt/-srv-logs of s_web");
     assert_has(
-        &project.request_action("s_db", FORCED, Activity::Failover).unwrap_err(),
+        &project
+            .request_action("s_db", FORCED_FAILOVER, Activity::Failover)
+            .unwrap_err(),
         SNAPSHOT_SKIP,
     );
     services[1]
@@ -335,7 +339,9 @@ fn a_failover_needs_a_choice_about_a_path_that_a_container_of_compose_reads() {
         .insert(COMPOSE_CONTAINER.to_owned(), "digest-0".to_owned());
     project.up(&services);
     assert_has(
-        &project.request_action("s_db", FORCED, Activity::Failover).unwrap_err(),
+        &project
+            .request_action("s_db", FORCED_FAILOVER, Activity::Failover)
+            .unwrap_err(),
         "snapshots leave out /mnt/-srv-media",
     );
 }
@@ -406,7 +412,9 @@ fn a_deployers_labels_reach_no_other_stack() {
             .all(|task| task.is_leased() == (task.service_name == "s_web"))
     );
     assert_has(
-        &project.request_action("s_web", FORCED, Activity::Failover).unwrap_err(),
+        &project
+            .request_action("s_web", FORCED_FAILOVER, Activity::Failover)
+            .unwrap_err(),
         "snapshots leave out service bank",
     );
 }

@@ -551,7 +551,7 @@ fn generate_stack(before: &StackSpecs, rng: &mut SimRng) -> StackSpecs {
 
 /// Performs one random operation. Admission refuses some of them, which changes nothing.
 fn step(project: &mut Project, stack: &mut StackSpecs, moves: Moves, rng: &mut SimRng) -> String {
-    project.swarm.run_until("there is a leader", |_| true);
+    project.swarm.wait_for_leader();
     let up = project
         .swarm
         .world

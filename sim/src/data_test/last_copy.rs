@@ -13,8 +13,8 @@ use shoal_proto::model::{
 };
 
 use super::backups::{
-    BACKUPS, FAULTS, FORCED, MANUAL, RESTORE, assert_has, labelled, perform, record, request, seconds, settle,
-    standbys, start,
+    BACKUPS, FAULTS, FORCED_FAILOVER, RESTORE, STANDBY_MANUAL_FAILOVER, assert_has, backup_record, backup_request,
+    labelled, perform, seconds, settle, standbys, start,
 };
 use super::swarm::{Fault, HOSTS, Swarm, drain_with_volumes, forget, mount, seeds, service, waiting};
 use crate::host::moves::IDENTITY;
@@ -46,6 +46,11 @@ fn set_aside_count(swarm: &Swarm) -> usize {
         .sum()
 }
 
+/// Returns whether the volume was destroyed, and no task has written to its standby copy yet.
+fn has_destroyed_volume(swarm: &Swarm) -> bool {
+    !swarm.survivors.is_empty()
+}
+
 /// Checks that every backup is of the slot's first volume.
 fn check_backups(swarm: &Swarm, identity: u64) {
     let mut backups = swarm.world.hosts.iter().flat_map(|host| &host.kernel.data.backups);
@@ -65,7 +70,7 @@ fn a_task_and_its_copies_wait_for_a_disk_that_is_not_mounted() {
     for is_replaced in [true, false] {
         let mut swarm = start(
             1,
-            labelled(&[MANUAL, BACKUPS, EVERY_MINUTE].concat()),
+            labelled(&[STANDBY_MANUAL_FAILOVER, BACKUPS, EVERY_MINUTE].concat()),
             &format!("{is_replaced}"),
         );
         let [home, standby] = swarm.source_and_target();
@@ -149,19 +154,20 @@ fn only_the_user_lets_a_task_start_on_other_data() {
 
 #[test]
 fn the_standby_copy_of_a_volume_that_was_given_up_becomes_a_volume() {
-    let mut swarm = start(4, labelled(MANUAL), "");
+    let mut swarm = start(4, labelled(STANDBY_MANUAL_FAILOVER), "");
     let [home, standby] = swarm.source_and_target();
     swarm.destroy(home, LEAVE_EMPTY_DIRECTORY);
     swarm.run_for(seconds(20));
     accept_data_loss(&mut swarm);
     swarm.request(forget("data", home)).unwrap();
     settle(&mut swarm);
+    // A copy that is set aside is kept as a volume with another name.
     assert_eq!(swarm.world.hosts[standby.0].kernel.data.set_aside.len(), 1);
 }
 
 #[test]
 fn a_drain_does_not_replace_the_last_copy() {
-    let mut swarm = start(5, labelled(MANUAL), "");
+    let mut swarm = start(5, labelled(STANDBY_MANUAL_FAILOVER), "");
     swarm.update(|spec| spec.task.placement.constraints.clear());
     settle(&mut swarm);
     let [home, standby] = [swarm.copies()[0], standbys(&swarm)[0]];
@@ -170,7 +176,7 @@ fn a_drain_does_not_replace_the_last_copy() {
     swarm.run_for(seconds(90));
     swarm.set_availability(standby, Availability::Active);
     assert_has(
-        &perform(&mut swarm, FORCED, Activity::Failover),
+        &perform(&mut swarm, FORCED_FAILOVER, Activity::Failover),
         "without the writes since",
     );
     swarm.expect_writers(&[standby]);
@@ -178,7 +184,7 @@ fn a_drain_does_not_replace_the_last_copy() {
 
 #[test]
 fn a_deploy_without_the_labels_keeps_the_task_waiting_for_its_dead_host() {
-    let mut swarm = start(6, labelled(MANUAL), "");
+    let mut swarm = start(6, labelled(STANDBY_MANUAL_FAILOVER), "");
     let [home, standby] = swarm.source_and_target();
     swarm.begin_fault(home, Fault::Reboot);
     swarm.update(|spec| spec.labels.clear());
@@ -190,14 +196,14 @@ fn a_deploy_without_the_labels_keeps_the_task_waiting_for_its_dead_host() {
     swarm.lose_and_remove(home);
     swarm.run_for(seconds(10));
     assert_has(&swarm.explain(), "shoal service failover db.1");
-    perform(&mut swarm, FORCED, Activity::Failover);
+    perform(&mut swarm, FORCED_FAILOVER, Activity::Failover);
     swarm.expect_writers(&[standby]);
 }
 
 #[test]
 fn a_copy_is_deleted_with_its_label_only_if_the_home_has_the_data() {
     for is_lost in [false, true] {
-        let mut swarm = start(7, labelled(MANUAL), &format!("{is_lost}"));
+        let mut swarm = start(7, labelled(STANDBY_MANUAL_FAILOVER), &format!("{is_lost}"));
         let [home, _] = swarm.source_and_target();
         // Neither a task nor a snapshot examines the volume before the label goes.
         swarm.update(|spec| spec.labels = labelled(&[("shoal.standby", "1h")]).labels);
@@ -207,7 +213,7 @@ fn a_copy_is_deleted_with_its_label_only_if_the_home_has_the_data() {
             swarm.destroy(home, LEAVE_NOTHING);
         }
         swarm.update(|spec| spec.labels.clear());
-        swarm.wait_until("the copy is gone", |swarm| record(swarm).is_none());
+        swarm.wait_until("the copy is gone", |swarm| backup_record(swarm).is_none());
         assert_eq!(set_aside_count(&swarm), usize::from(is_lost));
     }
 }
@@ -234,13 +240,16 @@ fn a_prune_takes_a_volume_only_after_its_service() {
     assert_eq!((swarm.copies(), swarm.records()), (vec![], vec![]));
 }
 
+/// The service `other` shares `data` with `db`, and also has the volume `own`. The standby copy holds only `data`, so
+/// the failover must warn about `own`.
 #[test]
-fn a_failover_names_the_own_volume_of_a_second_writer() {
-    let mut swarm = start(9, labelled(MANUAL), "");
+fn a_failover_warns_of_another_writers_volume_without_a_standby() {
+    let mut swarm = start(9, labelled(STANDBY_MANUAL_FAILOVER), "");
     let [home, _] = swarm.source_and_target();
     // Two services write to `data` as slot 1. Tolerate the second writer, and a start that lacks the last write.
     swarm.allows_overlap = true;
-    swarm.tolerated_empty_starts = Some(0);
+    swarm.tolerate_empty_starts();
+    // Pause the standby's node, so that `other` is scheduled on the home.
     swarm.set_availability(swarm.source_and_target()[1], Availability::Pause);
     let mut other = ServiceSpec {
         name: "other".to_owned(),
@@ -252,9 +261,11 @@ fn a_failover_names_the_own_volume_of_a_second_writer() {
         .unwrap();
     swarm.expect_writers(&[home, home]);
     swarm.set_availability(swarm.source_and_target()[1], Availability::Active);
-    perform(&mut swarm, FORCED, Activity::Failover);
+    perform(&mut swarm, FORCED_FAILOVER, Activity::Failover);
     assert_has(
-        &record(&swarm).unwrap().outcomes[&Activity::Failover].details.warning,
+        &backup_record(&swarm).unwrap().outcomes[&Activity::Failover]
+            .details
+            .warning,
         "own of other.1",
     );
 }
@@ -269,7 +280,7 @@ fn a_repository_is_verified_on_a_schedule_and_needs_one_for_backups() {
     assert_has(&swarm.explain(), "no backup is scheduled");
     perform(&mut swarm, BackupAction::Backup, Activity::Backup);
     let verified_at = |swarm: &Swarm| {
-        record(swarm)
+        backup_record(swarm)
             .unwrap()
             .outcomes
             .get(&Activity::Verify)
@@ -286,20 +297,21 @@ fn a_swarm_with_an_older_manager_stores_no_identities() {
     let mut swarm = Swarm::form(11, FormatVersion::V11, "");
     swarm
         .request(ControlRequest::CreateService {
-            spec: Box::new(labelled(MANUAL)),
+            spec: Box::new(labelled(STANDBY_MANUAL_FAILOVER)),
         })
         .unwrap();
     settle(&mut swarm);
     swarm.update(|spec| spec.labels.clear());
-    swarm.wait_until("the copy is gone", |swarm| record(swarm).is_none());
+    swarm.wait_until("the copy is gone", |swarm| backup_record(swarm).is_none());
     assert!(swarm.tables().unwrap().cluster().unwrap().format_version < FormatVersion::V12);
+    // Without identities, nothing confirms that the home has the same data, so the copy is set aside, not deleted.
     assert_eq!(set_aside_count(&swarm), 1);
 }
 
 /// Returns the home, if it runs the task and the managers know the identity of its data.
 fn healthy_home(swarm: &Swarm) -> Option<HostId> {
     let tables = swarm.tables()?;
-    let is_switching = record(swarm).is_some_and(|object| object.switch.is_some());
+    let is_switching = backup_record(swarm).is_some_and(|object| object.switch.is_some());
     let is_settled = !is_switching && tables.moves().all(|object| object.is_finished());
     let host = *swarm.writers().first()?;
     let agent = swarm.world.hosts[host.0].agent.as_ref()?;
@@ -318,7 +330,7 @@ fn has_complete_standby(swarm: &Swarm) -> bool {
         .labels
         .contains_key("shoal.standby");
     is_wanted
-        && record(swarm).is_some_and(|object| {
+        && backup_record(swarm).is_some_and(|object| {
             object
                 .standby
                 .as_ref()
@@ -339,7 +351,7 @@ enum Operation {
 }
 
 fn random_operation(swarm: &Swarm, rng: &mut SimRng) -> Operation {
-    let is_volume_intact = swarm.unmounted.is_empty() && swarm.survivors.is_empty();
+    let is_volume_intact = swarm.unmounted.is_empty() && !has_destroyed_volume(swarm);
     match rng.index(16) {
         0..=2 => Operation::LoseOrRecoverVolume,
         3 => Operation::Prune,
@@ -369,7 +381,7 @@ fn lose_volume(swarm: &mut Swarm, rng: &mut SimRng, home: HostId) -> String {
 /// Mounts the volume if it is unmounted, or else forces a failover. Describes what it did.
 fn recover_volume(swarm: &mut Swarm) -> String {
     if swarm.unmounted.is_empty() {
-        return format!("{:?}", request(swarm, FORCED).err());
+        return format!("{:?}", backup_request(swarm, FORCED_FAILOVER).err());
     }
     swarm.mount_again();
     "mount".to_owned()
@@ -377,7 +389,7 @@ fn recover_volume(swarm: &mut Swarm) -> String {
 
 /// Performs one random operation, and describes it. The leader refuses some of them, which changes nothing.
 fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
-    swarm.run_until("there is a leader", |_| true);
+    swarm.wait_for_leader();
     let service = swarm.tables().unwrap().service_named("db").unwrap().clone();
     let involved = [swarm.copies(), standbys(swarm), vec![HostId(rng.index(HOSTS))]].concat();
     let host = involved[rng.index(involved.len())];
@@ -412,7 +424,7 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
             return format!("{fault:?} {host:?}");
         }
         Operation::Restore => {
-            return format!("restore: {:?}", request(swarm, RESTORE).err());
+            return format!("restore: {:?}", backup_request(swarm, RESTORE).err());
         }
         Operation::Scale => {
             spec.mode = ServiceMode::Replicated {
@@ -421,9 +433,9 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
         }
         Operation::RollBack => rollback = Rollback::Previous,
         Operation::ChangeLabels => {
-            let everything = [MANUAL, BACKUPS, EVERY_MINUTE].concat();
-            let choices: [&[(&str, &str)]; 4] = [&[], BACKUPS, MANUAL, &everything];
-            spec.labels = labels(choices[rng.index(choices.len())]);
+            let everything = [STANDBY_MANUAL_FAILOVER, BACKUPS, EVERY_MINUTE].concat();
+            let choices: [&[(&str, &str)]; 4] = [&[], BACKUPS, STANDBY_MANUAL_FAILOVER, &everything];
+            spec.labels = labels_with_wait_always(choices[rng.index(choices.len())]);
         }
     }
     let description = format!("{:?} {:?} {rollback:?}", spec.mode, spec.labels.keys());
@@ -436,7 +448,7 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
     format!("{description}: {:?}", swarm.request(update).err())
 }
 
-fn labels(pairs: &[(&str, &str)]) -> shoal_proto::model::Labels {
+fn labels_with_wait_always(pairs: &[(&str, &str)]) -> shoal_proto::model::Labels {
     labelled(&[pairs, &[(WAIT_FOR_VOLUMES, "always")]].concat()).labels
 }
 
@@ -444,7 +456,7 @@ fn labels(pairs: &[(&str, &str)]) -> shoal_proto::model::Labels {
 fn run(seed: u64) -> bool {
     let mut rng = SimRng::new(!seed);
     let mut spec = ServiceSpec {
-        labels: labels(&[MANUAL, BACKUPS, EVERY_MINUTE].concat()),
+        labels: labels_with_wait_always(&[STANDBY_MANUAL_FAILOVER, BACKUPS, EVERY_MINUTE].concat()),
         ..service("data")
     };
     spec.task.placement.constraints.clear();
@@ -456,7 +468,7 @@ fn run(seed: u64) -> bool {
         let operation = step(&mut swarm, &mut rng);
         // The test harness shows this if the test fails.
         println!("seed {seed} at {began:?}: {operation}");
-        had_last_copy |= !swarm.survivors.is_empty();
+        had_last_copy |= has_destroyed_volume(&swarm);
         let longest = [50, 1000, 8000][rng.index(3)];
         swarm.run_for(rng.millis(0..longest));
     }

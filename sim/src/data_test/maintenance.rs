@@ -9,7 +9,7 @@ use shoal_proto::model::{
 };
 use shoal_worker_core::Input;
 
-use super::backups::{AUTOMATIC, labelled, record, seconds, start};
+use super::backups::{STANDBY_AUTOMATIC_FAILOVER, backup_record, labelled, seconds, start};
 use super::swarm::{HOSTS, MANAGERS, Swarm, seeds, service, waiting};
 use crate::network::HostId;
 
@@ -25,7 +25,7 @@ pub(super) fn set_label(
 ) -> Result<ControlReply, ControlError> {
     // The node's status may still be changing, which would outdate its version.
     swarm.run_for(seconds(2));
-    swarm.run_until("there is a leader", |_| true);
+    swarm.wait_for_leader();
     let node = swarm
         .tables()
         .unwrap()
@@ -196,7 +196,7 @@ fn a_reader_starts_beside_the_written_volume_and_waits_for_it_during_a_reboot() 
 
 #[test]
 fn a_standby_takes_over_only_when_the_maintenance_is_ended() {
-    let mut swarm = start(0, labelled(AUTOMATIC), "standby");
+    let mut swarm = start(0, labelled(STANDBY_AUTOMATIC_FAILOVER), "standby");
     let home = swarm.writers()[0];
     begin_maintenance(&mut swarm, home);
     shut_down(&mut swarm, home);
@@ -210,7 +210,7 @@ fn a_standby_takes_over_only_when_the_maintenance_is_ended() {
     begin_maintenance(&mut swarm, home);
     shut_down(&mut swarm, home);
     swarm.run_for(seconds(20));
-    assert!(record(&swarm).unwrap().switch.is_none());
+    assert!(backup_record(&swarm).unwrap().switch.is_none());
     set_label(&mut swarm, home, MAINTENANCE, None).unwrap();
     let other_worker = (MANAGERS..HOSTS).map(HostId).find(|host| *host != home).unwrap();
     swarm.expect_writers(&[other_worker]);

@@ -16,11 +16,6 @@ use crate::network::HostId;
 
 const SETTLE: Duration = Duration::from_secs(15);
 
-/// Makes the swarm count the starts on stale or empty data, instead of failing the test.
-fn tolerate_empty_starts(swarm: &mut Swarm) {
-    swarm.tolerated_empty_starts = Some(0);
-}
-
 /// Makes a start on stale or empty data fail the test again.
 fn forbid_empty_starts(swarm: &mut Swarm) {
     swarm.tolerated_empty_starts = None;
@@ -110,7 +105,7 @@ fn a_service_that_is_created_again_returns_to_its_volume() {
 #[test]
 fn a_service_does_not_wait_for_a_copy_that_another_one_uses() {
     let mut swarm = Swarm::new(3, Some(waiting("always")), "two services");
-    tolerate_empty_starts(&mut swarm);
+    swarm.tolerate_empty_starts();
     swarm.allows_overlap = true;
     create(
         &mut swarm,
@@ -299,7 +294,7 @@ fn true_leaves_a_removed_node_and_reports_it_until_the_volume_is_forgotten() {
     let [home, other] = swarm.source_and_target();
     swarm.inject(home, Fault::Reboot, SETTLE);
     swarm.expect_writers(&[home]);
-    tolerate_empty_starts(&mut swarm);
+    swarm.tolerate_empty_starts();
     swarm.lose_and_remove(home);
     swarm.expect_writers(&[other]);
     let advice = swarm.explain();
@@ -373,7 +368,7 @@ fn without_the_label_a_start_elsewhere_is_predicted_reported_and_reversible() {
 
     let slot: u64 = 1;
     let last_write_before_fault = swarm.acknowledged[&(slot, "data".to_owned())];
-    tolerate_empty_starts(&mut swarm);
+    swarm.tolerate_empty_starts();
     swarm.begin_fault(home, Fault::Reboot);
     swarm.expect_writers(&[other]);
     swarm.run_for(SETTLE);
@@ -408,7 +403,7 @@ fn a_task_that_outlives_its_replacement_has_the_current_copy_again() {
     swarm.world.latencies.listen = 5 * micros_per_second..6 * micros_per_second;
     let [home, other] = swarm.source_and_target();
     swarm.allows_overlap = true;
-    tolerate_empty_starts(&mut swarm);
+    swarm.tolerate_empty_starts();
     swarm.set_availability(home, Availability::Drain);
     swarm.wait_until("the replacement starts", |swarm| swarm.writers().len() >= 2);
     swarm.set_availability(home, Availability::Active);
@@ -462,7 +457,7 @@ fn the_swarm_sets_the_default() {
     let [home, other] = swarm.source_and_target();
     swarm.lose_and_remove(home);
     swarm.run_for(SETTLE);
-    tolerate_empty_starts(&mut swarm);
+    swarm.tolerate_empty_starts();
     set_default(&mut swarm, "false").unwrap();
     swarm.expect_writers(&[other]);
 }

@@ -151,7 +151,7 @@ impl Project {
     /// For tests in which services have separate copies, or start without their data.
     pub(super) fn allow_copies(&mut self) {
         self.swarm.shared = None;
-        self.swarm.tolerated_empty_starts = Some(0);
+        self.swarm.tolerate_empty_starts();
         self.swarm.acknowledged.clear();
     }
 
@@ -202,7 +202,7 @@ impl Project {
     /// Removes the services, and waits until their tasks have gone. A request can fail when the leader changes.
     pub(super) fn down(&mut self) {
         loop {
-            self.swarm.run_until("there is a leader", |_| true);
+            self.swarm.wait_for_leader();
             let Some(service) = self.swarm.tables().unwrap().services().next() else {
                 break;
             };

@@ -91,7 +91,7 @@ impl Site {
     }
 
     pub(super) fn service(&mut self) -> Arc<Service> {
-        self.swarm.run_until("there is a leader", |_| true);
+        self.swarm.wait_for_leader();
         self.swarm.tables().unwrap().service(self.id).unwrap().clone()
     }
 

@@ -629,7 +629,7 @@ impl Swarm {
 
     /// Updates the service `db`.
     pub(super) fn try_update(&mut self, change: impl FnOnce(&mut ServiceSpec)) -> Result<ControlReply, ControlError> {
-        self.run_until("there is a leader", |_| true);
+        self.wait_for_leader();
         let current = self.tables().unwrap().service_named("db").unwrap();
         let mut spec = Box::new(current.spec.clone());
         change(&mut spec);
@@ -649,7 +649,7 @@ impl Swarm {
 
     /// Returns whether the node exists and the leader accepted the change.
     pub(super) fn set_availability(&mut self, host: HostId, availability: Availability) -> bool {
-        self.run_until("there is a leader", |_| true);
+        self.wait_for_leader();
         let Some(node) = self.tables().unwrap().node(self.world.hosts[host.0].node) else {
             return false;
         };
@@ -744,6 +744,15 @@ impl Swarm {
         self.wait_until(what, |swarm| swarm.tables().is_some_and(&is_done));
     }
 
+    pub(super) fn wait_for_leader(&mut self) {
+        self.wait_until("there is a leader", |swarm| swarm.tables().is_some());
+    }
+
+    /// Counts the starts on stale or empty data from now on, instead of failing the test.
+    pub(super) fn tolerate_empty_starts(&mut self) {
+        self.tolerated_empty_starts = Some(0);
+    }
+
     pub(super) fn run_for(&mut self, time: Duration) {
         let until = self.world.now() + time;
         self.wait_until("time has passed", |swarm| swarm.world.now() >= until);
@@ -757,7 +766,7 @@ impl Swarm {
 
     /// Sends a request without waiting for its response.
     pub(super) fn submit(&mut self, request: ControlRequest) {
-        self.run_until("there is a leader", |_| true);
+        self.wait_for_leader();
         self.world.scenario.attempt += 1;
         self.world.scenario.response = None;
         let requester = Requester::Client {
