@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::base::Base;
@@ -42,8 +42,8 @@ impl Frozen {
         };
         let active: Vec<String> = writers.iter().filter(is_active).cloned().collect();
         let began = Instant::now();
-        if let Err(error) = set_frozen(&base, &active, Some(limit)).await {
-            let _not_all_frozen = set_frozen(&base, &active, None).await;
+        if let Err(error) = freeze_all(&base, &active, limit).await {
+            let _not_all_frozen = thaw_all(&base, &active).await;
             return Err(if began.elapsed() >= limit {
                 limit_error(limit)
             } else {
@@ -51,31 +51,15 @@ impl Frozen {
             });
         }
         let (release, released) = oneshot::channel();
-        let outcome = shoal_spawn::spawn(async move {
-            // Wait for the thaw. The limit applies only if there are writers.
-            let is_in_time = if writers.is_empty() {
-                released.await.is_ok()
-            } else {
-                tokio::time::timeout_at((began + limit).into(), released).await.is_ok()
-            };
-            let has_new_writer = !running_writers(&base, &is_writer).is_subset(&writers);
-            let thawed = set_frozen(&base, &active, None).await;
-            drop(locks);
-            let was_thawed_by_keeper = thawed.is_err() && began.elapsed() >= limit;
-            if !is_in_time || was_thawed_by_keeper {
-                return Err(limit_error(limit));
-            }
-            if has_new_writer || thawed.is_err() {
-                return Err(ContainerError::Failed(
-                    "a container started or stopped during the snapshot".to_owned(),
-                ));
-            }
-            Ok(if active.is_empty() {
-                Duration::ZERO
-            } else {
-                began.elapsed()
-            })
-        });
+        let freeze = HeldFreeze {
+            base,
+            writers,
+            active,
+            locks,
+            began,
+            limit,
+        };
+        let outcome = shoal_spawn::spawn(freeze.thaw_on_release(released, is_writer));
         Ok(Self { release, outcome })
     }
 
@@ -91,6 +75,54 @@ impl Frozen {
     }
 }
 
+/// The state of the background task behind a [`Frozen`].
+struct HeldFreeze {
+    base: Arc<Base>,
+    /// The writers that were running at the beginning.
+    writers: BTreeSet<String>,
+    /// The writers that this freeze has stopped, which excludes paused ones.
+    active: Vec<String>,
+    locks: Vec<OwnedMutexGuard<()>>,
+    began: Instant,
+    limit: Duration,
+}
+
+impl HeldFreeze {
+    /// Waits for the release or the limit, thaws the containers, and returns the result of [`Frozen::thaw`].
+    async fn thaw_on_release(
+        self,
+        released: oneshot::Receiver<()>,
+        is_writer: impl Fn(&ContainerRecord) -> bool,
+    ) -> Result<Duration, ContainerError> {
+        // The limit applies only if there are writers.
+        let is_in_time = if self.writers.is_empty() {
+            let _released_or_dropped = released.await;
+            true
+        } else {
+            let deadline = self.began + self.limit;
+            tokio::time::timeout_at(deadline.into(), released).await.is_ok()
+        };
+        let has_new_writer = !running_writers(&self.base, &is_writer).is_subset(&self.writers);
+        let thawed = thaw_all(&self.base, &self.active).await;
+        drop(self.locks);
+        let elapsed = self.began.elapsed();
+        let was_thawed_by_keeper = thawed.is_err() && elapsed >= self.limit;
+        if !is_in_time || was_thawed_by_keeper {
+            return Err(limit_error(self.limit));
+        }
+        if has_new_writer || thawed.is_err() {
+            return Err(ContainerError::Failed(
+                "a container started or stopped during the snapshot".to_owned(),
+            ));
+        }
+        Ok(if self.active.is_empty() {
+            Duration::ZERO
+        } else {
+            elapsed
+        })
+    }
+}
+
 /// Returns the IDs of the running containers that `is_writer` selects. They are sorted, so that two freezes take their
 /// locks in the same order.
 fn running_writers(base: &Base, is_writer: &impl Fn(&ContainerRecord) -> bool) -> BTreeSet<String> {
@@ -102,18 +134,35 @@ fn running_writers(base: &Base, is_writer: &impl Fn(&ContainerRecord) -> bool) -
     writers.map(|view| view.record.id.clone()).collect()
 }
 
-/// Freezes the containers for at most `limit`, or thaws them if that is `None`. A failure does not skip the others.
-async fn set_frozen(base: &Arc<Base>, ids: &[String], limit: Option<Duration>) -> Result<(), ContainerError> {
+/// Freezes the containers for at most `limit`.
+async fn freeze_all(base: &Arc<Base>, ids: &[String], limit: Duration) -> Result<(), ContainerError> {
+    change_all(base, ids, FreezerChange::Freeze(limit)).await
+}
+
+/// Thaws the containers. Fails if the keeper has already ended the freeze of one, for example at the limit or to kill it.
+async fn thaw_all(base: &Arc<Base>, ids: &[String]) -> Result<(), ContainerError> {
+    change_all(base, ids, FreezerChange::Thaw).await
+}
+
+#[derive(Clone, Copy)]
+enum FreezerChange {
+    Freeze(Duration),
+    Thaw,
+}
+
+/// Asks the keeper to change each container. A failure does not skip the others.
+async fn change_all(base: &Arc<Base>, ids: &[String], change: FreezerChange) -> Result<(), ContainerError> {
     let base = Arc::clone(base);
     let ids = ids.to_vec();
     threads::unbounded(move || {
         let mut outcome = Ok(());
         for id in &ids {
+            // A failed health check is ignored if this count changed while it ran. It may overlap either end of a freeze.
             base.containers.count_freeze(id);
             let id = runtime_id(id)?;
-            let changed = match limit {
-                Some(limit) => base.keeper.freeze(&id, limit),
-                None => base.keeper.thaw(&id),
+            let changed = match change {
+                FreezerChange::Freeze(limit) => base.keeper.freeze(&id, limit),
+                FreezerChange::Thaw => base.keeper.thaw(&id),
             };
             outcome = outcome.and(changed);
         }
