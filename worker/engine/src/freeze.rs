@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use shoal_proto::model::Timestamp;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::base::Base;
+use crate::events::now;
 use crate::keeper::runtime_id;
-use crate::{ContainerError, ContainerRecord, threads};
+use crate::{ContainerError, ContainerRecord, RunState, threads};
 
 /// Containers that are frozen. Dropping it thaws them.
 #[derive(Debug)]
@@ -57,6 +59,7 @@ impl Frozen {
             active,
             locks,
             began,
+            frozen_at: now(),
             limit,
         };
         let outcome = shoal_spawn::spawn(freeze.thaw_on_release(released, is_writer));
@@ -66,7 +69,8 @@ impl Frozen {
     /// Thaws the containers, and returns how long they were frozen.
     ///
     /// # Errors
-    /// Fails if a writer may have run since the freeze began.
+    /// Fails if a writer may have run since the freeze began. One that has both started and been removed since then
+    /// goes unnoticed.
     pub async fn thaw(self) -> Result<Duration, ContainerError> {
         let _has_reached_limit = self.release.send(());
         self.outcome
@@ -84,6 +88,8 @@ struct HeldFreeze {
     active: Vec<String>,
     locks: Vec<OwnedMutexGuard<()>>,
     began: Instant,
+    /// The wall-clock time at which all of `active` were frozen.
+    frozen_at: Timestamp,
     limit: Duration,
 }
 
@@ -102,7 +108,7 @@ impl HeldFreeze {
             let deadline = self.began + self.limit;
             tokio::time::timeout_at(deadline.into(), released).await.is_ok()
         };
-        let has_new_writer = !running_writers(&self.base, &is_writer).is_subset(&self.writers);
+        let has_new_writer = self.has_new_writer(&is_writer);
         let thawed = thaw_all(&self.base, &self.active).await;
         drop(self.locks);
         let elapsed = self.began.elapsed();
@@ -110,7 +116,12 @@ impl HeldFreeze {
         if !is_in_time || was_thawed_by_keeper {
             return Err(limit_error(self.limit));
         }
-        if has_new_writer || thawed.is_err() {
+        if let Err(error) = thawed {
+            return Err(ContainerError::Failed(format!(
+                "could not thaw a container after the snapshot: {error}"
+            )));
+        }
+        if has_new_writer {
             return Err(ContainerError::Failed(
                 "a container started or stopped during the snapshot".to_owned(),
             ));
@@ -121,6 +132,26 @@ impl HeldFreeze {
             elapsed
         })
     }
+
+    /// Returns whether a writer outside this freeze has run during it.
+    fn has_new_writer(&self, is_writer: &impl Fn(&ContainerRecord) -> bool) -> bool {
+        let views = self.base.containers.all();
+        let until = now();
+        views.into_iter().any(|view| {
+            let is_new = !self.writers.contains(&view.record.id);
+            is_new && has_run_between(&view.state, self.frozen_at, until) && is_writer(&view.record)
+        })
+    }
+}
+
+/// Returns whether a container is running, or its process exited in this period.
+fn has_run_between(state: &RunState, since: Timestamp, until: Timestamp) -> bool {
+    let RunState::Exited(exit) = state else {
+        return state.is_running();
+    };
+    // A failed start has no start time, and a failed restart has no duration.
+    let has_run = exit.started_at != Timestamp::default() && exit.started_at != exit.finished_at;
+    has_run && (since..=until).contains(&exit.finished_at)
 }
 
 /// Returns the IDs of the running containers that `is_writer` selects. They are sorted, so that two freezes take their
@@ -175,4 +206,32 @@ fn limit_error(limit: Duration) -> ContainerError {
     ContainerError::Failed(format!(
         "the freeze reached its limit of {limit:?}: raise shoal.snapshot.max-freeze, or keep the data on XFS or btrfs"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ExitInfo;
+
+    #[test]
+    fn a_run_that_ends_during_the_freeze_counts_but_a_failed_start_does_not() {
+        for (started, finished, expected) in [
+            (12, 15, true),
+            (5, 15, true),
+            (5, 8, false),
+            (0, 15, false),
+            (15, 15, false),
+        ] {
+            let state = RunState::Exited(ExitInfo {
+                started_at: Timestamp(started),
+                finished_at: Timestamp(finished),
+                ..ExitInfo::unobserved("")
+            });
+            assert_eq!(
+                has_run_between(&state, Timestamp(10), Timestamp(20)),
+                expected,
+                "{state:?}"
+            );
+        }
+    }
 }
