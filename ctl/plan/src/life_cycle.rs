@@ -138,7 +138,15 @@ pub fn keep_mode(spec: &mut ServiceSpec, in_files: &StackService, deployed: &Ser
     // The stack has only the names of inactive services, not their `depends_on`, so any of them may be waiting.
     let may_have_inactive_dependent = stack.dialect == Dialect::Project && !stack.inactive_services.is_empty();
     if was_job && (may_have_inactive_dependent || is_same_job(spec, in_files, deployed)) {
+        let replicas = spec.mode.replicated.as_ref().and_then(|mode| mode.replicas);
         spec.mode = deployed.mode.clone();
+        // An unset count means 1. An equal count keeps its deployed form, so that the spec does not change.
+        if let Some(job) = &mut spec.mode.replicated_job
+            && job.total_completions.unwrap_or(1) != replicas.unwrap_or(1)
+        {
+            job.max_concurrent = replicas;
+            job.total_completions = replicas;
+        }
         spec.update_config.clone_from(&deployed.update_config);
         spec.rollback_config.clone_from(&deployed.rollback_config);
         if in_files.lacks_restart {

@@ -602,3 +602,15 @@ fn only_shoal_up_restarts_a_service_for_an_edit_of_its_mounted_file() {
         assert_eq!(world.request.options.recreate, expected);
     }
 }
+
+#[test]
+fn a_job_whose_dependent_is_inactive_gets_a_changed_replica_count() {
+    let world = World::elsewhere();
+    let earlier = world.read("job: {deploy: {mode: replicated-job, replicas: 2}}");
+    let stack = world.read("job: {deploy: {replicas: 3}}\napp: {profiles: [extra]}");
+    let in_files = &stack.services[0];
+    let mut spec = in_files.spec.clone();
+    keep_mode(&mut spec, in_files, &earlier.services[0].spec, &stack);
+    let job = spec.mode.replicated_job.unwrap();
+    assert_eq!((job.max_concurrent, job.total_completions), (Some(3), Some(3)));
+}
