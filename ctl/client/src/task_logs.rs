@@ -52,23 +52,27 @@ async fn fetch_tail(client: &Client, task: &str) -> Result<Vec<String>, Error> {
         .query("tail", FAILURE_LOG_LINES.to_string());
     let response = call.query("archived", "1").response().await?;
     let mut body = response.into_body();
-    let mut stream_is_framed = None;
-    let mut frames = Frames::default();
-    let mut lines = Vec::new();
+    let mut bytes = Vec::new();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
-        // The output of a TTY has no frames. The first chunk decides for the whole stream.
-        let is_framed = *stream_is_framed.get_or_insert_with(|| could_be_frame(&chunk));
-        if !is_framed {
-            lines.extend(String::from_utf8_lossy(&chunk).lines().map(str::to_owned));
-            continue;
-        }
-        frames.push(&chunk);
-        while let Some((_, line)) = frames
-            .next_frame()
-            .map_err(|source| Error::Frames { action: ACTION, source })?
-        {
-            lines.extend(String::from_utf8_lossy(&line).lines().map(str::to_owned));
-        }
+        bytes.extend_from_slice(&chunk);
+    }
+    decode_lines(&bytes)
+}
+
+/// Splits a whole response into lines. A single HTTP chunk could end within a line or a character.
+fn decode_lines(bytes: &[u8]) -> Result<Vec<String>, Error> {
+    // The output of a TTY has no frames.
+    if !could_be_frame(bytes) {
+        return Ok(String::from_utf8_lossy(bytes).lines().map(str::to_owned).collect());
+    }
+    let mut frames = Frames::default();
+    frames.push(bytes);
+    let mut lines = Vec::new();
+    while let Some((_, line)) = frames
+        .next_frame()
+        .map_err(|source| Error::Frames { action: ACTION, source })?
+    {
+        lines.extend(String::from_utf8_lossy(&line).lines().map(str::to_owned));
     }
     Ok(lines)
 }
@@ -83,4 +87,16 @@ const ACTION: &str = "read the task's logs";
 /// Returns whether the daemon confirms that it has applied the parameter `grep` to a request for logs.
 pub fn is_filtered<B>(response: &Response<B>) -> bool {
     response.headers().contains_key(GREP_HEADER)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_lines_with_and_without_frames() {
+        assert_eq!(decode_lines("café\r\nend".as_bytes()).unwrap(), ["café", "end"]);
+        assert_eq!(decode_lines(b"\x01\0\0\0\0\0\0\x03hi\n").unwrap(), ["hi"]);
+        assert!(decode_lines(b"").unwrap().is_empty());
+    }
 }
