@@ -440,6 +440,13 @@ fn the_labels_are_refused_where_they_cannot_work() {
     );
 }
 
+#[test]
+fn a_volume_outside_the_snapshots_may_be_named_after_its_node() {
+    let mut swarm = start(11, labelled(STANDBY_MANUAL_FAILOVER), "");
+    let per_task = mount("scratch-{{.Node.ID}}-{{.Task.ID}}", "/scratch");
+    swarm.update(|spec| spec.task.container.mounts.push(per_task));
+}
+
 /// Injects faults into the nodes of the slot and into the leader, often in the middle of a request. Returns the number of
 /// starts that lacked writes.
 fn run(seed: u64) -> usize {

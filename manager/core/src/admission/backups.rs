@@ -8,8 +8,8 @@ use std::path::Path;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    ControlError, FAILOVER_AFTER, Labels, MountKind, Node, SecretOrConfig, Service, ServiceMode, ServiceSpec,
-    WAIT_FOR_VOLUMES, WaitForVolumes,
+    ControlError, FAILOVER_AFTER, Labels, Node, SecretOrConfig, Service, ServiceMode, ServiceSpec, WAIT_FOR_VOLUMES,
+    WaitForVolumes,
 };
 use shoal_syntax::label::{BACKUP_TO, HOME, SNAPSHOT_BINDS, SNAPSHOT_SKIP, STANDBY};
 
@@ -105,9 +105,10 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
             format!("label {SNAPSHOT_BINDS}: {inner:?} is part of another listed mount: list only that one")
         });
     }
-    for mount in mounts {
-        if let MountKind::Volume { source, .. } = &mount.kind {
-            sources.push(source);
+    for mount in local_mounts(&spec.task) {
+        // As in `BackedUpSlot::trees`, a volume that binds a host directory counts only if it is writable.
+        if mount.is_writable || mount.device.is_none() {
+            sources.push(mount.source);
         }
     }
     let depends_on_node = |source: &str| source.contains("{{") && source.contains(".Node");
