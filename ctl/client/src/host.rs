@@ -1,6 +1,7 @@
 //! Parses the address of a daemon: `unix://`, `tcp://` or `ssh://`.
 
 use std::fmt;
+use std::net::Ipv6Addr;
 use std::path::PathBuf;
 
 use percent_encoding::percent_decode_str;
@@ -103,9 +104,18 @@ fn percent_decode(text: &str) -> Option<String> {
     Some(decoded.into_owned())
 }
 
+/// Escapes only the characters that [`SshHost::parse`] would not read back.
+fn percent_encode(text: &str) -> String {
+    text.replace('%', "%25").replace('?', "%3F").replace('#', "%23")
+}
+
 /// Splits `address[:port]`, and removes the brackets of an IPv6 address.
 fn split_port(text: &str) -> Result<(&str, Option<u16>), HostError> {
     let (address, port) = match text.rsplit_once(':') {
+        // Splitting `fe80::1` would give the host `fe80:` and port 1.
+        Some((address, _)) if address.ends_with(':') && text.parse::<Ipv6Addr>().is_ok() => {
+            return Err(HostError::NoBrackets);
+        }
         // A colon inside a bracketed IPv6 address is not a port separator.
         Some((address, digits)) if !digits.ends_with(']') => {
             let port: u16 = digits.parse().map_err(|_| HostError::Port(digits.to_owned()))?;
@@ -132,12 +142,15 @@ impl fmt::Display for DaemonAddress {
                 port,
                 socket,
             }) => {
-                let user = user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
+                let user = user
+                    .as_ref()
+                    .map(|user| format!("{}@", percent_encode(user)))
+                    .unwrap_or_default();
                 write!(
                     out,
                     "ssh://{user}{}{}",
-                    authority(name, *port),
-                    socket.as_deref().unwrap_or_default()
+                    authority(&percent_encode(name), *port),
+                    percent_encode(socket.as_deref().unwrap_or_default())
                 )
             }
         }
@@ -179,6 +192,8 @@ mod tests {
         assert!(matches!(parse("ftp://there"), Err(HostError::Scheme(scheme)) if scheme == "ftp"));
         assert!(matches!(parse("tcp://a:b"), Err(HostError::Port(_))));
         assert!(matches!(parse("unix://x"), Err(HostError::RelativePath)));
+        assert!(matches!(parse("tcp://fe80::1"), Err(HostError::NoBrackets)));
+        assert_eq!(parse("tcp://::1:77").unwrap(), DaemonAddress::Tcp("::1".into(), 77));
         assert!(matches!(parse("tcp://:1"), Err(HostError::NoAddress)));
     }
 
@@ -189,6 +204,8 @@ mod tests {
             "ssh://a@b@[::1]:22/x y.sock"
         );
         assert_eq!(parse("ssh://host/").unwrap().to_string(), "ssh://host");
+        let escaped = "ssh://a%25b@[fe80::1%25eth0]/c%25d%3F%23";
+        assert_eq!(parse(escaped).unwrap().to_string(), escaped);
         for invalid in [
             "", "-v", "%2Dv", "-v@h", "@h", "a b", "$x", "a;b@h", "me:pw@h", "h?x", "h:x", "h/%0a", "h/%",
         ] {

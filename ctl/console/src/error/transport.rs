@@ -45,6 +45,8 @@ pub enum HostError {
     RelativePath,
     #[error("the address before the port is missing")]
     NoAddress,
+    #[error("an IPv6 address needs brackets, as in [fd00::1]")]
+    NoBrackets,
     #[error("{0:?} is not a port number")]
     Port(String),
     #[error("plain-text passwords are not supported: use an SSH key")]
