@@ -23,7 +23,7 @@ pub(crate) async fn run(command: &FloatingCommand, time_limit: Duration) -> Resu
     let result = match timeout(time_limit, execute(command, &mut output)).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(format!("ended with {status}")),
-        Ok(Err(error)) => Err(format!("could not start: {error}")),
+        Ok(Err(error)) => Err(format!("failed: {error}")),
         Err(_) => Err(format!("was killed after {time_limit:?}")),
     };
     let output = String::from_utf8_lossy(&output);
