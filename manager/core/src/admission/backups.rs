@@ -91,7 +91,7 @@ fn check_mounts(spec: &ServiceSpec, settings: &Settings, label: &str, problems: 
     let mut sources = Vec::new();
     for listed in &settings.binds {
         match mounts.iter().find_map(|mount| bind_source(mount, listed)) {
-            Some(source) => sources.push(source),
+            Some(source) => sources.push(source.as_str()),
             None => problems.add(format!(
                 "label {SNAPSHOT_BINDS}: the service has no bind mount {listed:?}: give its path in the container"
             )),
