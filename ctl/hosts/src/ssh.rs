@@ -60,6 +60,13 @@ struct Master {
     first_line: String,
 }
 
+/// Why an SSH control master has not logged in.
+enum LoginFailure {
+    /// The attempt took so long that the host counts as unreachable, so a prompt would not help.
+    TimedOut(io::Error),
+    Other(io::Error),
+}
+
 /// The line that [`GREETING`] prints.
 struct Greeting<'a> {
     /// How the user becomes root: `root` if they already are, `sudo` without a password, `password` for sudo with one,
@@ -124,14 +131,14 @@ impl Ssh {
         while let Some((destination, prompts)) = attempts.pop_front() {
             let number = self.next_socket.fetch_add(1, Ordering::Relaxed);
             let control = format!("{}/{number}", self.directory.display());
-            let (login, has_timed_out) = self.log_in(destination, &control, prompts).await;
-            let outcome = match login {
-                // After a timeout, the host is unreachable, so a prompt would not help.
-                Err(_) if prompts == Prompts::Forbidden && can_prompt && !has_timed_out => {
+            let outcome = match self.log_in(destination, &control, prompts).await {
+                Err(LoginFailure::Other(_)) if prompts == Prompts::Forbidden && can_prompt => {
                     attempts.push_back((destination, Prompts::Allowed));
                     continue;
                 }
-                Err(source) => Err(login_error(destination, source)),
+                Err(LoginFailure::TimedOut(source) | LoginFailure::Other(source)) => {
+                    Err(login_error(destination, source))
+                }
                 Ok(master) => match self.become_root(destination, control, master).await {
                     Ok(connection) => accept(connection).await,
                     Err(error) => Err(error),
@@ -194,16 +201,19 @@ impl Ssh {
         Ok(connection)
     }
 
-    /// Starts a control master. The boolean is true if the attempt took so long that a failure counts as a timeout.
-    async fn log_in(&self, destination: &Destination, control: &str, prompts: Prompts) -> (io::Result<Master>, bool) {
+    /// Starts a control master, when its turn has come.
+    async fn log_in(&self, destination: &Destination, control: &str, prompts: Prompts) -> Result<Master, LoginFailure> {
         let _prompting = match prompts {
             Prompts::Allowed => Some(PASSWORDS.lock().await),
             Prompts::Forbidden => None,
         };
         let _permit = self.logins.acquire().await;
         let started = Instant::now();
-        let outcome = start_master(destination, control, prompts).await;
-        (outcome, started.elapsed() >= MANAGER_TIMEOUT)
+        match start_master(destination, control, prompts).await {
+            Ok(master) => Ok(master),
+            Err(error) if started.elapsed() >= MANAGER_TIMEOUT => Err(LoginFailure::TimedOut(error)),
+            Err(error) => Err(LoginFailure::Other(error)),
+        }
     }
 
     /// Asks for a password only if sudo accepts none of the earlier ones.
