@@ -2,16 +2,14 @@
 //!
 //! Each step is skipped if it is done, so a second run continues the first.
 
+mod facts;
 mod losses;
+mod obstacles;
 mod paths;
 
-use shoal_api::types::{
-    ContainerSummary, DiskUsage, Forecast, LocalNodeState, Move, Node, NodeAvailability, NodeRole, NodeState,
-    PlanRequest, Service, SystemInfo,
-};
+use shoal_api::types::{LocalNodeState, Move, Node, NodeAvailability, NodeRole, NodeState, SystemInfo};
 use shoal_client::drain::wait_for_drain;
 use shoal_client::nodes::{list_nodes, resolve_for_change};
-use shoal_client::volume_records::fetch_records;
 use shoal_client::{Client, moves};
 use shoal_console::error::{Error, Operation};
 use shoal_console::screen::Screen;
@@ -22,9 +20,10 @@ use crate::context;
 use crate::discover::ensure_access;
 use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
-use crate::nodes::{inspect_node, is_reachable_manager, list_tasks, set_node};
+use crate::nodes::{inspect_node, is_reachable_manager, set_node};
 use crate::runner::{self, wait_until};
 use crate::ssh::Ssh;
+use facts::{DataFacts, DrainFacts};
 use losses::LocalVolumes;
 use paths::MountedPaths;
 
@@ -98,7 +97,12 @@ impl<'a> Retirement<'a> {
                 problems.push(Error::usage(message, "first run `shoal swarm unlock` on that host"));
             }
         }
-        let mut retirement = Self {
+        let data = DataFacts::gather(client, &node, login.as_ref()).await?;
+        let drain = DrainFacts::gather(client, &node).await?;
+        problems.extend(obstacles::lost_data(&node, &data, volumes, &abandoned));
+        problems.extend(obstacles::stranded_services(&node, &data, &drain));
+        Error::all(problems)?;
+        Ok(Self {
             ssh,
             client,
             locator,
@@ -107,67 +111,9 @@ impl<'a> Retirement<'a> {
             login,
             volumes,
             abandoned,
-            left_paths: MountedPaths::new(),
+            left_paths: data.host.paths_with_data,
             maintenance,
-        };
-        problems.extend(retirement.find_lost_data(volumes).await?);
-        problems.extend(retirement.find_stranded_services().await?);
-        Error::all(problems)?;
-        Ok(retirement)
-    }
-
-    /// Returns an error for all data that only this host has, and updates `left_paths`.
-    async fn find_lost_data(&mut self, volumes: LocalVolumes) -> Result<Vec<Error>, Error> {
-        let client = self.client;
-        let node = &self.node;
-        let records = fetch_records(client, ACTION).await?;
-        let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
-        let mut problems = losses::data_problems(node, &records, &services, volumes);
-        if volumes == LocalVolumes::Move {
-            problems.extend(losses::separation_problems(node, &records, &services));
-            problems.extend(losses::target_problems(
-                node,
-                &list_nodes(client).await?,
-                &records,
-                &services,
-            ));
-        }
-        let Some(NodeLogin { connection, daemon }) = &self.login else {
-            return Ok(problems);
-        };
-
-        // The managers know nothing of the rest, so the host's own daemon is asked.
-        let containers: Vec<ContainerSummary> =
-            daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
-        let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
-        let on_host = usage.volumes.unwrap_or_default();
-        let host = &node.description.hostname;
-        problems.extend(losses::standalone_problems(host, &containers));
-        problems.extend(losses::anonymous_problems(host, &containers, &on_host));
-        problems.extend(losses::unrecorded_problems(node, &on_host, &records));
-        problems.extend(losses::read_only_problems(node, &on_host, &records, &self.abandoned));
-
-        let candidates = paths::candidates(client, node, &services).await?;
-        self.left_paths = paths::with_data(connection, candidates).await?;
-        problems.extend(paths::problems(host, &self.left_paths, &self.abandoned));
-        Ok(problems)
-    }
-
-    /// Returns an error for each task that cannot leave the node, and for routes that no other node would serve.
-    async fn find_stranded_services(&self) -> Result<Vec<Error>, Error> {
-        let Self { client, node, .. } = self;
-        let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
-        let mut problems = losses::bind_problems(node, &list_tasks(client, node).await?);
-        let forecast = forecast_drain(client, node).await?;
-        let unplaceable = losses::placement_problems(node, &forecast, &services);
-        // The constraints would name some of the same services again.
-        if unplaceable.is_empty() {
-            problems.extend(losses::constraint_problems(node, &list_nodes(client).await?, &services));
-        }
-        problems.extend(unplaceable);
-        let floating = client.get("/shoal/swarm/addresses", ACTION).fetch_if_found().await?;
-        problems.extend(losses::proxy_problem(node, &floating.unwrap_or_default(), &services));
-        Ok(problems)
+        })
     }
 
     /// Returns the steps, for the user to confirm.
@@ -230,14 +176,22 @@ impl<'a> Retirement<'a> {
     /// If the steps have to log in to another manager, they leave that login in `successor`.
     async fn take_steps(&mut self, successor: &mut Option<NodeLogin>) -> Result<(), Error> {
         // The user may have taken long to agree to the plan.
-        Error::all(self.find_lost_data(self.volumes).await?)?;
-        Error::all(self.find_stranded_services().await?)?;
+        let data = DataFacts::gather(self.client, &self.node, self.login.as_ref()).await?;
+        Error::all(obstacles::lost_data(&self.node, &data, self.volumes, &self.abandoned))?;
+        let drain = DrainFacts::gather(self.client, &self.node).await?;
+        Error::all(obstacles::stranded_services(&self.node, &data, &drain))?;
         self.maintenance.ask_for(&self.node).await?;
         // The drain and the moves continue after Ctrl-C, and their waits have their own message for that. So they run
         // outside `runner::apply`, which would replace that message.
         self.drain().await?;
         // A move may have been left out, or data may have arrived during the drain.
-        Error::all(self.find_lost_data(LocalVolumes::Stay).await?)?;
+        let data = DataFacts::gather(self.client, &self.node, self.login.as_ref()).await?;
+        Error::all(obstacles::lost_data(
+            &self.node,
+            &data,
+            LocalVolumes::Stay,
+            &self.abandoned,
+        ))?;
         let steps = async {
             // If the client is connected to the retiring node, the remaining requests must go to another manager.
             *successor = self.leave_context().await?;
@@ -366,14 +320,6 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
         "WARNING: {name} is down, so its host is not checked or told to leave: {error}"
     ));
     Ok(None)
-}
-
-async fn forecast_drain(client: &Client, node: &Node) -> Result<Forecast, Error> {
-    let request = PlanRequest {
-        drain: vec![node.id.clone()],
-        ..PlanRequest::default()
-    };
-    client.post("/shoal/plan", ACTION).json(&request).fetch().await
 }
 
 /// Returns `None` if the swarm has no such node.

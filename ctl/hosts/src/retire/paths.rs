@@ -11,10 +11,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use shoal_api::types::{Home, Mount, MountType, Node, Service};
-use shoal_client::Client;
 use shoal_console::error::Error;
 
-use super::ACTION;
 use crate::connection::Connection;
 use crate::script;
 use crate::spare::writes_to_host;
@@ -51,13 +49,7 @@ const READ_HOST_TREES: [&str; 8] = [
 pub(super) type MountedPaths = BTreeMap<String, String>;
 
 /// Lists the paths that services mount on any node, and those that the managers remember on this one.
-pub(super) async fn candidates(client: &Client, node: &Node, services: &[Service]) -> Result<MountedPaths, Error> {
-    // A daemon from before format version 17 cannot list the homes of all stacks.
-    let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
-    Ok(mounted_paths(node, services, &homes.unwrap_or_default()))
-}
-
-fn mounted_paths(node: &Node, services: &[Service], homes: &[Home]) -> MountedPaths {
+pub(super) fn mounted_paths(node: &Node, services: &[Service], homes: &[Home]) -> MountedPaths {
     let mut paths = MountedPaths::new();
     for home in homes.iter().filter(|home| home.node_id == node.id) {
         paths.extend(home.paths.iter().map(|path| (path.clone(), home.service.clone())));

@@ -1,0 +1,89 @@
+//! Gathers the facts that decide whether a node can retire. It judges nothing, and changes nothing.
+
+use shoal_api::types::{
+    ContainerSummary, DiskUsage, FloatingStatus, Forecast, Home, Node, PlanRequest, Service, Task, Volume, VolumeRecord,
+};
+use shoal_client::Client;
+use shoal_client::nodes::list_nodes;
+use shoal_client::volume_records::fetch_records;
+use shoal_console::error::Error;
+
+use super::ACTION;
+use super::paths::{self, MountedPaths};
+use crate::locate::NodeLogin;
+use crate::nodes::list_tasks;
+
+/// Where the swarm's data is.
+pub(super) struct DataFacts {
+    pub(super) nodes: Vec<Node>,
+    pub(super) services: Vec<Service>,
+    pub(super) records: Vec<VolumeRecord>,
+    /// Empty if the host cannot be reached.
+    pub(super) host: HostContents,
+}
+
+impl DataFacts {
+    pub(super) async fn gather(client: &Client, node: &Node, login: Option<&NodeLogin>) -> Result<Self, Error> {
+        let records = fetch_records(client, ACTION).await?;
+        let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
+        let nodes = list_nodes(client).await?;
+        let host = match login {
+            Some(login) => HostContents::gather(client, node, login, &services).await?,
+            None => HostContents::default(),
+        };
+        Ok(Self {
+            nodes,
+            services,
+            records,
+            host,
+        })
+    }
+}
+
+/// What is on the retiring host. The managers do not know this, so the host itself is asked.
+#[derive(Default)]
+pub(super) struct HostContents {
+    pub(super) containers: Vec<ContainerSummary>,
+    pub(super) volumes: Vec<Volume>,
+    pub(super) paths_with_data: MountedPaths,
+}
+
+impl HostContents {
+    async fn gather(client: &Client, node: &Node, login: &NodeLogin, services: &[Service]) -> Result<Self, Error> {
+        let NodeLogin { connection, daemon } = login;
+        let containers = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
+        let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
+        // A daemon from before format version 17 cannot list the homes of all stacks.
+        let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
+        let candidates = paths::mounted_paths(node, services, &homes.unwrap_or_default());
+        Ok(Self {
+            containers,
+            volumes: usage.volumes.unwrap_or_default(),
+            paths_with_data: paths::with_data(connection, candidates).await?,
+        })
+    }
+}
+
+/// What runs on the node, and where it would go.
+pub(super) struct DrainFacts {
+    pub(super) tasks: Vec<Task>,
+    pub(super) forecast: Forecast,
+    pub(super) floating: FloatingStatus,
+}
+
+impl DrainFacts {
+    pub(super) async fn gather(client: &Client, node: &Node) -> Result<Self, Error> {
+        let tasks = list_tasks(client, node).await?;
+        let request = PlanRequest {
+            drain: vec![node.id.clone()],
+            ..PlanRequest::default()
+        };
+        let forecast = client.post("/shoal/plan", ACTION).json(&request).fetch().await?;
+        let floating: Option<FloatingStatus> = client.get("/shoal/swarm/addresses", ACTION).fetch_if_found().await?;
+        Ok(Self {
+            tasks,
+            forecast,
+            floating: floating.unwrap_or_default(),
+        })
+    }
+}
