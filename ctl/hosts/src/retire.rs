@@ -54,6 +54,8 @@ pub struct Retirement<'a> {
     abandoned: Vec<String>,
     /// The paths with data that stays on the host.
     left_paths: MountedPaths,
+    /// The system paths that services may write to, which are not searched for data.
+    unchecked_paths: MountedPaths,
     maintenance: Maintenance,
 }
 
@@ -112,6 +114,7 @@ impl<'a> Retirement<'a> {
             volumes,
             abandoned,
             left_paths: data.host.paths_with_data,
+            unchecked_paths: paths::writable_host_paths(&data.services),
             maintenance,
         })
     }
@@ -134,6 +137,11 @@ impl<'a> Retirement<'a> {
         lines.push("  remove the node".to_owned());
         for (path, service) in &self.left_paths {
             lines.push(format!("  leave the files of service {service} in {path} behind"));
+        }
+        for (path, service) in &self.unchecked_paths {
+            lines.push(format!(
+                "  leave {path} behind unchecked, where service {service} may have written files"
+            ));
         }
         lines
     }

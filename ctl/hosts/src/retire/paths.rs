@@ -19,7 +19,7 @@ use crate::spare::writes_to_host;
 
 const FIND_DATA: &str = include_str!("../../scripts/find-data.sh");
 
-/// The paths that monitoring and management services mount. They hold the host's files, and not a service's data.
+/// The paths that monitoring and management services mount. They hold the host's files, so they are not searched.
 const HOST_PATHS: [&str; 8] = [
     "/",
     "/etc",
@@ -55,12 +55,7 @@ pub(super) fn mounted_paths(node: &Node, services: &[Service], homes: &[Home]) -
         paths.extend(home.paths.iter().map(|path| (path.clone(), home.service.clone())));
     }
     for service in services {
-        let specs = [Some(&service.spec), service.previous_spec.as_deref()]
-            .into_iter()
-            .flatten();
-        let containers = specs.flat_map(|spec| &spec.task_template.container_spec);
-        let mounts = containers.flat_map(|container| &container.mounts);
-        for mount in mounts.filter(|mount| writes_to_host(mount) || reads_data(mount)) {
+        for mount in mounts(service).filter(|mount| writes_to_host(mount) || reads_data(mount)) {
             let path = mount
                 .source
                 .replace("{{.Node.Hostname}}", &node.description.hostname)
@@ -73,13 +68,37 @@ pub(super) fn mounted_paths(node: &Node, services: &[Service], homes: &[Home]) -
     paths
 }
 
+/// Lists those of the [`HOST_PATHS`] that a service may write to. A search cannot tell its files from the host's own.
+pub(super) fn writable_host_paths(services: &[Service]) -> MountedPaths {
+    let mut paths = MountedPaths::new();
+    for service in services {
+        for mount in mounts(service) {
+            if writes_to_host(mount) && is_host_path(Path::new(&mount.source)) {
+                paths.insert(mount.source.clone(), service.spec.name.clone());
+            }
+        }
+    }
+    paths
+}
+
+/// Returns the mounts of the service's current and previous spec.
+fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
+    let specs = std::iter::once(&service.spec).chain(service.previous_spec.as_deref());
+    let containers = specs.flat_map(|spec| &spec.task_template.container_spec);
+    containers.flat_map(|container| &container.mounts)
+}
+
 fn reads_data(mount: &Mount) -> bool {
     let path = Path::new(&mount.source);
     mount.kind == Some(MountType::Bind) && !READ_HOST_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
+fn is_host_path(path: &Path) -> bool {
+    HOST_PATHS.iter().any(|exact| path == Path::new(exact))
+}
+
 fn belongs_to_host(path: &Path) -> bool {
-    HOST_PATHS.iter().any(|exact| path == Path::new(exact)) || HOST_TREES.iter().any(|tree| path.starts_with(tree))
+    is_host_path(path) || HOST_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
 /// Returns those of the paths that have files on the host. A path with a template stands for all that it may expand to.
@@ -126,6 +145,19 @@ mod tests {
         let service = from_value(json!({"Spec": {"TaskTemplate": {"ContainerSpec": container}}})).unwrap();
         let paths = mounted_paths(&from_value(json!({"ID": "a"})).unwrap(), &[service], &[]);
         assert_eq!(paths.keys().collect::<Vec<_>>(), ["/srv/a"]);
+    }
+
+    #[test]
+    fn a_system_path_is_named_if_a_service_may_write_to_it() {
+        let container = json!({"Mounts": [
+            {"Type": "bind", "Source": "/tmp/"},
+            {"Type": "bind", "Source": "/etc", "ReadOnly": true},
+            {"Type": "bind", "Source": "/proc"},
+            {"Type": "bind", "Source": "/var/www"},
+        ]});
+        let service = from_value(json!({"Spec": {"TaskTemplate": {"ContainerSpec": container}}})).unwrap();
+        let paths = writable_host_paths(&[service]);
+        assert_eq!(paths.keys().collect::<Vec<_>>(), ["/tmp/"]);
     }
 
     #[test]
