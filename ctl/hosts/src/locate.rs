@@ -8,6 +8,15 @@ use shoal_syntax::label::SSH;
 use crate::connection::Connection;
 use crate::ssh::Ssh;
 
+/// What OpenSSH prints if a server has answered, but the login has failed. Its exit code is the same for a dead host.
+const SSH_REFUSALS: [&str; 5] = [
+    "Permission denied (",
+    "Too many authentication failures",
+    "Host key verification failed",
+    "REMOTE HOST IDENTIFICATION HAS CHANGED",
+    "Unable to negotiate",
+];
+
 /// Says how ssh reaches the nodes. By default, that is a node's label `shoal.ssh` or its address.
 #[derive(Clone, Debug, Default)]
 pub struct Locator {
@@ -23,6 +32,15 @@ pub(crate) struct NodeLogin {
     pub(crate) connection: Connection,
     /// A client of the host's own daemon. It works only while the connection lasts.
     pub(crate) daemon: Client,
+}
+
+/// The outcome of a search for the host of a node that is down.
+pub(crate) enum HostSearch {
+    Found(Box<Connection>),
+    /// A machine answers, but runs no command as root, so it may be the host.
+    Refused,
+    /// Nothing answers, or only machines with other names do.
+    Gone,
 }
 
 fn is_named(node: &Node, name: &str) -> bool {
@@ -107,17 +125,53 @@ impl Locator {
     /// Logs in to the host of a node whose daemon may not answer. Only its host name shows that it is the right one.
     pub(crate) async fn connect_by_name(&self, ssh: &Ssh, client: &Client, node: &Node) -> Result<Connection, Error> {
         let identify = async |connection: Connection| {
-            let name = connection.run("read the host name", "uname -n").await?;
-            if name.trim() == node.description.hostname {
+            let name = host_name(&connection).await?;
+            if name == node.description.hostname {
                 Ok(connection)
             } else {
-                Err(wrong_host(&connection, node, name.trim()))
+                Err(wrong_host(&connection, node, &name))
             }
         };
         let candidates = self.candidates(client, node)?;
         ssh.connect_to_any(&candidates, identify)
             .await
             .map_err(|error| with_hint(error, node))
+    }
+
+    /// Like [`Self::connect_by_name`], for a host that may no longer exist.
+    pub(crate) async fn search(&self, ssh: &Ssh, client: &Client, node: &Node) -> HostSearch {
+        let identify = async |connection: Connection| {
+            let name = node.description.hostname.clone();
+            if host_name(&connection).await? == name {
+                Ok(connection)
+            } else {
+                Err(Error::NotFound { kind: "host", name })
+            }
+        };
+        let Ok(candidates) = self.candidates(client, node) else {
+            return HostSearch::Gone;
+        };
+        match ssh.connect_to_any(&candidates, identify).await {
+            Ok(connection) => HostSearch::Found(Box::new(connection)),
+            Err(error) if is_refusal(&error) => HostSearch::Refused,
+            Err(_) => HostSearch::Gone,
+        }
+    }
+}
+
+async fn host_name(connection: &Connection) -> Result<String, Error> {
+    let output = connection.run("read the host name", "uname -n").await?;
+    Ok(output.trim().to_owned())
+}
+
+/// Returns whether a failure of [`Locator::search`] comes from a running machine that could not be identified.
+fn is_refusal(error: &Error) -> bool {
+    match error {
+        Error::Handshake { reason, .. } => SSH_REFUSALS.iter().any(|phrase| reason.contains(*phrase)),
+        Error::Several(failures) => failures.iter().any(is_refusal),
+        Error::NotFound { .. } | Error::SshProgram { .. } => false,
+        // All other failures, such as those of sudo, come after a login.
+        _ => true,
     }
 }
 
@@ -149,4 +203,26 @@ fn hint(node: &Node) -> String {
         "say how ssh reaches it with --ssh {}=DESTINATION, or name the user with --ssh-user",
         node.description.hostname
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failed_login(reason: &str) -> Error {
+        Error::Handshake {
+            host: "web1".to_owned(),
+            reason: reason.to_owned(),
+            hint: "",
+        }
+    }
+
+    #[test]
+    fn a_host_that_refuses_the_login_is_not_taken_for_dead() {
+        assert!(is_refusal(&failed_login("Host key verification failed.")));
+        let dead = failed_login("ssh: connect to host web1 port 22: No route to host");
+        assert!(!is_refusal(&dead));
+        let denied = failed_login("ann@web1: Permission denied (publickey).");
+        assert!(is_refusal(&Error::Several(vec![dead, denied])));
+    }
 }

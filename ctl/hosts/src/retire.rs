@@ -18,7 +18,7 @@ use shoal_syntax::maintenance::MaintenancePurpose;
 
 use crate::context;
 use crate::discover::ensure_access;
-use crate::locate::{Locator, NodeLogin};
+use crate::locate::{HostSearch, Locator, NodeLogin};
 use crate::maintenance::Maintenance;
 use crate::nodes::{inspect_node, is_reachable_manager, set_node};
 use crate::runner::{self, wait_until};
@@ -315,9 +315,10 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
         Err(error) => error,
     };
     let name = &node.description.hostname;
-    let is_only_daemon_down = match locator.connect_by_name(ssh, client, node).await {
-        Ok(connection) => connection.ask_daemon().await.is_err() && connection.has_shoal().await?,
-        Err(_) => false,
+    let is_only_daemon_down = match locator.search(ssh, client, node).await {
+        HostSearch::Found(connection) => connection.ask_daemon().await.is_err() && connection.has_shoal().await?,
+        HostSearch::Gone => false,
+        HostSearch::Refused => return Err(refused_login(node, &error)),
     };
     if is_only_daemon_down {
         let message = format!("{name} is up, but its daemon does not answer, so its data cannot be checked: {error}");
@@ -328,6 +329,21 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
         "WARNING: {name} is down, so its host is not checked or told to leave: {error}"
     ));
     Ok(None)
+}
+
+fn refused_login(node: &Node, error: &Error) -> Error {
+    let name = &node.description.hostname;
+    let mut removal = format!("`shoal node rm {name}`");
+    if node.spec.role == NodeRole::Manager {
+        removal = format!("`shoal node demote {name}` and {removal}");
+    }
+    Error::usage(
+        format!("{name} answers over SSH, but the login fails, so its data cannot be checked: {error}"),
+        format!(
+            "repair the login, or name another with --ssh {name}=DESTINATION; if another machine has its address now, \
+             or you need none of its data, run {removal}"
+        ),
+    )
 }
 
 /// Returns `None` if the swarm has no such node.
