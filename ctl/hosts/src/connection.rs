@@ -15,6 +15,9 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 use crate::limits::HOST_OUTPUT_BYTES_MAX;
+use crate::script;
+
+const DAEMON_IS_ENABLED: &str = include_str!("../scripts/daemon-is-enabled.sh");
 
 /// A login on one host. Dropping it ends all its sessions.
 #[derive(Debug)]
@@ -64,8 +67,8 @@ impl Connection {
 
     /// Returns whether the host is meant to run a daemon, which nobody has removed or disabled.
     pub(crate) async fn has_shoal(&self) -> Result<bool, Error> {
-        let script = "if systemctl --quiet is-enabled shoald.service; then echo yes; fi";
-        let answer = self.run("find the daemon", script).await?;
+        let script = script::render(DAEMON_IS_ENABLED, &[]);
+        let answer = self.run("find the daemon", &script).await?;
         Ok(answer.trim() == "yes")
     }
 
