@@ -371,3 +371,22 @@ fn a_run_cannot_be_cancelled_while_its_host_may_be_shutting_down() {
         .labels;
     assert!(labels.is_empty(), "{labels:?}");
 }
+
+#[test]
+fn a_constraint_excuses_the_loss_of_the_last_task_only_if_no_other_node_matches() {
+    for (constraint, is_granted) in [("node.role==worker", false), ("node.hostname==h3", true)] {
+        let mut swarm = Swarm::form(4, FormatVersion::CURRENT, constraint);
+        let mut spec = web(1);
+        spec.task.placement.constraints = vec![constraint.to_owned()];
+        deploy(&mut swarm, spec);
+        let host = containers(&swarm)[0];
+        let other_worker = (MANAGERS..HOSTS).map(HostId).find(|other| *other != host).unwrap();
+        swarm.world.kill_daemon(other_worker, true);
+        swarm.run_until("the other worker is down", |tables| {
+            tables.nodes().any(|node| node.status.state == NodeState::Down)
+        });
+        begin(&mut swarm, "alice").unwrap();
+        let outcome = ask_for(&mut swarm, "alice", host);
+        assert_eq!(outcome.is_ok(), is_granted, "{constraint}: {outcome:?}");
+    }
+}

@@ -169,18 +169,18 @@ impl Outage<'_> {
         if returning.any(|node| would_be_eligible(service, node)) {
             return Some(self.wait_for_others(service));
         }
-        // With constraints or a single active node, the user has accepted that the service runs only here.
-        let has_constraints = !service.spec.task.placement.constraints.is_empty();
-        let has_other_node = self
+        // If no other active node matches its constraints, the user has accepted that the service runs only here.
+        let has_alternative = self
             .tables
             .nodes()
-            .any(|node| node.id != self.node.id && node.spec.availability == Availability::Active);
-        if has_constraints || !has_other_node || service.spec.mode == ServiceMode::Global {
+            .filter(|node| node.id != self.node.id && node.spec.availability == Availability::Active)
+            .any(|node| would_be_eligible(service, node));
+        if !has_alternative || service.spec.mode == ServiceMode::Global {
             return None;
         }
         Some(format!(
-            "service {} would lose its last task, because no other node can take it; make room on another node, or \
-             scale the service to zero",
+            "service {} would lose its last task, because no other node can take it; make room on another node, \
+             bring back one that is down, or scale the service to zero",
             service.spec.name
         ))
     }
