@@ -22,10 +22,7 @@ const TUNNEL_SUBNET: &str = "fd53:9b1c:74e2::/48";
 const ANYWHERE: &str = "any";
 const ROUTE_PORTS: [u16; 2] = [80, 443];
 
-/// Prints the default zone of firewalld, and the zones that have an interface or a source. A packet meets the rules of
-/// only one of them.
-const FIREWALLD_ZONES: &str = "firewall-cmd --get-default-zone; firewall-cmd --get-active-zones | cut -d' ' -f1";
-
+const FIREWALLD_FUNCTIONS: &str = include_str!("../scripts/firewalld.sh");
 pub(crate) const DETECT_FIREWALL: &str = include_str!("../scripts/detect-firewall.sh");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -168,9 +165,8 @@ impl Rule {
         format!("ufw allow from {source} to any port {list} proto {protocol}{optional}")
     }
 
-    /// Returns one command for the running firewall, and one for its permanent configuration. Reloading the permanent
-    /// one instead would drop the rules that other programs have added at runtime.
-    fn firewalld_commands(&self) -> [String; 2] {
+    /// Returns a call of one of the [`FIREWALLD_FUNCTIONS`].
+    fn firewalld_command(&self) -> String {
         let Self { source, protocol, .. } = self;
         let family = if source.contains(':') { "ipv6" } else { "ipv4" };
         let mut flags = String::new();
@@ -183,10 +179,12 @@ impl Rule {
                 format!("rule family={family} source address={source} port port={port} protocol={protocol} accept");
             flags += &format!(" --add-rich-rule='{rule}'");
         }
-        [
-            format!("  firewall-cmd --zone=$zone{flags}"),
-            format!("  firewall-cmd --zone=$zone --permanent{flags}"),
-        ]
+        let function = if source == ANYWHERE {
+            "admit_visitors"
+        } else {
+            "admit_nodes"
+        };
+        format!("{function}{flags}")
     }
 }
 
@@ -207,19 +205,19 @@ impl Firewall {
         }
     }
 
-    /// Returns the commands that admit the nodes at `sources`, one on each line. Repeating them changes nothing.
+    /// Returns the commands that admit the nodes at `sources`. Repeating them changes nothing.
     pub(crate) fn commands(self, network: &NetworkSettings, sources: &[IpAddr]) -> String {
         let mut lines = Vec::new();
         for rule in network.rules(sources) {
             match self {
                 Self::Ufw => lines.push(rule.ufw_command()),
-                Self::Firewalld => lines.extend(rule.firewalld_commands()),
+                Self::Firewalld => lines.push(rule.firewalld_command()),
             }
         }
         let commands = lines.join("\n");
         match self {
             Self::Ufw => commands,
-            Self::Firewalld => format!("for zone in $({FIREWALLD_ZONES}); do\n{commands}\ndone"),
+            Self::Firewalld => script::render(FIREWALLD_FUNCTIONS, &[]) + &commands,
         }
     }
 }
@@ -233,4 +231,46 @@ pub(crate) async fn open(connection: &Connection, network: &NetworkSettings, sou
         connection.run("open the firewall", &commands).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A host on which only eth0 has a zone of its own. It prints the changes to its firewall.
+    const FAKE_HOST: &str = r#"
+        ip() { echo "default via 192.0.2.1 dev $UPLINK proto dhcp"; }
+        firewall_cmd() {
+            case $1 in
+            --get-default-zone) echo public ;;
+            --get-active-zones) printf '%s\n  interfaces: x\n' drop internal external ;;
+            --get-zone-of-interface=eth0) echo external ;;
+            --get-zone-of-interface=*) return 2 ;;
+            *) echo "$*" ;;
+            esac
+        }
+    "#;
+
+    #[test]
+    fn firewalld_admits_nodes_in_all_zones_and_visitors_only_in_that_of_the_default_route() {
+        let network = NetworkSettings {
+            admits_visitors: true,
+            ..NetworkSettings::default()
+        };
+        let commands = Firewall::Firewalld.commands(&network, &[IpAddr::from([192, 0, 2, 7])]);
+        // The name of a shell function cannot have a hyphen.
+        let commands = commands.replace("firewall-cmd", "firewall_cmd");
+        for (uplink, zone) in [("eth0", "external"), ("eth1", "public")] {
+            let script = format!("UPLINK={uplink}{FAKE_HOST}{commands}");
+            let output = std::process::Command::new("sh")
+                .args(["-ec", &script])
+                .output()
+                .unwrap();
+            let changes = String::from_utf8(output.stdout).unwrap();
+            assert!(changes.contains("--zone=internal --add-rich-rule=rule family=ipv4 source address=192.0.2.7"));
+            let for_visitors: Vec<&str> = changes.lines().filter(|line| line.contains("--add-port")).collect();
+            let flags = format!("--zone={zone} --add-port=80/tcp --add-port=443/tcp");
+            assert_eq!(for_visitors.join("\n"), format!("{flags}\n--permanent {flags}"));
+        }
+    }
 }
