@@ -108,7 +108,8 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
     let unfinished = |error| confirm.unfinished(error);
     if let Some(plan) = creation.setup.describe() {
         print(&format!(
-            "{plan}The context {context:?} becomes the current one, for `docker` too.\n"
+            "{plan}The context {context:?} becomes the current one.\n\
+             `docker` switches to it too, but fails unless the hosts have `docker`; `shoal context use` switches back.\n"
         ))
         .map_err(unfinished)?;
     }
