@@ -59,7 +59,10 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
         kind: Some(DoctorKind::LogLimit),
         ..logs(&settings.log_driver)
     });
-    checks.push(restic());
+    checks.push(DoctorCheck {
+        kind: Some(DoctorKind::Restic),
+        ..restic()
+    });
     if !nix::unistd::geteuid().is_root() {
         checks.push(warning(
             "network",

@@ -69,6 +69,7 @@ pub fn update_reason(status: &UpdateStatus) -> Option<UpdateReason> {
 pub fn doctor_kind(check: &DoctorCheck) -> Option<DoctorKind> {
     check.kind.or(match check.name.as_str() {
         "logs" => Some(DoctorKind::LogLimit),
+        "restic" => Some(DoctorKind::Restic),
         "ports" => Some(DoctorKind::FreePorts),
         "host firewall, port 2377/tcp" => Some(DoctorKind::NodePortOpen),
         "host firewall, port 4789/udp" => Some(DoctorKind::DataPortOpen),

@@ -120,7 +120,7 @@ impl Plan {
             // The trial has tested the ports that this swarm really uses, and `check_system` reports those.
             Some(DoctorKind::FreePorts) => None,
             // The command installs restic.
-            None if check.name == "restic" && host.needs_restic => None,
+            Some(DoctorKind::Restic) if host.needs_restic => None,
             Some(DoctorKind::LogLimit) if self.limits_logs => None,
             // An encrypted swarm does without plain VXLAN.
             Some(DoctorKind::DataPortOpen) if is_encrypted => None,

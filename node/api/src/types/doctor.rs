@@ -41,6 +41,8 @@ pub enum DoctorKind {
     TunnelPortOpen,
     /// The kernel has a feature that encrypted networks need.
     Encryption,
+    /// restic, which backups need, is installed.
+    Restic,
     /// A kind that only a later release knows.
     #[serde(other)]
     Unknown,
