@@ -207,6 +207,7 @@ async fn unfinished_run(client: &Client) -> Result<Option<MaintenanceRun>, Error
     }
     note(&format!("Checking whether {} is still running.", describe(&first)));
     loop {
+        // `Follow` would take over Ctrl-C for good, which must still end the process at the plan's question.
         sleep(HOST_POLL_INTERVAL).await;
         let Some(run) = fetch_run(client).await? else {
             return Ok(None);

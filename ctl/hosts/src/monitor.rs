@@ -18,8 +18,8 @@ use crate::connection::Connection;
 use crate::exits::Exits;
 use crate::limits::MONITOR_INTERVAL;
 use crate::nodes::{list_services, task_history};
-use crate::script;
 use crate::spare::{Restart, absence, fails_on_node};
+use crate::{runner, script};
 
 pub(crate) const FIND_DAEMON: &str = include_str!("../scripts/find-daemon.sh");
 const DAEMON_STILL_RUNS: &str = include_str!("../scripts/daemon-still-runs.sh");
@@ -145,9 +145,10 @@ impl Monitor {
             "Monitoring the finished hosts for {} s.",
             self.period.as_secs()
         ));
+        let mut follow = runner::follow()?;
         let started = Instant::now();
         while started.elapsed() < self.period {
-            tokio::time::sleep(MONITOR_INTERVAL).await;
+            follow.pause_for(MONITOR_INTERVAL).await?;
             if let Some(exit) = self.poll(manager, hosts).await?.first() {
                 return Err(exit.error());
             }

@@ -10,8 +10,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use futures_util::future::join_all;
-use serde_json::Value;
-use shoal_api::types::{ContainerSummary, Node, NodeState, Service, Task, TaskState, Timestamp};
+use shoal_api::types::{ContainerInspect, ContainerSummary, Node, NodeState, Service, Task, TaskState, Timestamp};
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
 use shoal_console::error::{Error, Operation};
@@ -123,7 +122,8 @@ impl Reboot {
     /// # Errors
     /// Fails with all that stands in the way.
     pub async fn plan(&mut self) -> Result<RolloutPlan, Error> {
-        self.rollout.plan(None).await
+        let facts = self.rollout.gather_facts().await?;
+        self.rollout.plan(&facts, None)
     }
 
     /// Reboots the hosts in turn.
@@ -247,13 +247,13 @@ async fn describe_standalone(daemon: &Client) -> Result<Vec<String>, Error> {
     let mut notes = Vec::new();
     for summary in containers.iter().filter(|container| !is_task(container)) {
         let call = daemon.get(format!("/containers/{}/json", summary.id), ACTION);
-        let Some(container) = call.fetch_if_found::<Value>().await? else {
+        let Some(container) = call.fetch_if_found::<ContainerInspect>().await? else {
             continue;
         };
-        let name = container["Name"].as_str().unwrap_or_default().trim_start_matches('/');
-        let fate = match container["HostConfig"]["RestartPolicy"]["Name"].as_str() {
-            Some("always" | "unless-stopped") => "stops, and starts again after the reboot",
-            Some(_) | None => "stops, and its restart policy may leave it stopped",
+        let name = container.name.trim_start_matches('/');
+        let fate = match container.host_config.restart_policy.name.as_str() {
+            "always" | "unless-stopped" => "stops, and starts again after the reboot",
+            _ => "stops, and its restart policy may leave it stopped",
         };
         notes.push(format!("the standalone container {name} {fate}"));
     }

@@ -12,11 +12,12 @@
 //! The managers record the command as a *run*. If it is repeated after a failure, it finds out from the hosts and their
 //! labels what is left to do.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use shoal_api::types::{
-    LocalNodeState, Node, NodeAvailability, NodeState, Survival, SystemInfo, Timestamp, UnlockRequest,
+    LocalNodeState, Node, NodeAvailability, NodeState, Survival, SystemInfo, Task, Timestamp, UnlockRequest,
 };
 use shoal_client::Client;
 use shoal_client::limits::STABLE_FOR;
@@ -34,7 +35,7 @@ use crate::maintenance::Maintenance;
 use crate::monitor::{FinishedHost, Monitor, Next};
 use crate::nodes::{inspect_node, list_services, list_tasks, task_history};
 use crate::runner;
-use crate::spare::{self, Restart, Snapshot, Verdict};
+use crate::spare::{self, Restart, Snapshot};
 use crate::ssh::Ssh;
 use crate::waiting::{Progress, wait_until_stable};
 
@@ -54,6 +55,15 @@ pub struct RolloutPlan {
     pub lines: Vec<String>,
     /// The services that already lack tasks or keep exiting. The command does not stop for those.
     pub warnings: Vec<String>,
+}
+
+/// The state of the swarm from which a plan is made.
+#[derive(Debug)]
+pub(crate) struct RolloutFacts {
+    snapshot: Snapshot,
+    survival: Survival,
+    /// The tasks of each host that has work, by its node's ID.
+    tasks: BTreeMap<String, Vec<Task>>,
 }
 
 /// A node whose host the command has logged in to.
@@ -178,10 +188,24 @@ impl Rollout {
         })
     }
 
-    /// Checks every host that has work, and fails with all problems. `preamble` is a first step for the plan's text.
-    pub(crate) async fn plan(&mut self, preamble: Option<&str>) -> Result<RolloutPlan, Error> {
+    /// Fetches what [`Self::plan`] needs. Call it after the hosts have been given their work.
+    pub(crate) async fn gather_facts(&self) -> Result<RolloutFacts, Error> {
         let snapshot = snapshot(&self.client).await?;
         let survival = survival(&self.client).await?;
+        let mut tasks = BTreeMap::new();
+        for host in self.hosts.iter().filter(|host| host.work.is_some()) {
+            tasks.insert(host.node.id.clone(), list_tasks(&self.client, &host.node).await?);
+        }
+        Ok(RolloutFacts {
+            snapshot,
+            survival,
+            tasks,
+        })
+    }
+
+    /// Checks every host that has work, and fails with all problems. `preamble` is a first step for the plan's text.
+    pub(crate) fn plan(&mut self, facts: &RolloutFacts, preamble: Option<&str>) -> Result<RolloutPlan, Error> {
+        let snapshot = &facts.snapshot;
         let count = self.hosts.iter().filter(|host| host.work.is_some()).count();
         let mut lines: Vec<String> = self.maintenance.describe().into_iter().collect();
         lines.push(format!("Plan for {}, one at a time:", counted(count, "host")));
@@ -200,8 +224,8 @@ impl Rollout {
                 host.name(),
                 host.connection.destination
             ));
-            if host.work.is_some() {
-                let verdict = self.assess(&self.client, &snapshot, &survival, host).await?;
+            if let Some(tasks) = facts.tasks.get(&host.node.id) {
+                let verdict = snapshot.assess(&facts.survival, &host.node, tasks, self.restart);
                 for text in verdict.notes.iter().chain(&host.notes) {
                     lines.push(format!("    {text}"));
                 }
@@ -334,7 +358,8 @@ impl Rollout {
         let manager = self.manager_for(host);
         let snapshot = snapshot(manager).await?;
         let survival = survival(manager).await?;
-        let verdict = self.assess(manager, &snapshot, &survival, host).await?;
+        let tasks = list_tasks(manager, &host.node).await?;
+        let verdict = snapshot.assess(&survival, &host.node, &tasks, self.restart);
         Error::all(verdict.problems)?;
         // Without grants, only the labels show that someone else has begun a reboot since the plan was made.
         if !self.maintenance.has_begun() {
@@ -346,17 +371,6 @@ impl Rollout {
             Error::all(unfinished_maintenance(&snapshot.nodes, &expected))?;
         }
         Ok(snapshot)
-    }
-
-    async fn assess(
-        &self,
-        manager: &Client,
-        snapshot: &Snapshot,
-        survival: &Survival,
-        host: &RolloutHost,
-    ) -> Result<Verdict, Error> {
-        let tasks = list_tasks(manager, &host.node).await?;
-        Ok(snapshot.assess(survival, &host.node, &tasks, self.restart))
     }
 
     /// Polls until the goal is reached. `goal` completes "waiting until". A poll that fails is tried again.

@@ -115,7 +115,8 @@ impl Upgrade {
             "first, back the swarm up to the private file {} ({encryption})",
             self.backup.display()
         );
-        self.rollout.plan(Some(&preamble)).await
+        let facts = self.rollout.gather_facts().await?;
+        self.rollout.plan(&facts, Some(&preamble))
     }
 
     /// Backs the swarm up, and upgrades the hosts in turn.
