@@ -22,6 +22,7 @@ mod schedule;
 pub(crate) mod slot;
 mod standby;
 pub(crate) mod switch;
+mod switch_error;
 pub(crate) mod view;
 pub mod warnings;
 

@@ -5,5 +5,6 @@
 
 mod admit;
 pub(crate) mod controller;
+mod error;
 pub(crate) mod requests;
 mod slot;

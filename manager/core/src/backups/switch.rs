@@ -16,12 +16,12 @@ use shoal_proto::model::{
     Activity, BackupRecord, DataJobSuccess, DataWork, Move, NodeId, NodeState, Switch, SwitchCause, SwitchStage, Task,
     TaskState, Timestamp, Tree, VolumeRecord,
 };
-use shoal_syntax::label::STANDBY_MAX_AGE;
 
 use super::draft::Draft;
 use super::risk::age;
 use super::slot::{lost_at, unreachable_home, uses};
 use super::standby::check_fit;
+use super::switch_error::SwitchError;
 use crate::limits::DATA_JOB_BACKOFF;
 use crate::names::{node_name, utc};
 use crate::plan::Step;
@@ -59,13 +59,13 @@ pub(super) fn fence_reason(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Op
 }
 
 /// Checks that a last snapshot from a reachable home would have all data.
-fn check_last_sync(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Result<(), String> {
-    slot.check_intact(record)?;
+fn check_last_sync(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Result<(), SwitchError> {
+    slot.check_intact(record).map_err(SwitchError::DamagedData)?;
     let Some(home) = record.home else { return Ok(()) };
     let writers = slot.writers_on(record, home);
     let is_own = |task: &Task| is_in_slot(task, record) || slot.slots.has_task(task);
     match writers.iter().find(|task| !is_own(task)) {
-        Some(other) => Err(format!("task {} also writes to its data", other.name())),
+        Some(other) => Err(SwitchError::OtherWriter { task: other.name() }),
         None => Ok(()),
     }
 }
@@ -80,14 +80,17 @@ pub(super) fn plan_failover(
     slot: &BackedUpSlot<'_>,
     record: &BackupRecord,
     cause: SwitchCause,
-) -> Result<Switch, String> {
+) -> Result<Switch, SwitchError> {
     let tables = slot.tables;
-    let standby = record.standby.as_ref().ok_or("it has no complete standby copy")?;
+    let standby = record.standby.as_ref().ok_or(SwitchError::NoStandby)?;
     let mut missing = slot.needed_volumes();
     missing.retain(|volume| !has_tree(&standby.point.trees, &volume.name));
     if let Some(volume) = missing.first() {
         let remedies = advice::join([restore_remedy(record), Some(advice::give_up(tables, &missing))]);
-        return Err(format!("the standby copy lacks volume {}; {remedies}", volume.name));
+        return Err(SwitchError::StandbyLacksVolume {
+            volume: volume.name.clone(),
+            remedies,
+        });
     }
     let can_send_last_writes = record.home.is_some_and(|home| is_up(tables, home)) && slot.check_intact(record).is_ok();
     let stage = if can_send_last_writes {
@@ -112,7 +115,7 @@ pub(super) fn plan_automatic(
     slot: &BackedUpSlot<'_>,
     record: &BackupRecord,
     lost_at: Timestamp,
-) -> Result<Switch, String> {
+) -> Result<Switch, SwitchError> {
     let switch = plan_failover(slot, record, SwitchCause::AutomaticFailover)?;
     let is_too_old = slot
         .settings
@@ -120,9 +123,7 @@ pub(super) fn plan_automatic(
         .is_some_and(|settings| lost_at.since(switch.point.at) > settings.max_age);
     if is_too_old {
         let age = age(lost_at, switch.point.at);
-        return Err(format!(
-            "the copy was {age} old when the node was lost, which exceeds {STANDBY_MAX_AGE}"
-        ));
+        return Err(SwitchError::StandbyTooOld { age });
     }
     Ok(switch)
 }
@@ -147,23 +148,29 @@ pub(super) fn failover_wanted_since(
 }
 
 /// Checks what must hold from the beginning of a switch until its commit.
-pub(super) fn check_can_commit(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
+pub(super) fn check_can_commit(
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
+    switch: &Switch,
+) -> Result<(), SwitchError> {
     let trees = &switch.point.trees;
     if slot.service.is_none() {
-        return Err("the service was removed".to_owned());
+        return Err(SwitchError::ServiceRemoved);
     }
-    slot.check_no_other_switch(record)?;
-    slot.check_takes_group(record, switch)?;
-    let target = slot.check_node(switch.to.node)?;
+    slot.check_no_other_switch(record).map_err(SwitchError::GroupConflict)?;
+    slot.check_takes_group(record, switch)
+        .map_err(SwitchError::GroupConflict)?;
+    let target = slot.check_node(switch.to.node).map_err(SwitchError::UnsuitableNode)?;
     let is_unfinished = |other: &Move| !other.phase.is_outcome() || other.awaits(target.id);
     let moves_a_tree = |other: &Move| other.subject.volumes().iter().any(|name| has_tree(trees, name));
     let mut moves = slot.tables.moves();
     if moves.any(|other| is_unfinished(other) && moves_a_tree(other)) {
-        return Err("a move of its volumes has not finished: see shoal move ls".to_owned());
+        return Err(SwitchError::MoveInProgress);
     }
     if record.home != Some(target.id) {
-        check_fit(slot, target)?;
-        slot.check_names_free(target, trees)?;
+        check_fit(slot, target).map_err(SwitchError::UnsuitableNode)?;
+        slot.check_names_free(target, trees)
+            .map_err(SwitchError::UnsuitableNode)?;
     }
     // A restore must still fit the mounts. A group may mount more trees than its backup has.
     let mounted = slot.trees();
@@ -173,7 +180,7 @@ pub(super) fn check_can_commit(slot: &BackedUpSlot<'_>, record: &BackupRecord, s
         *trees == mounted
     };
     match switch.cause {
-        SwitchCause::Restore if !is_mounted => Err("the service's mounts have changed".to_owned()),
+        SwitchCause::Restore if !is_mounted => Err(SwitchError::MountsChanged),
         SwitchCause::Restore => Ok(()),
         SwitchCause::Failover { .. } | SwitchCause::AutomaticFailover => check_can_leave_home(slot, record, switch),
     }
@@ -185,33 +192,42 @@ fn is_forced(switch: &Switch) -> bool {
 
 /// Checks that no task can go on writing on the home after a failover. If the home is reachable, the failover must also
 /// take its last writes along, unless it is forced.
-fn check_can_leave_home(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
+fn check_can_leave_home(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), SwitchError> {
     let tables = slot.tables;
     if record.home != switch.from {
-        return Err("its data has moved".to_owned());
+        return Err(SwitchError::DataMoved);
     }
     let Some(home) = record.home else { return Ok(()) };
     let needs_last_writes = !is_forced(switch) && is_up(tables, home);
     if needs_last_writes && let Err(reason) = check_last_sync(slot, record) {
-        return Err(format!("{reason}: use --force to fail over without the last writes"));
+        return Err(SwitchError::WouldLoseWrites {
+            reason: Box::new(reason),
+        });
     }
     // The last snapshot has arrived after the tasks had stopped, so the state of the home no longer matters.
     if switch.is_lossless {
         return Ok(());
     }
     if switch.stage == SwitchStage::LastSync {
-        slot.check_node(home)?;
-        return slot.check_complete(record);
+        slot.check_node(home).map_err(SwitchError::UnsuitableNode)?;
+        return slot.check_complete(record).map_err(SwitchError::DamagedData);
     }
     if needs_last_writes {
-        return Err(format!("node {} has returned", node_name(tables, home)));
+        return Err(SwitchError::HomeReturned {
+            node: node_name(tables, home),
+        });
     }
     check_fenced(slot, record, switch, home)
 }
 
 /// Checks that the home cannot go on writing during a failover that goes without its last writes. With `--force`, the
 /// user vouches for that, which is accepted unless the host is known to be running.
-fn check_fenced(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch, home: NodeId) -> Result<(), String> {
+fn check_fenced(
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
+    switch: &Switch,
+    home: NodeId,
+) -> Result<(), SwitchError> {
     let tables = slot.tables;
     let Some(reason) = fence_reason(slot, record) else {
         return Ok(());
@@ -220,14 +236,10 @@ fn check_fenced(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch,
         .node(home)
         .is_some_and(|node| node.status.state == NodeState::Disconnected);
     if is_host_alive {
-        return Err(format!(
-            "{reason}, because only its daemon is away: start shoald there, or power the host off"
-        ));
+        return Err(SwitchError::HomeStillRunning { reason });
     }
     if !is_forced(switch) {
-        return Err(format!(
-            "{reason}: make sure that the host is off, and then use --force"
-        ));
+        return Err(SwitchError::HomeNotFenced { reason });
     }
     Ok(())
 }
@@ -250,7 +262,7 @@ pub(super) fn decide(draft: &mut Draft<'_>) {
         return await_publication(draft, &switch);
     }
     if let Err(reason) = check_can_commit(&draft.slot, &draft.record, &switch) {
-        return draft.fail(switch.activity(), reason);
+        return draft.fail(switch.activity(), reason.to_string());
     }
     if switch.stops_slot() {
         stop_tasks(draft, slot_tasks(draft));
@@ -298,7 +310,7 @@ fn begin_automatic(draft: &mut Draft<'_>) {
 
 /// Handles the end of the snapshot that a failover from a reachable node sends first.
 pub(super) fn on_last_sync(draft: &mut Draft<'_>, error: Option<String>) {
-    let error = error.or_else(|| check_last_sync(&draft.slot, &draft.record).err());
+    let error = error.or_else(|| check_last_sync(&draft.slot, &draft.record).err().map(String::from));
     let Some(switch) = &mut draft.record.switch else { return };
     let Some(standby) = &draft.record.standby else { return };
     switch.stage = SwitchStage::Preparing;

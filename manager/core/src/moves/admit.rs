@@ -13,6 +13,7 @@ use shoal_proto::model::{
     ServiceId, ServiceMode, Task, VolumeRecord,
 };
 
+use super::error::MoveError;
 use super::slot::{check_target, subject, waits_for_data};
 use crate::admission::Problems;
 use crate::limits::{MOVED_NAME_LENGTH, MOVES_MAX};
@@ -79,10 +80,9 @@ pub(crate) fn admit_task_move(
     let name = &service.spec.name;
     let slots = SlotSet::around(tables, next_task(tables, service.id, name, slot));
     if !slots.is_group() && !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
-        let reason = "only the tasks of a replicated service can move";
-        return Err(refusal(format_args!("service {}", service.spec.name), reason));
+        return Err(refusal(format_args!("service {name}"), &MoveError::NotReplicated));
     }
-    let refuse = |reason: String| refusal(describe(&slots), &reason);
+    let refuse = |reason: MoveError| refusal(describe(&slots), &reason);
     let source = if slots.is_group() {
         home(tables, name)
     } else {
@@ -211,13 +211,15 @@ fn choose_target(
     slots: &SlotSet,
     source: &Node,
     targets: &mut MoveTargets<'_>,
-) -> Result<AdmittedMove, String> {
+) -> Result<AdmittedMove, MoveError> {
     let subject = subject(tables, slots, source)?;
     let check = |target: &Node| {
         check_nodes(tables, &subject, source, target)?;
         check_target(tables, slots, subject.volumes(), target)
     };
-    let target = targets.choose(&slots.next, source.id, check)?;
+    let target = targets
+        .choose(&slots.next, source.id, |target| check(target).map_err(String::from))
+        .map_err(MoveError::Unschedulable)?;
     Ok(AdmittedMove {
         subject,
         source: source.id,
@@ -238,7 +240,7 @@ fn uncommitted_moves_from(tables: &Tables, source: NodeId) -> impl Iterator<Item
 
 /// Refuses to move a slot without a live task while the swarm keeps no volume records. Without them, only a task on the
 /// target would show that the data is there.
-fn check_has_task(tables: &Tables, next: &Task) -> Result<(), String> {
+fn check_has_task(tables: &Tables, next: &Task) -> Result<(), MoveError> {
     let has_task = tables
         .slot_tasks((next.service, Slot::of(next)))
         .iter()
@@ -246,12 +248,12 @@ fn check_has_task(tables: &Tables, next: &Task) -> Result<(), String> {
     if has_task || tables.has_volume_records() {
         return Ok(());
     }
-    Err("it has no task: scale the service up, or upgrade all managers".to_owned())
+    Err(MoveError::NoTask)
 }
 
 /// Returns the node that has the slot's data. If several nodes have a part of it, prefers one that is not the target,
 /// and then one that is still in the swarm.
-fn locate<'a>(tables: &'a Tables, next: &Task, target: NodeId) -> Result<&'a Arc<Node>, String> {
+fn locate<'a>(tables: &'a Tables, next: &Task, target: NodeId) -> Result<&'a Arc<Node>, MoveError> {
     check_has_task(tables, next)?;
     let mut copies = records::needed_by(tables, next);
     if copies.is_empty() {
@@ -260,21 +262,18 @@ fn locate<'a>(tables: &'a Tables, next: &Task, target: NodeId) -> Result<&'a Arc
     let copy = copies
         .iter()
         .min_by_key(|copy| (copy.node == target, tables.node(copy.node).is_none()))
-        .ok_or(
-            "it has not written to a named local volume on any node; use a constraint or a drain to place it elsewhere",
-        )?;
-    tables
-        .node(copy.node)
-        .ok_or_else(|| format!("its volume {} is on the removed node {}", copy.name, copy.hostname))
+        .ok_or(MoveError::NoData)?;
+    tables.node(copy.node).ok_or_else(|| MoveError::VolumeOnRemovedNode {
+        volume: copy.name.clone(),
+        node: copy.hostname.clone(),
+    })
 }
 
-fn home<'a>(tables: &'a Tables, service: &str) -> Result<&'a Arc<Node>, String> {
-    let home = tables
-        .home_of(service)
-        .ok_or("it has no home yet; use a constraint to choose one")?;
-    tables
-        .node(home.node)
-        .ok_or_else(|| format!("its home is the removed node {}", host_name(tables, home.node)))
+fn home<'a>(tables: &'a Tables, service: &str) -> Result<&'a Arc<Node>, MoveError> {
+    let home = tables.home_of(service).ok_or(MoveError::NoHome)?;
+    tables.node(home.node).ok_or_else(|| MoveError::HomeRemoved {
+        node: host_name(tables, home.node),
+    })
 }
 
 fn describe(slots: &SlotSet) -> String {
@@ -287,7 +286,7 @@ fn describe(slots: &SlotSet) -> String {
 }
 
 /// Checks that no other move is in the way, and that both nodes are ready and recent enough for this move.
-fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &Node) -> Result<(), String> {
+fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &Node) -> Result<(), MoveError> {
     for earlier in tables.moves().filter(|other| is_same_subject(&other.subject, subject)) {
         check_earlier_move(tables, earlier, [source.id, target.id])?;
     }
@@ -295,58 +294,56 @@ fn check_nodes(tables: &Tables, subject: &MoveSubject, source: &Node, target: &N
         check_separate(subject, &other.subject)?;
     }
     if source.id == target.id {
-        return Err(format!("it is already on node {}", display_name(target)));
+        return Err(MoveError::AlreadyOnTarget {
+            node: display_name(target),
+        });
     }
     for node in [source, target] {
         let name = display_name(node);
         if node.status.state != NodeState::Ready {
-            return Err(format!("node {name} is not ready"));
+            return Err(MoveError::NodeNotReady { node: name });
         }
         if node.description.format_version < FormatVersion::V5 {
-            return Err(format!("node {name} runs a release that cannot move data: upgrade it"));
+            return Err(MoveError::NodeTooOld { node: name });
         }
         if !subject.members().is_empty() && node.description.format_version < FormatVersion::V13 {
-            return Err(format!(
-                "node {name} runs a release that cannot move a group: upgrade it"
-            ));
+            return Err(MoveError::NodeTooOldForGroups { node: name });
         }
     }
     match source.description.peer_address {
         Some(_) => Ok(()),
-        None => Err(format!(
-            "node {} accepts no connections from other nodes: check its log",
-            display_name(source)
-        )),
+        None => Err(MoveError::NoPeerAddress {
+            node: display_name(source),
+        }),
     }
 }
 
 /// Refuses a move that would take a volume that another move from the same node takes too. That can happen with a
 /// group, which also takes the volumes that it has written and no longer mounts.
-fn check_separate(subject: &MoveSubject, other: &MoveSubject) -> Result<(), String> {
+fn check_separate(subject: &MoveSubject, other: &MoveSubject) -> Result<(), MoveError> {
     let has_group = !subject.members().is_empty() || !other.members().is_empty();
     match subject.volumes().iter().find(|name| other.volumes().contains(name)) {
-        Some(name) if has_group => Err(format!(
-            "volume {name} also moves with {other}: let that move finish first"
-        )),
+        Some(name) if has_group => Err(MoveError::VolumeInOtherMove {
+            volume: name.clone(),
+            other: other.to_string(),
+        }),
         Some(_) | None => Ok(()),
     }
 }
 
 /// Refuses a move while an earlier move of the same subject is in progress, or has ended but one of `nodes` has not
 /// cleaned up after it.
-fn check_earlier_move(tables: &Tables, earlier: &Move, nodes: [NodeId; 2]) -> Result<(), String> {
+fn check_earlier_move(tables: &Tables, earlier: &Move, nodes: [NodeId; 2]) -> Result<(), MoveError> {
     let id = earlier.id;
     if !earlier.phase.is_outcome() {
         let target = node_name(tables, earlier.target);
-        return Err(format!(
-            "it is already being moved to {target}: wait, or run shoal move cancel {id}"
-        ));
+        return Err(MoveError::AlreadyMoving { target, id });
     }
     match nodes.into_iter().find(|node| earlier.awaits(*node)) {
-        Some(node) => Err(format!(
-            "node {} has not cleaned up after move {id}: try again",
-            node_name(tables, node)
-        )),
+        Some(node) => Err(MoveError::CleanupPending {
+            node: node_name(tables, node),
+            id,
+        }),
         None => Ok(()),
     }
 }
@@ -383,7 +380,7 @@ fn check_count(tables: &Tables, new: usize) -> Result<(), ControlError> {
     Err(ControlError::new(ControlErrorKind::FailedPrecondition, text))
 }
 
-fn refusal(subject: impl std::fmt::Display, reason: &str) -> ControlError {
+fn refusal(subject: impl std::fmt::Display, reason: &MoveError) -> ControlError {
     ControlError::new(
         ControlErrorKind::FailedPrecondition,
         truncate_middle(format!("cannot move {subject}: {reason}")),

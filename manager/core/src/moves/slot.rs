@@ -1,6 +1,6 @@
 //! Decides whether a slot or a group can move: which volumes go with it, and whether its next tasks can run on the target.
 //!
-//! These checks run at admission, before the task is stopped, and at the commit. Errors are messages for the user.
+//! These checks run at admission, before the task is stopped, and at the commit.
 //!
 //! A *group* is a set of services, its *members*, that share data and move together. A *copy* is a volume's data on one
 //! node, and a volume record ties a copy to a slot that uses it. A group runs on one node, its *home*.
@@ -13,9 +13,10 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{Move, MoveSubject, Node, Task, VolumeRecord, WaitForVolumes};
-use shoal_syntax::label::{HOME_PATHS_ON, SNAPSHOT_BINDS, STANDBY};
+use shoal_syntax::label::STANDBY;
 use shoal_syntax::template_name::may_be_template;
 
+use super::error::MoveError;
 use crate::limits::GROUP_TREES_MAX;
 use crate::names::display_name;
 use crate::plan::tasks::next_task;
@@ -37,7 +38,7 @@ pub(crate) fn waits_for_data(tables: &Tables, task: &Task) -> bool {
 
 /// Returns what a move of these slots from `source` would take along. Fails during a restore or a failover, or if a
 /// volume that they need cannot move.
-pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<MoveSubject, String> {
+pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<MoveSubject, MoveError> {
     let Task {
         service,
         ref service_name,
@@ -45,7 +46,9 @@ pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result
         ..
     } = slots.next[0];
     if let Some(switch) = switch_of(tables, service_name, slot) {
-        return Err(format!("a {} of it is in progress", switch.activity()));
+        return Err(MoveError::SwitchInProgress {
+            activity: switch.activity(),
+        });
     }
     let volumes = if slots.is_group() {
         group_volumes(tables, slots, source)?
@@ -62,7 +65,7 @@ pub(super) fn subject(tables: &Tables, slots: &SlotSet, source: &Node) -> Result
 }
 
 /// Returns the volumes that the members mount or have written on the source. Fails if a mounted volume cannot move.
-fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
+fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, MoveError> {
     for next in &slots.next {
         check_no_host_paths(tables, next)?;
     }
@@ -76,7 +79,7 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
             continue;
         }
         if let Some(problem) = advice::problem(tables, record) {
-            return Err(problem);
+            return Err(MoveError::VolumeProblem(problem));
         }
         match why_it_stays(tables, slots, record) {
             Some(obstacle) if is_mounted => return Err(obstacle),
@@ -87,9 +90,7 @@ fn group_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<
         }
     }
     if volumes.len() > GROUP_TREES_MAX {
-        return Err(format!(
-            "it has more than {GROUP_TREES_MAX} volumes: remove those that it no longer needs"
-        ));
+        return Err(MoveError::TooManyVolumes);
     }
     Ok(volumes.into_iter().collect())
 }
@@ -121,7 +122,7 @@ fn is_of_finished_run(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -
 }
 
 /// Refuses a member that needs a host path of its home, because a move copies only volumes.
-fn check_no_host_paths(tables: &Tables, next: &Task) -> Result<(), String> {
+fn check_no_host_paths(tables: &Tables, next: &Task) -> Result<(), MoveError> {
     let name = &next.service_name;
     let service = tables.service_named(name);
     let mut written_path = data_paths(&next.spec).next();
@@ -133,31 +134,31 @@ fn check_no_host_paths(tables: &Tables, next: &Task) -> Result<(), String> {
         written_path = home.paths.first().map(String::as_str);
     }
     if let Some(path) = written_path {
-        return Err(format!(
-            "a move does not copy the host path {path} of {name}: list it in that service's label {SNAPSHOT_BINDS}, \
-             give it the label {STANDBY}=1m, wait for the copy, and run shoal service failover {name}"
-        ));
+        return Err(MoveError::WritesHostPath {
+            path: path.to_owned(),
+            service: name.clone(),
+        });
     }
     if let Some(path) = service.and_then(|service| paths_read_at_home(&service.spec).next()) {
-        return Err(format!(
-            "a move does not copy the host path {path} of {name}: copy the paths that it reads to the other node, and \
-             run shoal service update --label-rm {HOME_PATHS_ON} {name}"
-        ));
+        return Err(MoveError::ReadsHostPath {
+            path: path.to_owned(),
+            service: name.clone(),
+        });
     }
     Ok(())
 }
 
 /// Returns the volumes that move with a slot: those on the source that it mounts or has written. Fails if a volume that
 /// it both mounts and has written cannot move, or if no volume can.
-fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, String> {
+fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<String>, MoveError> {
     let next = &slots.next[0];
     if home_of_binds(tables, next).is_some() {
-        return Err(
-            "a move does not copy its bind mounts: give it a standby copy, and use shoal service failover".to_owned(),
-        );
+        return Err(MoveError::BindMounts);
     }
     let mut volumes = BTreeSet::new();
-    let mut obstacle = format!("it has no volume on {}", display_name(source));
+    let mut obstacle = MoveError::NoVolume {
+        node: display_name(source),
+    };
     for record in records::of_slot(tables, next)
         .iter()
         .filter(|record| record.is_current && record.node == source.id)
@@ -166,7 +167,7 @@ fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<S
         let is_mounted = is_mounted(tables, next, record);
         let is_needed = is_mounted && record.is_written;
         if let Some(problem) = advice::problem(tables, record) {
-            return Err(problem);
+            return Err(MoveError::VolumeProblem(problem));
         }
         if let Some(reason) = why_it_stays(tables, slots, record) {
             obstacle = reason;
@@ -187,30 +188,45 @@ fn slot_volumes(tables: &Tables, slots: &SlotSet, source: &Node) -> Result<Vec<S
 }
 
 /// Returns why a move cannot take the record's copy along.
-fn why_it_stays(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> Option<String> {
-    let name = &record.name;
+fn why_it_stays(tables: &Tables, slots: &SlotSet, record: &VolumeRecord) -> Option<MoveError> {
+    let volume = record.name.clone();
     let node = records::host_name(tables, record);
     if let Some(device) = &record.device {
-        let stays = format!("volume {name} is {device} on {node}, which a move does not copy");
-        return Some(match slots.members.first() {
+        let fix = match slots.members.first() {
             Some(member) => format!(
-                "{stays}: give {member} the label {STANDBY}=1m, wait for the copy, and run shoal service failover {member}"
+                "give {member} the label {STANDBY}=1m, wait for the copy, and run shoal service failover {member}"
             ),
-            None => format!("{stays}: copy it, then {}", advice::forget_command(tables, record)),
+            None => format!("copy it, then {}", advice::forget_command(tables, record)),
+        };
+        return Some(MoveError::DeviceVolume {
+            volume,
+            device: device.clone(),
+            node,
+            fix,
         });
     }
-    let user = other_user(tables, slots, record)?;
+    let task = other_user(tables, slots, record)?;
     let fix = if slots.is_group() {
         "stop it, or give its service the label shoal.home=true"
     } else {
         "give each task its own"
     };
-    Some(format!("volume {name} on {node} is also used by task {user}: {fix}"))
+    Some(MoveError::SharedVolume {
+        volume,
+        node,
+        task,
+        fix,
+    })
 }
 
 /// Checks that the slots' next tasks would mount these volumes under the same names on the target, that the target has
 /// no volumes of those names yet, and that it has room for the tasks.
-pub(crate) fn check_target(tables: &Tables, slots: &SlotSet, volumes: &[String], target: &Node) -> Result<(), String> {
+pub(super) fn check_target(
+    tables: &Tables,
+    slots: &SlotSet,
+    volumes: &[String],
+    target: &Node,
+) -> Result<(), MoveError> {
     let node = display_name(target);
     for next in &slots.next {
         for record in records::of_slot(tables, next)
@@ -220,38 +236,43 @@ pub(crate) fn check_target(tables: &Tables, slots: &SlotSet, volumes: &[String],
             let name = &record.name;
             let mut mounts = local_mounts(&next.spec).filter(|mount| mount.is_for(tables, next, record));
             if mounts.any(|mount| mount.name_on(tables, next, target.id) != *name) {
-                return Err(format!(
-                    "volume {name} would have another name on {node}: remove .Node from its template"
-                ));
+                return Err(MoveError::NameDependsOnNode {
+                    volume: name.clone(),
+                    node,
+                });
             }
         }
     }
     if let Some(name) = volumes.iter().find(|name| is_being_renamed(tables, target.id, name)) {
-        return Err(format!(
-            "{node} has yet to set its old volume {name} aside: try again in a moment"
-        ));
+        return Err(MoveError::RenamePending {
+            volume: name.clone(),
+            node,
+        });
     }
     let taken = records::on_node(tables, target.id);
     for record in taken.iter().filter(|record| volumes.contains(&record.name)) {
         let name = &record.name;
-        if let Some(user) = other_user(tables, slots, record) {
-            return Err(format!(
-                "task {user} already uses a volume {name} on {node}: choose another node"
-            ));
+        if let Some(task) = other_user(tables, slots, record) {
+            return Err(MoveError::NameInUse {
+                task,
+                volume: name.clone(),
+                node,
+            });
         }
         // A node before format version 6 does not report that a volume was removed, so its record may be stale. Such a
         // node checks the name itself.
         if target.description.format_version >= FormatVersion::V6 && tables.has_volume_records() {
-            return Err(format!(
-                "{node} already has a volume {name}: remove it there, or choose another node"
-            ));
+            return Err(MoveError::NameTaken {
+                volume: name.clone(),
+                node,
+            });
         }
     }
-    check_room(tables, &slots.next, target)
+    check_room(tables, &slots.next, target).map_err(MoveError::Unschedulable)
 }
 
 /// Checks that the slot has the group and the home with which the move began.
-pub(super) fn check_group(tables: &Tables, this_move: &Move) -> Result<(), String> {
+pub(super) fn check_group(tables: &Tables, this_move: &Move) -> Result<(), MoveError> {
     let MoveSubject::Task {
         service_name,
         members: moved,
@@ -264,11 +285,11 @@ pub(super) fn check_group(tables: &Tables, this_move: &Move) -> Result<(), Strin
     if members(tables, service_name) == *moved && moved.iter().all(is_on_source) {
         return Ok(());
     }
-    Err("the service's group changed during the move".to_owned())
+    Err(MoveError::GroupChanged)
 }
 
 /// Checks that nothing has changed since admission that would make the move wrong.
-pub(super) fn recheck(tables: &Tables, this_move: &Move) -> Result<(), String> {
+pub(super) fn recheck(tables: &Tables, this_move: &Move) -> Result<(), MoveError> {
     let MoveSubject::Task {
         service,
         service_name,
@@ -280,11 +301,11 @@ pub(super) fn recheck(tables: &Tables, this_move: &Move) -> Result<(), String> {
         return Ok(());
     };
     let slots = SlotSet::around(tables, next_task(tables, *service, service_name, *slot));
-    let target = tables.node(this_move.target).ok_or("the target node was removed")?;
+    let target = tables.node(this_move.target).ok_or(MoveError::TargetRemoved)?;
     if let Some(source) = tables.node(this_move.source)
         && subject(tables, &slots, source)? != this_move.subject
     {
-        return Err("the service's volumes changed during the move".to_owned());
+        return Err(MoveError::VolumesChanged);
     }
     check_target(tables, &slots, volumes, target)
 }

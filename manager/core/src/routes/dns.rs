@@ -14,6 +14,35 @@ use crate::labels::dns::{Provider, provider_secret, providers};
 use crate::limits::{WILDCARD_OUTAGES_MAX, WILDCARD_REFUSALS_MAX};
 use crate::store::Tables;
 
+/// Why the managers cannot read a credential from a secret that the swarm's labels name.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialError {
+    #[error("secret {name:?} was not found: create it first")]
+    NotFound { name: String },
+    #[error("the swarm cannot use secret {name}: {defect}")]
+    Unusable { name: String, defect: SecretDefect },
+}
+
+impl From<CredentialError> for String {
+    fn from(error: CredentialError) -> Self {
+        error.to_string()
+    }
+}
+
+/// What makes an existing secret unusable as a credential.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretDefect {
+    #[error("a stack's deployers could read or replace it: create it outside any stack")]
+    InStack,
+    #[error("it comes from a driver or a template")]
+    DriverOrTemplate,
+    #[error("it must be one line, KEY_ID:HMAC_KEY, with the key in Base64")]
+    InvalidAccount,
+    /// The provider's variables are wrong. The text never quotes their values.
+    #[error("{0}")]
+    InvalidProvider(String),
+}
+
 /// The account that the user already has with a CA (RFC 8555, 7.3.4).
 #[derive(Debug)]
 pub struct ExternalAccount {
@@ -22,20 +51,24 @@ pub struct ExternalAccount {
 }
 
 impl ExternalAccount {
-    fn parse(data: &[u8]) -> Result<Self, String> {
+    fn parse(data: &[u8]) -> Result<Self, SecretDefect> {
         let text = text::decode_lossy(data);
         let (id, key) = text.trim().rsplit_once(':').unwrap_or_default();
         // The key may be in standard or URL-safe Base64, with or without padding.
         let key = key.trim_end_matches('=').replace('+', "-").replace('/', "_");
         let key = URL_SAFE_NO_PAD.decode(key).unwrap_or_default();
         if id.is_empty() || id.contains(char::is_whitespace) || key.is_empty() {
-            return Err("it must be one line, KEY_ID:HMAC_KEY, with the key in Base64".to_owned());
+            return Err(SecretDefect::InvalidAccount);
         }
         Ok(Self {
             id: id.to_owned(),
             key: key.into(),
         })
     }
+}
+
+fn parse_provider(data: &[u8]) -> Result<Provider, SecretDefect> {
+    Provider::parse(data).map_err(SecretDefect::InvalidProvider)
 }
 
 /// What the swarm's labels use a secret for.
@@ -52,38 +85,41 @@ impl Credential {
         providers(labels).map(|(_, name)| (name, Self::Provider)).chain(account)
     }
 
-    pub(crate) fn check(self, secret: &SecretOrConfigSpec) -> Result<(), String> {
+    pub(crate) fn check(self, secret: &SecretOrConfigSpec) -> Result<(), CredentialError> {
         match self {
-            Self::Provider => read(secret, Provider::parse).map(drop),
+            Self::Provider => read(secret, parse_provider).map(drop),
             Self::ExternalAccount => read(secret, ExternalAccount::parse).map(drop),
         }
     }
 }
 
-pub(crate) fn swarm_secret<'a>(tables: &'a Tables, name: &str) -> Result<&'a SecretOrConfig, String> {
+pub(crate) fn swarm_secret<'a>(tables: &'a Tables, name: &str) -> Result<&'a SecretOrConfig, CredentialError> {
     let found = tables.secret_or_config_named(SecretOrConfigKind::Secret, name);
     found
         .map(AsRef::as_ref)
-        .ok_or_else(|| format!("secret {name:?} was not found: create it first"))
+        .ok_or_else(|| CredentialError::NotFound { name: name.to_owned() })
 }
 
 /// Parses a secret that the swarm's labels name, if it is safe and possible for a manager to read it.
-fn read<T>(secret: &SecretOrConfigSpec, parse: fn(&[u8]) -> Result<T, String>) -> Result<T, String> {
+fn read<T>(secret: &SecretOrConfigSpec, parse: fn(&[u8]) -> Result<T, SecretDefect>) -> Result<T, CredentialError> {
     let parsed = if secret.labels.contains_key(STACK_LABEL) {
-        Err("a stack's deployers could read or replace it: create it outside any stack".to_owned())
+        Err(SecretDefect::InStack)
     } else if secret.driver.is_some() || secret.template.is_some() {
-        Err("it comes from a driver or a template".to_owned())
+        Err(SecretDefect::DriverOrTemplate)
     } else {
         parse(secret.data.reveal())
     };
-    parsed.map_err(|reason| format!("the swarm cannot use secret {}: {reason}", secret.name))
+    parsed.map_err(|defect| CredentialError::Unusable {
+        name: secret.name.clone(),
+        defect,
+    })
 }
 
 /// Returns the external account that a new ACME account must be bound to.
 ///
 /// # Errors
-/// Fails with a message for the user if its secret is unusable.
-pub fn external_account(tables: &Tables) -> Result<Option<ExternalAccount>, String> {
+/// Fails if its secret is missing or unusable.
+pub fn external_account(tables: &Tables) -> Result<Option<ExternalAccount>, CredentialError> {
     let name = tables.cluster().and_then(|cluster| cluster.spec.labels.get(ACME_EAB));
     let Some(name) = name else { return Ok(None) };
     let secret = swarm_secret(tables, name)?;
@@ -107,7 +143,7 @@ pub fn provider(tables: &Tables, host: &str) -> Result<Provider, String> {
         .cluster()
         .and_then(|cluster| provider_secret(&cluster.spec.labels, host));
     let name = name.ok_or_else(|| no_provider(host))?;
-    read(&swarm_secret(tables, name)?.spec, Provider::parse)
+    read(&swarm_secret(tables, name)?.spec, parse_provider).map_err(String::from)
 }
 
 pub(crate) fn no_provider(host: &str) -> String {
