@@ -98,6 +98,9 @@ pub(crate) async fn run_task(client: &Client, service: &str, spec: &OneOffSpec) 
 }
 
 /// Waits until the task is ready to start, and returns its container.
+///
+/// `Follow` does not fit, because it is for operations that outlive Ctrl-C and a lost connection. Either one ends a
+/// one-off job, so there is nothing to retry, and no operation to report as continuing.
 async fn wait_for_container(client: &Client, job: &str) -> Result<String, Error> {
     let filters = Filters::from([("service".to_owned(), [(job.to_owned(), true)].into())]);
     let mut reported_error = String::new();

@@ -1,4 +1,8 @@
 //! Splits a command given as one flag value (`--entrypoint "sh -c 'exit 1'"`) into words, as a shell would.
+//!
+//! The `shlex` crate would split some commands differently. Here a backslash outside single quotes always yields the
+//! next character, whereas `shlex` keeps the backslash in `"a\b"` and drops an escaped newline. It also does not tell
+//! an open quote from a trailing backslash, which have different messages.
 
 use std::str::FromStr;
 

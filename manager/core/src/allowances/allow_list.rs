@@ -608,6 +608,9 @@ fn is_free(object: Object, key: &str) -> bool {
 }
 
 /// Quotes a value if necessary, because an administrator may paste the suggested command into a shell.
+///
+/// A deployer chooses the value, so single quotes and control characters become `?`. The `shlex` crate would keep
+/// control characters, on which a terminal acts even inside quotes.
 fn shell_word(value: &str) -> String {
     let is_plain = value
         .bytes()
