@@ -184,10 +184,13 @@ pub(super) async fn exits_within(client: &Client, container: &str, limit: Durati
     let exit = client
         .post(format!("/shoal/containers/{container}/wait"), "wait for the task")
         .done();
-    match timeout(limit, exit).await {
-        Ok(Ok(()) | Err(Error::Api { status: 404, .. })) => Ok(true),
-        Ok(Err(error)) => Err(error),
-        Err(_elapsed) => Ok(false),
+    let Ok(response) = timeout(limit, exit).await else {
+        return Ok(false);
+    };
+    match response {
+        // A container that is not found has exited and been removed.
+        Ok(()) | Err(Error::Api { status: 404, .. }) => Ok(true),
+        Err(error) => Err(error),
     }
 }
 

@@ -66,10 +66,10 @@ impl Task {
     /// Returns the routes that led to the service's tasks when this task was created. Invalid route labels yield none.
     #[must_use]
     pub fn original_routes(&self) -> Vec<Route> {
-        let routes = ServiceRoutes::from_labels(&self.service_labels)
-            .unwrap_or_default()
-            .unwrap_or_default();
-        routes.to_tasks().cloned().collect()
+        match ServiceRoutes::from_labels(&self.service_labels) {
+            Ok(Some(routes)) => routes.to_tasks().cloned().collect(),
+            Ok(None) | Err(_) => Vec::new(),
+        }
     }
 
     /// Returns the slot number shown to users. It starts at 1, or at 0 for a replicated job.

@@ -11,7 +11,7 @@ use shoal_console::screen::Screen;
 use shoal_console::streams::{note, print_line};
 use shoal_plan::down::{Deletes, Down, Fate, KeepReason};
 use shoal_plan::{NamedPaths, SwarmFacts};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::limits::VOLUME_RELEASE_WAIT;
 use crate::stack::copy::RemoteCopy;
@@ -157,11 +157,10 @@ pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<()
                 Fate::Delete => {
                     follow.screen.print_line(&format!("Removing {copy}"))?;
                     let path = format!("/shoal/stacks/{}/volumes/{}", down.stack, volume.name);
-                    let outcome = follow
-                        .unless_interrupted(delete_copy(client, &path, &node.node_id, deadline))
-                        .await?;
-                    if let Err(error) = outcome {
-                        failures.push(error);
+                    match delete_copy(client, &mut follow, &path, &node.node_id, deadline).await {
+                        Ok(()) => {}
+                        Err(error @ Error::Interrupted(_)) => return Err(error),
+                        Err(error) => failures.push(error),
                     }
                     deleted.insert(volume.name.as_str());
                 }
@@ -209,12 +208,21 @@ fn explain(reason: KeepReason) -> &'static str {
 }
 
 /// Deletes a volume on one node, and tries again until the deadline while a container still uses it.
-async fn delete_copy(client: &Client, path: &str, node: &str, deadline: Instant) -> Result<(), Error> {
+async fn delete_copy(
+    client: &Client,
+    follow: &mut Follow,
+    path: &str,
+    node: &str,
+    deadline: Instant,
+) -> Result<(), Error> {
     loop {
         let call = client.delete(path, "remove the volume").query("node", node);
-        match call.done().await.map_err(Error::or_unsupported) {
+        let response = follow.unless_interrupted(call.done()).await?;
+        match response.map_err(Error::or_unsupported) {
             // A node removes a task's container some time after the task has ended.
-            Err(Error::Api { status: 409, .. }) if Instant::now() < deadline => sleep(POLL_INTERVAL * 3).await,
+            Err(Error::Api { status: 409, .. }) if Instant::now() < deadline => {
+                follow.pause_for(POLL_INTERVAL * 3).await?
+            }
             // Several nodes may list the same volume of a plugin, so it may already have been deleted through another
             // node.
             Err(Error::Api { status: 404, .. }) => return Ok(()),
