@@ -56,15 +56,26 @@ pub fn read_text(path: &Path, limit: u64) -> Result<String, Error> {
     text::decode(&read(path, limit)?).map_err(|source| encoding_error(path, source))
 }
 
+/// The text of a file whose comments may be in another encoding.
+#[derive(Debug)]
+pub struct CommentedText {
+    pub text: String,
+    /// Set if any byte was replaced. A `#` can also be part of a value, which only the caller's parser can tell, so the
+    /// caller reports this error if it finds U+FFFD in a value.
+    pub encoding_error: Option<Error>,
+}
+
 /// Like [`read_text`], for a format with `#` comments. It tolerates bytes of another encoding after a `#`, and replaces
 /// them with U+FFFD.
-///
-/// A `#` can also be part of a value, which only the caller's parser can tell. So if any byte was replaced, this also
-/// returns the encoding error, for the caller to report if it finds U+FFFD in a value.
-pub fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Error>), Error> {
+pub fn read_commented_text(path: &Path, limit: u64) -> Result<CommentedText, Error> {
     let bytes = read(path, limit)?;
     let error = match text::decode(&bytes) {
-        Ok(text) => return Ok((text, None)),
+        Ok(text) => {
+            return Ok(CommentedText {
+                text,
+                encoding_error: None,
+            });
+        }
         Err(source) => encoding_error(path, source),
     };
     // A NUL byte means that the file is binary or in a wide encoding, and not text with a few foreign bytes.
@@ -78,7 +89,10 @@ pub fn read_commented_text(path: &Path, limit: u64) -> Result<(String, Option<Er
     };
     match text.lines().position(has_invalid_byte_before_comment) {
         Some(index) => Err(encoding_error(path, EncodingError { line: index + 1 })),
-        None => Ok((text, Some(error))),
+        None => Ok(CommentedText {
+            text,
+            encoding_error: Some(error),
+        }),
     }
 }
 

@@ -142,7 +142,7 @@ pub(crate) fn with_inherited_value(variable: &str) -> String {
 /// Reads the `name=value` lines of a file. For a line that has only a name, `complete` returns the line to use instead,
 /// or `None` to drop it.
 fn read_pairs(path: &Path, complete: fn(&str) -> Option<String>) -> Result<Vec<String>, Error> {
-    let (text, encoding_error) = input::read_commented_text(path, SPEC_BYTES_MAX)?;
+    let input::CommentedText { text, encoding_error } = input::read_commented_text(path, SPEC_BYTES_MAX)?;
     // A file without any LF has CR line endings. Convert them, or the whole file would be one variable or comment.
     let text = if text.contains('\n') {
         text

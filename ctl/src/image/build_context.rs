@@ -204,7 +204,7 @@ fn matcher(rules: Option<&str>) -> Result<Matcher, Error> {
 fn read_rules(path: &Path) -> Result<Option<String>, Error> {
     match input::read_commented_text(path, SPEC_BYTES_MAX) {
         Err(Error::ReadFile { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(|(text, _)| Some(text)),
+        result => result.map(|rules| Some(rules.text)),
     }
 }
 

@@ -16,7 +16,7 @@ use shoal_console::error::{EXIT_SUCCESS, Error, Operation, daemon_text};
 use shoal_console::follow::Follow;
 use shoal_console::screen::{Line, Screen};
 use shoal_console::streams::{note, print_line};
-use shoal_plan::{Intent, Meaning, Recreate, describe_homes};
+use shoal_plan::{Intent, Meaning, describe_homes};
 use shoal_syntax::reason::ErrorCode;
 
 use super::images::ImageFlags;
@@ -24,7 +24,7 @@ use super::load::FileFlags;
 use super::members::StackObjects;
 use super::name::name;
 use super::prepare::{Preparation, Prepared};
-use super::release::{self, ReleaseFlags};
+use super::release::{self, ReleaseFlags, ReleaseKind};
 use super::{one_by_one, wait};
 use crate::limits::CONCURRENT_WATCHES_MAX;
 use crate::service::watch_without_progress;
@@ -71,14 +71,18 @@ pub(super) async fn deploy(args: DeployArgs, client: &Client) -> Result<u8, Erro
         Dialect::Stack
     };
     let stack = args.files.load(&args.stack, dialect, args.build)?;
-    args.deploy.run(client, &stack, args.atomic).await
+    let kind = if args.atomic {
+        ReleaseKind::Atomic
+    } else {
+        ReleaseKind::Plain
+    };
+    args.deploy.run(client, &stack, kind).await
 }
 
 impl DeployFlags {
     /// Prepares the stack's release, sends it, and waits for it as the flags say.
-    pub(super) async fn run(&self, client: &Client, stack: &Stack, is_atomic: bool) -> Result<u8, Error> {
-        let is_forced = matches!(self.intent.recreate, Recreate::Forced(_));
-        let options = self.release.options(client, is_atomic, is_forced).await?;
+    pub(super) async fn run(&self, client: &Client, stack: &Stack, kind: ReleaseKind) -> Result<u8, Error> {
+        let options = self.release.options(client, kind, &self.intent.recreate).await?;
         let prepared = self.preparation(client).run(stack).await?;
         self.submit(client, stack, prepared, options).await
     }

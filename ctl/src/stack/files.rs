@@ -62,7 +62,7 @@ impl Reader {
 
     /// Adds the variables in `file` to `variables`. A value can refer to the variables that `outer` looks up.
     pub(super) fn env_file(&mut self, file: &Path, variables: &mut Variables, outer: Lookup<'_>) -> Result<(), Error> {
-        let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
+        let input::CommentedText { text, encoding_error } = input::read_commented_text(file, SPEC_BYTES_MAX)?;
         self.expansion.count(text.len()).map_err(in_file(file))?;
         compose::parse_dotenv(&text, variables, outer, &mut self.expansion).map_err(in_file(file))?;
         // Bytes that could not be decoded matter only if they are in a value, and not in a comment.
@@ -122,11 +122,11 @@ impl Reader {
     /// Reads one file, and replaces its variables if they are given. Also returns the paths of the values tagged
     /// `!reset` or `!override`, which replace what earlier files say.
     fn document(&mut self, file: &Path, variables: Option<&Variables>) -> Result<(Value, Vec<TagPath>), Error> {
-        let (text, encoding_error) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
+        let input::CommentedText { text, encoding_error } = input::read_commented_text(file, SPEC_BYTES_MAX)?;
         let mut document = compose::parse(&text).map_err(in_file(file))?;
         // Bytes that could not be decoded matter only outside comments.
         if let Some(error) = encoding_error
-            && document.to_string().contains(char::REPLACEMENT_CHARACTER)
+            && has_undecoded_bytes(&document)
         {
             return Err(error);
         }
@@ -263,7 +263,7 @@ impl Reader {
             return Ok(());
         };
         let file = base(directory).resolve(file);
-        let (profile, _) = input::read_commented_text(&file, SPEC_BYTES_MAX)?;
+        let profile = input::read_commented_text(&file, SPEC_BYTES_MAX)?.text;
         let invalid = |error| StackError::at("invalid seccomp profile", error);
         let profile: Value = serde_json::from_str(&profile)
             .map_err(invalid)
@@ -348,6 +348,18 @@ impl Reader {
 fn cut_tagged(document: &mut Value, tags: &[TagPath]) {
     for path in tags {
         compose::cut(document, path);
+    }
+}
+
+/// Returns whether a key or a string contains U+FFFD, which stands for bytes that could not be decoded.
+fn has_undecoded_bytes(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text.contains(char::REPLACEMENT_CHARACTER),
+        Value::Array(elements) => elements.iter().any(has_undecoded_bytes),
+        Value::Object(members) => members
+            .iter()
+            .any(|(key, member)| key.contains(char::REPLACEMENT_CHARACTER) || has_undecoded_bytes(member)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }
 

@@ -245,7 +245,7 @@ fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> R
                 source,
             })
         };
-        let (text, _) = input::read_commented_text(file, SPEC_BYTES_MAX)?;
+        let text = input::read_commented_text(file, SPEC_BYTES_MAX)?.text;
         let mut document = compose::parse(&text).map_err(in_file)?;
         expand_key(&mut document, "name", variables, file)?;
         let value = compose::take(&mut document, "name");

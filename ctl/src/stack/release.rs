@@ -16,6 +16,7 @@ use shoal_console::follow::Follow;
 use shoal_console::limits::POLL_INTERVAL;
 use shoal_console::screen::{Line, Screen};
 use shoal_console::streams::{note, print_line};
+use shoal_plan::Recreate;
 use tokio::time::{Instant, timeout};
 
 use crate::flags::WaitFlags;
@@ -29,6 +30,14 @@ const COMPOSE_OPTIONS_VERSION: u32 = 13;
 /// The pause between two polls is the time that the release has taken so far, divided by this. So the end of a short
 /// release is noticed quickly, and a long one is polled less often.
 const ELAPSED_TIME_PER_PAUSE: u32 = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReleaseKind {
+    /// Each service updates on its own, as with `docker stack deploy`.
+    Plain,
+    /// The release succeeds or fails as a whole.
+    Atomic,
+}
 
 #[derive(Args, Debug, Default)]
 pub(super) struct ReleaseFlags {
@@ -67,19 +76,17 @@ async fn require_version(client: &Client, version: u32, action: &'static str) ->
 impl ReleaseFlags {
     /// Returns the options of an atomic release that recreates no unchanged service.
     pub(super) async fn atomic_options(&self, client: &Client) -> Result<ReleaseOptions, Error> {
-        let is_atomic = true;
-        let is_forced = false;
-        self.options(client, is_atomic, is_forced).await
+        self.options(client, ReleaseKind::Atomic, &Recreate::Changed).await
     }
 
     /// Turns the flags into a release's options, and fails if they do not fit its kind or the daemon's version.
-    /// `is_forced` says that the release recreates services that have not changed.
     pub(super) async fn options(
         &self,
         client: &Client,
-        atomic: bool,
-        is_forced: bool,
+        kind: ReleaseKind,
+        recreate: &Recreate,
     ) -> Result<ReleaseOptions, Error> {
+        let atomic = kind == ReleaseKind::Atomic;
         let dry_run = self.dry_run;
         if self.keep_secrets {
             if !atomic {
@@ -90,7 +97,7 @@ impl ReleaseFlags {
             }
             require_version(client, KEEP_SECRETS_VERSION, "keep the secrets").await?;
         }
-        if is_forced {
+        if matches!(recreate, Recreate::Forced(_)) {
             require_version(client, COMPOSE_OPTIONS_VERSION, "recreate unchanged services").await?;
         } else if self.keeps_failed {
             require_version(client, COMPOSE_OPTIONS_VERSION, "release the project as Compose does").await?;

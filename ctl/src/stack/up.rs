@@ -8,6 +8,7 @@ use shoal_plan::{Builds, Names, Recreate};
 
 use super::deploy::DeployFlags;
 use super::project::ProjectFlags;
+use super::release::ReleaseKind;
 use super::select;
 
 #[derive(Args, Debug)]
@@ -112,6 +113,5 @@ pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
     }
     deploy.awaits_unchanged = args.wait;
     deploy.wait_timeout = args.wait_timeout;
-    let is_atomic = true;
-    deploy.run(client, &selection.stack, is_atomic).await
+    deploy.run(client, &selection.stack, ReleaseKind::Atomic).await
 }

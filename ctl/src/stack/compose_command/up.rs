@@ -21,6 +21,7 @@ use crate::stack::images::ImageFlags;
 use crate::stack::managers::managers_are_current;
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
+use crate::stack::release::ReleaseKind;
 use crate::stack::up::{Selection, SelectionFlags};
 use crate::stack::{select, wait};
 
@@ -404,10 +405,9 @@ async fn release(
     deploy.release.wait.detach = false;
     deploy.release.until_ready = true;
     deploy.release.keeps_failed = managers_are_current(client).await?;
-    let is_atomic = true;
     let seconds = match stop_seconds {
         Some(seconds) if !deploy.release.dry_run => seconds,
-        _ => return deploy.run(client, stack, is_atomic).await.map(drop),
+        _ => return deploy.run(client, stack, ReleaseKind::Atomic).await.map(drop),
     };
     let mut running = stack_services(client, &stack.name).await?;
     running.retain(|service| {
@@ -416,7 +416,7 @@ async fn release(
     });
     wait::check_timeout(Some(seconds), &running)?;
     tokio::select! {
-        outcome = deploy.run(client, stack, is_atomic) => outcome.map(drop),
+        outcome = deploy.run(client, stack, ReleaseKind::Atomic) => outcome.map(drop),
         error = wait::kill_slow_tasks(client, &stack.name, Duration::from_secs(seconds.into())) => Err(error),
     }
 }
