@@ -33,7 +33,7 @@ use crate::connection::Connection;
 use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
 use crate::monitor::{FinishedHost, Monitor, Next};
-use crate::nodes::{inspect_node, list_services, list_tasks, task_history};
+use crate::nodes::{inspect_node, is_reachable_manager, list_services, list_tasks, task_history};
 use crate::runner;
 use crate::spare::{self, Restart, Snapshot};
 use crate::ssh::Ssh;
@@ -191,7 +191,8 @@ impl Rollout {
     /// Fetches what [`Self::plan`] needs. Call it after the hosts have been given their work.
     pub(crate) async fn gather_facts(&self) -> Result<RolloutFacts, Error> {
         let snapshot = snapshot(&self.client).await?;
-        let survival = survival(&self.client).await?;
+        let mut survival = survival(&self.client).await?;
+        assume_maintenance_ends(&mut survival, &snapshot.nodes);
         let mut tasks = BTreeMap::new();
         for host in self.hosts.iter().filter(|host| host.work.is_some()) {
             tasks.insert(host.node.id.clone(), list_tasks(&self.client, &host.node).await?);
@@ -519,6 +520,18 @@ fn is_turned_off_worker(node: &Node) -> bool {
         && node.status.state == NodeState::Down
 }
 
+/// Clears the losses of quorum that the analysis predicts only because it counts a manager in maintenance as down. A
+/// rollout finishes that manager first or is refused, and each turn checks the quorum again.
+fn assume_maintenance_ends(survival: &mut Survival, nodes: &[Node]) {
+    let reachable = nodes.iter().filter(|node| is_reachable_manager(node)).count() as u64;
+    let majority = survival.managers / 2 + 1;
+    if reachable > majority {
+        for domain in &mut survival.domains {
+            domain.loses_quorum = false;
+        }
+    }
+}
+
 async fn snapshot(manager: &Client) -> Result<Snapshot, Error> {
     Ok(Snapshot {
         nodes: list_nodes(manager).await?,
@@ -533,4 +546,22 @@ async fn survival(manager: &Client) -> Result<Survival, Error> {
         .fetch()
         .await
         .map_err(Error::or_unsupported)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_an_unreachable_manager_costs_a_plan_the_quorum() {
+        let manager = |state: &str| from_value::<Node>(json!({"ManagerStatus": {"Reachability": state}})).unwrap();
+        for (third, loses_quorum) in [("reachable", false), ("unreachable", true)] {
+            let mut survival: Survival =
+                from_value(json!({"Managers": 3, "Domains": [{"LosesQuorum": true}]})).unwrap();
+            assume_maintenance_ends(&mut survival, &["reachable", "reachable", third].map(manager));
+            assert_eq!(survival.domains[0].loses_quorum, loses_quorum, "{third}");
+        }
+    }
 }

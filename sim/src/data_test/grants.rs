@@ -59,6 +59,24 @@ fn ask_for(swarm: &mut Swarm, token: &str, host: HostId) -> Result<ControlReply,
     maintain(swarm, request)
 }
 
+/// Abandons the run of the client `token`.
+fn stop(swarm: &mut Swarm, token: &str) {
+    let token = token.to_owned();
+    maintain(swarm, MaintenanceRequest::Stop { token }).unwrap();
+}
+
+/// Returns the hosts whose loss would cost the quorum, according to the failure analysis.
+fn needed_for_quorum(swarm: &mut Swarm) -> Vec<String> {
+    let Ok(ControlReply::FailuresAnalyzed(survival)) = swarm.request(ControlRequest::Survive { by: String::new() })
+    else {
+        panic!("{}: expected an analysis", swarm.case)
+    };
+    let needed = survival.domains.iter().filter(|domain| domain.loses_quorum);
+    let mut names: Vec<String> = needed.map(|domain| domain.name.clone()).collect();
+    names.sort();
+    names
+}
+
 fn refusal(outcome: Result<ControlReply, ControlError>) -> String {
     outcome.unwrap_err().to_string()
 }
@@ -355,8 +373,7 @@ fn a_run_cannot_be_cancelled_while_its_host_may_be_shutting_down() {
     begin(&mut swarm, "alice").unwrap();
     ask_for(&mut swarm, "alice", HostId(1)).unwrap();
     set_label(&mut swarm, HostId(1), REBOOT_FROM, Some("boot")).unwrap();
-    let token = "alice".to_owned();
-    maintain(&mut swarm, MaintenanceRequest::Stop { token }).unwrap();
+    stop(&mut swarm, "alice");
     assert!(refusal(maintain(&mut swarm, MaintenanceRequest::Cancel)).contains("may be shutting down"));
 
     swarm.run_for(seconds(181));
@@ -389,4 +406,26 @@ fn a_constraint_excuses_the_loss_of_the_last_task_only_if_no_other_node_matches(
         let outcome = ask_for(&mut swarm, "alice", host);
         assert_eq!(outcome.is_ok(), is_granted, "{constraint}: {outcome:?}");
     }
+}
+
+#[test]
+fn the_failure_analysis_counts_the_manager_of_an_abandoned_run_as_down() {
+    for purpose in [MaintenancePurpose::Upgrade, MaintenancePurpose::Reboot] {
+        let mut swarm = Swarm::form(5, FormatVersion::CURRENT, "abandoned grant");
+        begin_for(&mut swarm, "alice", purpose).unwrap();
+        ask_for(&mut swarm, "alice", HostId(1)).unwrap();
+        stop(&mut swarm, "alice");
+        assert_eq!(needed_for_quorum(&mut swarm), ["h0", "h2"], "{purpose}");
+    }
+}
+
+#[test]
+fn the_failure_analysis_counts_an_earlier_clients_manager_only_while_it_may_be_shutting_down() {
+    let mut swarm = Swarm::form(6, FormatVersion::CURRENT, "pending reboot");
+    set_label(&mut swarm, HostId(1), MAINTENANCE, Some("true")).unwrap();
+    assert!(needed_for_quorum(&mut swarm).is_empty());
+    set_label(&mut swarm, HostId(1), REBOOT_FROM, Some("boot")).unwrap();
+    assert_eq!(needed_for_quorum(&mut swarm), ["h0", "h2"]);
+    swarm.run_for(seconds(200));
+    assert!(needed_for_quorum(&mut swarm).is_empty());
 }

@@ -6,9 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{MaintenancePurpose, MaintenanceRun, MaintenanceView, NodeId, RunDriver, RunState, Timestamp};
+use shoal_proto::model::{
+    MaintenancePurpose, MaintenanceRun, MaintenanceView, Node, NodeId, RunDriver, RunState, Timestamp,
+};
+use shoal_syntax::label::REBOOT_FROM;
 
-use crate::limits::{EARLIER_CLIENT_LEASE, INSTALLATION_TIME, RUN_EXPIRY, RUN_LEASE};
+use crate::limits::{EARLIER_CLIENT_LEASE, INSTALLATION_TIME, RUN_EXPIRY, RUN_LEASE, SHUTDOWN_TIME};
 use crate::names::utc;
 use crate::predicates::is_in_maintenance;
 use crate::reconcile::membership::MembersView;
@@ -71,19 +74,24 @@ pub(crate) fn members_during_maintenance(tables: &Tables, members: &MembersView,
     as_unreachable(tables, members, nodes_in_maintenance(tables, now))
 }
 
-/// Like [`members_during_maintenance`], but marks only the node that is granted to a running client.
+/// Like [`members_during_maintenance`], but a node without a grant counts only while it may be shutting down.
 ///
-/// The failure analysis uses this view. An earlier client consults that analysis, and could not resume its own work if
-/// the node that it has labelled counted as unreachable.
+/// The failure analysis uses this view, and is the only check of an earlier client's upgrade. That client also checks
+/// all hosts before it resumes a reboot, so it could never resume if the label that it has left behind were enough.
 pub(crate) fn members_during_run(tables: &Tables, members: &MembersView, now: Timestamp) -> MembersView {
-    let running = tables
+    let granted = tables
         .current_run()
-        .filter(|run| run.driver != RunDriver::EarlierClient && state(run, now) == RunState::Running);
-    as_unreachable(
-        tables,
-        members,
-        running.and_then(|run| run.granted).into_iter().collect(),
-    )
+        .filter(|run| run.driver != RunDriver::EarlierClient)
+        .and_then(|run| run.granted);
+    let mut nodes = nodes_in_maintenance(tables, now);
+    nodes.retain(|id| granted == Some(*id) || tables.node(*id).is_some_and(|node| may_be_shutting_down(node, now)));
+    as_unreachable(tables, members, nodes)
+}
+
+/// Returns whether the node's reboot may have just been announced. A label has no time, so the node's last change
+/// stands in for it.
+fn may_be_shutting_down(node: &Node, now: Timestamp) -> bool {
+    node.spec.labels.contains_key(REBOOT_FROM) && now.since(node.meta.updated_at) < SHUTDOWN_TIME
 }
 
 fn as_unreachable(tables: &Tables, members: &MembersView, nodes: BTreeSet<NodeId>) -> MembersView {
