@@ -429,3 +429,19 @@ fn the_failure_analysis_counts_an_earlier_clients_manager_only_while_it_may_be_s
     swarm.run_for(seconds(200));
     assert!(needed_for_quorum(&mut swarm).is_empty());
 }
+
+#[test]
+fn an_earlier_client_can_neither_continue_nor_finish_an_abandoned_reboot() {
+    let mut swarm = Swarm::form(7, FormatVersion::CURRENT, "skipped hosts");
+    begin(&mut swarm, "alice").unwrap();
+    ask_for(&mut swarm, "alice", HostId(3)).unwrap();
+    set_label(&mut swarm, HostId(3), REBOOT_FROM, Some("boot")).unwrap();
+    let token = "alice".to_owned();
+    maintain(&mut swarm, MaintenanceRequest::Release { token }).unwrap();
+    stop(&mut swarm, "alice");
+    assert!(refusal(set_label(&mut swarm, HostId(4), MAINTENANCE, Some("true"))).contains("would skip"));
+    assert!(refusal(set_label(&mut swarm, HostId(3), REBOOT_FROM, None)).contains("would skip"));
+
+    maintain(&mut swarm, MaintenanceRequest::Cancel).unwrap();
+    set_label(&mut swarm, HostId(4), MAINTENANCE, Some("true")).unwrap();
+}

@@ -23,7 +23,8 @@ use crate::reconcile::membership::MembersView;
 use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
 
-/// Refuses an update that announces the node's reboot, unless the swarm can spare the node.
+/// Refuses an update that announces the node's reboot, unless the swarm can spare the node. Also keeps an earlier
+/// client from continuing or finishing a current client's run.
 pub(crate) fn check_update(
     tables: &Tables,
     members: &MembersView,
@@ -46,10 +47,32 @@ pub(crate) fn check_update(
         );
         return Err(ControlError::new(ControlErrorKind::Conflict, text));
     }
+    let finishes_reboot = reboot_from.is_none() && node.spec.labels.contains_key(REBOOT_FROM);
+    if begins_maintenance || finishes_reboot {
+        check_no_abandoned_reboot(tables, now)?;
+    }
     if begins_maintenance || is_about_to_reboot {
         spare::check(tables, members, node, MaintenancePurpose::Reboot, now)?;
     }
     Ok(())
+}
+
+/// Fails if a current client's abandoned run has marked nodes as rebooted. An earlier client skips those whatever its
+/// command is, and would report success. A current client resumes or replaces the run before it changes a label.
+fn check_no_abandoned_reboot(tables: &Tables, now: Timestamp) -> Result<(), ControlError> {
+    let Some(run) = tables.current_run() else {
+        return Ok(());
+    };
+    let is_abandoned = run.driver != RunDriver::EarlierClient && state(run, now) == RunState::Abandoned;
+    if !is_abandoned || !tables.has_rebooted_nodes() {
+        return Ok(());
+    }
+    let text = format!(
+        "{} is unfinished, and an earlier client would skip the hosts that it has rebooted; with a current client, \
+         resume it or run `shoal swarm maintenance --cancel`",
+        describe(run)
+    );
+    Err(ControlError::new(ControlErrorKind::Conflict, text))
 }
 
 /// Keeps a record of an earlier client's run while it has labels, and removes the labels of a run that has expired.
