@@ -131,7 +131,8 @@ impl Ssh {
         while let Some((destination, prompts)) = attempts.pop_front() {
             let number = self.next_socket.fetch_add(1, Ordering::Relaxed);
             let control = format!("{}/{number}", self.directory.display());
-            let outcome = match self.log_in(destination, &control, prompts).await {
+            let login = self.log_in(destination, &control, prompts).await;
+            let outcome = match login {
                 Err(LoginFailure::Other(_)) if prompts == Prompts::Forbidden && can_prompt => {
                     attempts.push_back((destination, Prompts::Allowed));
                     continue;
