@@ -36,6 +36,8 @@ pub(crate) struct Maintenance {
     arguments: String,
     /// A random value by which the managers recognize this client's requests.
     token: String,
+    /// All managers supported runs and grants when the command began.
+    has_grants: bool,
     /// The unfinished run that the swarm had when the command began.
     earlier: Option<MaintenanceRun>,
     /// The manager that gets the requests, once the run has begun. Dropping it ends the renewals.
@@ -64,6 +66,7 @@ impl Maintenance {
             purpose,
             arguments: shoal_syntax::hex::encode(Sha256::digest(json!(arguments).to_string())),
             token: format!("{:016x}", RandomState::new().hash_one(0)),
+            has_grants,
             earlier,
             manager: None,
             has_worked: false,
@@ -100,6 +103,17 @@ impl Maintenance {
             Some(_) => format!("This resumes {earlier}."),
             None => format!("This replaces {earlier}, which was not finished. No host counts as done because of it."),
         })
+    }
+
+    /// Returns the plan's warning if the managers are too old to keep other clients out.
+    pub(crate) fn lock_warning(&self) -> Option<String> {
+        if self.has_grants {
+            return None;
+        }
+        Some(format!(
+            "maintenance has no lock until all managers have format version {GRANTS_VERSION}; make sure that nobody \
+             else upgrades, reboots or retires a node meanwhile"
+        ))
     }
 
     pub(crate) fn has_begun(&self) -> bool {

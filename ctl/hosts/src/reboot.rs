@@ -111,12 +111,6 @@ impl Reboot {
         self.rollout.hosts.is_empty()
     }
 
-    /// Returns the names of the hosts that are turned off, and are not rebooted.
-    #[must_use]
-    pub fn left_out(&self) -> &[String] {
-        &self.rollout.left_out
-    }
-
     /// Checks that the swarm can spare each host.
     ///
     /// # Errors
@@ -126,11 +120,11 @@ impl Reboot {
         self.rollout.plan(&facts, None)
     }
 
-    /// Reboots the hosts in turn.
+    /// Reboots the hosts in turn. Returns the names of the nodes that were left out.
     ///
     /// # Errors
     /// Stops at the first host that fails, or that the swarm can no longer spare.
-    pub async fn apply(mut self) -> Result<(), Error> {
+    pub async fn apply(mut self) -> Result<Vec<String>, Error> {
         let act = async |turn: &mut Turn<'_>| {
             if !self.rebooted.contains(&turn.host().node.id) {
                 reboot_host(turn, self.command.as_deref()).await?;
@@ -444,6 +438,7 @@ async fn finish(rollout: &mut Rollout) -> Result<(), Error> {
     }
     // The last host has only now got its tasks back. If this fails, the labels let the same command resume the run.
     rollout.check_finished(Next::Success).await?;
+    rollout.note_joined_nodes().await?;
     for host in &rollout.hosts {
         remove_label(rollout, host, REBOOT_FROM).await?;
     }

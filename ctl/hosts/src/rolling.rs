@@ -53,7 +53,7 @@ pub struct RolloutOptions {
 #[derive(Debug)]
 pub struct RolloutPlan {
     pub lines: Vec<String>,
-    /// The services that already lack tasks or keep exiting. The command does not stop for those.
+    /// What the command does not stop for: services that already lack tasks or keep exiting, and a missing lock.
     pub warnings: Vec<String>,
 }
 
@@ -98,8 +98,10 @@ impl RolloutHost {
 pub(crate) struct Rollout {
     /// In the order of their turns.
     pub(crate) hosts: Vec<RolloutHost>,
-    /// The names of the drained workers that are down, and get no turn.
+    /// The names of the nodes that get no turn: drained workers that are down, and nodes that have joined meanwhile.
     pub(crate) left_out: Vec<String>,
+    /// The swarm's nodes when the command began. `None` if the command is only for named nodes.
+    initial_nodes: Option<Vec<Node>>,
     /// The plan is refused unless this is empty.
     pub(crate) problems: Vec<Error>,
     /// The key that unlocks a restarted manager. It is empty without autolock.
@@ -177,6 +179,7 @@ impl Rollout {
         Ok(Self {
             hosts,
             left_out,
+            initial_nodes: names.is_empty().then_some(all),
             problems,
             unlock_key,
             ssh,
@@ -236,6 +239,7 @@ impl Rollout {
         Error::all(std::mem::take(&mut self.problems))?;
         let mut warnings = snapshot.degraded_services();
         warnings.extend(self.monitor.warnings(&snapshot.services));
+        warnings.extend(self.maintenance.lock_warning());
         Ok(RolloutPlan { lines, warnings })
     }
 
@@ -322,9 +326,26 @@ impl Rollout {
         self.wait("the finished hosts' services run", poll).await
     }
 
-    /// Ends the run with the command's `outcome`, and returns that.
-    pub(crate) async fn end(self, outcome: Result<(), Error>) -> Result<(), Error> {
-        self.maintenance.end(outcome, &self.client).await
+    /// Records the nodes that have joined during a command for all nodes as left out. Call it after the last turn.
+    pub(crate) async fn note_joined_nodes(&mut self) -> Result<(), Error> {
+        let Some(initial) = &self.initial_nodes else {
+            return Ok(());
+        };
+        let manager = self.manager_for(&self.hosts[0]);
+        let current = runner::apply(Operation::Hosts, list_nodes(manager)).await?;
+        for name in joined_names(initial, &current) {
+            note(&format!(
+                "WARNING: {name} joined after this command began, so it is left out"
+            ));
+            self.left_out.push(name);
+        }
+        Ok(())
+    }
+
+    /// Ends the run with the command's `outcome`. Returns its error, or else the names of the nodes that were left out.
+    pub(crate) async fn end(self, outcome: Result<(), Error>) -> Result<Vec<String>, Error> {
+        self.maintenance.end(outcome, &self.client).await?;
+        Ok(self.left_out)
     }
 
     /// Directs the run's requests to the manager that [`Self::manager_for`] chooses for the host at `position`. Also
@@ -513,6 +534,15 @@ fn unfinished_maintenance(all: &[Node], selected: &[Node]) -> Vec<Error> {
     problems
 }
 
+/// Returns the names of the `current` nodes that are not among the `initial` ones.
+fn joined_names(initial: &[Node], current: &[Node]) -> Vec<String> {
+    current
+        .iter()
+        .filter(|node| initial.iter().all(|known| known.id != node.id))
+        .map(|node| node.description.hostname.clone())
+        .collect()
+}
+
 /// Returns whether the node is a worker that someone has drained and shut down.
 fn is_turned_off_worker(node: &Node) -> bool {
     node.manager_status.is_none()
@@ -553,6 +583,15 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn a_node_has_joined_if_its_id_is_new_whatever_its_name_is() {
+        let node =
+            |id: &str, name: &str| from_value::<Node>(json!({"ID": id, "Description": {"Hostname": name}})).unwrap();
+        let initial = [node("1", "kept"), node("2", "replaced")];
+        let current = [node("1", "kept"), node("3", "replaced"), node("4", "added")];
+        assert_eq!(joined_names(&initial, &current), ["replaced", "added"]);
+    }
 
     #[test]
     fn only_an_unreachable_manager_costs_a_plan_the_quorum() {

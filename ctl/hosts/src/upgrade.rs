@@ -119,11 +119,11 @@ impl Upgrade {
         self.rollout.plan(&facts, Some(&preamble))
     }
 
-    /// Backs the swarm up, and upgrades the hosts in turn.
+    /// Backs the swarm up, and upgrades the hosts in turn. Returns the names of the nodes that were left out.
     ///
     /// # Errors
     /// Stops at the first host that fails, or that the swarm can no longer spare.
-    pub async fn apply(self) -> Result<(), Error> {
+    pub async fn apply(self) -> Result<Vec<String>, Error> {
         let Self {
             client,
             mut rollout,
@@ -144,7 +144,8 @@ impl Upgrade {
         let steps = async {
             rollout.begin(0).await?;
             rollout.run(upgrade_host).await?;
-            rollout.check_finished(Next::Success).await
+            rollout.check_finished(Next::Success).await?;
+            rollout.note_joined_nodes().await
         };
         let outcome = steps.await;
         rollout.end(outcome).await

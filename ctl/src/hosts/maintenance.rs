@@ -82,14 +82,15 @@ pub(crate) async fn upgrade(args: UpgradeArgs, endpoint: Endpoint) -> Result<u8,
         return Ok(EXIT_SUCCESS);
     };
     let mut upgrade = Upgrade::gather(&client, &args.packages.package, args.rolling.options()).await?;
-    let exceptions = except_for(upgrade.left_out());
     if upgrade.is_done() {
+        let exceptions = except_for(upgrade.left_out());
         print_line(&format!("Every host already runs this release{exceptions}."))?;
         return Ok(EXIT_SUCCESS);
     }
     print_plan(&upgrade.plan().await?).map_err(unfinished)?;
     if args.rolling.confirm.proceed()? {
-        upgrade.apply().await.map_err(unfinished)?;
+        let left_out = upgrade.apply().await.map_err(unfinished)?;
+        let exceptions = except_for(&left_out);
         print_line(&format!("The swarm is upgraded{exceptions}."))?;
     }
     Ok(EXIT_SUCCESS)
@@ -117,8 +118,8 @@ pub(crate) async fn reboot(args: RebootArgs, client: &Client) -> Result<u8, Erro
     let unfinished = |error| args.rolling.confirm.unfinished(error);
     print_plan(&reboot.plan().await?).map_err(unfinished)?;
     if args.rolling.confirm.proceed()? && !reboot.is_empty() {
-        let exceptions = except_for(reboot.left_out());
-        reboot.apply().await.map_err(unfinished)?;
+        let left_out = reboot.apply().await.map_err(unfinished)?;
+        let exceptions = except_for(&left_out);
         print_line(&format!("The reboots are finished{exceptions}."))?;
     }
     Ok(EXIT_SUCCESS)
