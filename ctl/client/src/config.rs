@@ -85,6 +85,7 @@ impl LearnedManagers {
 }
 
 impl SwarmContext {
+    /// Starts with the given managers only; none has been learned from the swarm yet.
     #[must_use]
     pub fn new(name: String, swarm: String, managers: Vec<DaemonAddress>) -> Self {
         Self {

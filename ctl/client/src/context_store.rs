@@ -57,6 +57,7 @@ impl ConfigDir {
         Ok(names)
     }
 
+    /// Reads a context's metadata and those of its TLS files that exist. Fails if there is no such context.
     pub fn load_context(&self, name: &str) -> Result<StoredContext, Error> {
         let [meta_directory, tls_directory] = self.context_paths(name);
         let meta = read_json::<Value>(&meta_directory.join("meta.json"))?.filter(Value::is_object);
@@ -95,6 +96,7 @@ impl ConfigDir {
         write_private(&meta_directory.join("meta.json"), &meta.to_string())
     }
 
+    /// Deletes a context's metadata and TLS files. A context that does not exist is not an error.
     pub fn remove_context(&self, name: &str) -> Result<(), Error> {
         for directory in self.context_paths(name) {
             unless_missing(shoal_fs::remove_tree(&directory)).map_err(Error::file("remove", &directory))?;

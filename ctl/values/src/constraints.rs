@@ -3,6 +3,7 @@
 
 use shoal_api::types::{Node, NodeRole, ServiceSpec};
 
+/// Returns whether no placement constraint of the service is known to exclude the node.
 #[must_use]
 pub fn allow(spec: &ServiceSpec, node: &Node) -> bool {
     let Some(placement) = &spec.task_template.placement else {

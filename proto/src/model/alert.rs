@@ -19,6 +19,7 @@ pub struct AlertChannel {
     pub failure: Option<DeliveryFailure>,
 }
 
+/// The user's settings for a channel: where it sends notifications, and for which problems.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AlertChannelSpec {
@@ -40,6 +41,7 @@ pub struct AlertChannelSpec {
     pub releases: bool,
 }
 
+/// A channel's current series of failed deliveries: the time of the first, and the error of the latest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryFailure {
     pub since: Timestamp,

@@ -55,6 +55,7 @@ pub struct ForwardAuth {
     pub target: String,
 }
 
+/// An HTTP redirect with which the proxy answers a route's requests itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redirect {
     pub status: u16,

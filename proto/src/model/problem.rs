@@ -36,6 +36,7 @@ impl Problem {
     }
 }
 
+/// The object that has a problem, such as a node or a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ProblemSubject {
     pub kind: SubjectKind,
@@ -61,6 +62,7 @@ pub struct ProblemRecord {
     pub announced: BTreeMap<AlertChannelId, Announced>,
 }
 
+/// When and how a problem ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProblemEnd {
     /// When the condition cleared.

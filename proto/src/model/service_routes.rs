@@ -270,6 +270,7 @@ impl ServiceRoutes {
         group.certificate.as_ref()
     }
 
+    /// Returns whether any route names a secret with a certificate that the user supplies.
     #[must_use]
     pub fn has_certificates(&self) -> bool {
         self.groups.iter().any(|group| group.certificate.is_some())
@@ -285,6 +286,7 @@ impl ServiceRoutes {
             .filter(|host| host.starts_with('*'))
     }
 
+    /// Returns the `forward-auth` option of each group of routes that has one. A service may be named more than once.
     pub fn forward_auths(&self) -> impl Iterator<Item = &ForwardAuth> {
         self.groups
             .iter()

@@ -67,6 +67,7 @@ impl Rule {
     }
 }
 
+/// How urgent a problem is, from least to most. An alert channel announces problems from a chosen severity up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
@@ -94,6 +95,7 @@ pub enum SubjectKind {
     Unknown,
 }
 
+/// The stage of a problem between its detection and its end.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemState {

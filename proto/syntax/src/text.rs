@@ -1,6 +1,7 @@
 //! Decodes the text files that users supply, as editors and shells save them: in UTF-8 or UTF-16, with or without a byte
 //! order mark.
 
+/// The input is neither UTF-8 nor UTF-16. `line` has the invalid bytes, and counts from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} is not valid UTF-8 or UTF-16 text: save the file as UTF-8")]
 pub struct EncodingError {

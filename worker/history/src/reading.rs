@@ -9,6 +9,7 @@ use shoal_proto::model::{ServiceId, Timestamp, Workload};
 
 use crate::Sample;
 
+/// Everything that a node measures at one instant.
 #[derive(Debug, Clone, Default)]
 pub struct Reading {
     pub at: Timestamp,
@@ -23,6 +24,7 @@ pub struct Reading {
     pub certificate_expiry: Option<Timestamp>,
 }
 
+/// A container's running totals since its last start.
 #[derive(Debug, Clone)]
 pub struct ContainerReading {
     pub id: String,
@@ -44,6 +46,7 @@ pub enum ProxyReading {
     Failed(String),
 }
 
+/// The running totals of the requests that this node's proxy has served for one route.
 #[derive(Debug, Clone)]
 pub struct RouteReading {
     pub service: ServiceId,

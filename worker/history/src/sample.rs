@@ -90,6 +90,7 @@ impl Sample {
         self
     }
 
+    /// Returns the number of requests, which is the sum of the latency histogram's buckets.
     #[must_use]
     pub fn requests(&self) -> u64 {
         self.latencies.into_iter().fold(0, u64::saturating_add)

@@ -95,11 +95,13 @@ impl Volumes {
 }
 
 impl VolumeFiles {
+    /// Returns when the volume was created.
     #[must_use]
     pub fn created_at(&self) -> Timestamp {
         self.volume.created_at
     }
 
+    /// Returns when a restore or a failover last replaced the volume's data, if one has.
     #[must_use]
     pub fn recovered_at(&self) -> Option<Timestamp> {
         self.volume.recovered_at

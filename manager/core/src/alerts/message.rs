@@ -49,6 +49,7 @@ pub struct Item {
 }
 
 impl Item {
+    /// Reduces each of the problem's texts to one line, and shortens its title to fit a message.
     #[must_use]
     pub fn new(problem: &Problem, end: Option<ProblemEnd>, affected: Vec<String>) -> Self {
         let problem = Problem {

@@ -48,6 +48,7 @@ pub struct UpdateServer {
     pub key: SensitiveBytes,
 }
 
+/// The address and credentials of a DNS provider that is called over HTTP: Cloudflare or a hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpApi {
     /// The base URL, without a final slash. Its path may contain a token.

@@ -25,6 +25,7 @@ impl Tables {
         self.backup_records.by_slot.values()
     }
 
+    /// Returns the record of a slot. `service` is the service's name, in any letter case.
     #[must_use]
     pub fn backup_record_of(&self, service: &str, slot: u64) -> Option<&Arc<BackupRecord>> {
         // This is called for every task, and most swarms have no record.

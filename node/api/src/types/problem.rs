@@ -35,6 +35,7 @@ pub struct SwarmSummary {
     pub channels: Option<usize>,
 }
 
+/// A condition that one rule has found on one subject, with its cause and its fix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Problem {
@@ -59,6 +60,7 @@ pub struct Problem {
     pub silenced_until: Option<Timestamp>,
 }
 
+/// The object that has a problem, such as a node or a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ProblemSubject {

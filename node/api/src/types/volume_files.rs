@@ -58,6 +58,7 @@ pub struct FileStatRequest {
     pub recursive: bool,
 }
 
+/// The state of the requested paths in a volume, with the times that show whether its data was replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct FileStatResponse {
@@ -110,6 +111,7 @@ pub struct NodeHostPaths {
     pub paths: BTreeMap<String, HostPath>,
 }
 
+/// What a node reports about a path on its host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostPath {

@@ -46,11 +46,13 @@ impl Disk {
         })
     }
 
+    /// Returns whether the disk is low on bytes or inodes. Writes may still succeed.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.available_bytes < self.bytes_wanted() || self.lacks_inodes()
     }
 
+    /// Returns whether the disk is low on inodes. A file system without an inode limit never is.
     #[must_use]
     pub fn lacks_inodes(&self) -> bool {
         self.available_inodes < self.inodes_wanted()

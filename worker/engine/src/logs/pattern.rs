@@ -15,6 +15,7 @@ pub(super) type Lines = BoxStream<'static, Result<LogRecord, ContainerError>>;
 #[derive(Debug, Clone)]
 pub struct LogPattern(Regex);
 
+/// Why the `grep` parameter of a request for logs is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum LogPatternError {
     #[error("invalid value for grep: the pattern has {0} bytes: shorten it to {LOG_PATTERN_BYTES_MAX}")]

@@ -7,6 +7,7 @@ use shoal_proto::model::VolumeFault;
 use crate::VolumeError;
 use crate::limits::{FILES_MAX, READ_FILES_TIMEOUT};
 
+/// Why a request to read or edit the files in a volume failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
     #[error(transparent)]
