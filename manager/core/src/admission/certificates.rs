@@ -8,14 +8,13 @@ use shoal_proto::model::{
 use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
-use crate::labels::routes::effective_routes;
 use crate::limits::CERTIFICATE_CLOCK_SKEW;
 use crate::routes::{CertificateSource, Leaf, certificate_source, fitting_version, secret};
 use crate::store::Tables;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// Checks the certificates that the routes of `specs` name. `before` and `after` are the store without and with the
+/// Checks the certificates that the routes of `services` name. `before` and `after` are the store without and with the
 /// requested change.
 ///
 /// A host whose certificate does not change is skipped. Otherwise a certificate that has expired, or that an earlier
@@ -23,15 +22,14 @@ const NANOS_PER_SECOND: i64 = 1_000_000_000;
 pub(crate) fn check_certificates<'a>(
     before: &Tables,
     after: &Tables,
-    specs: impl IntoIterator<Item = &'a ServiceSpec>,
+    services: impl IntoIterator<Item = (&'a ServiceSpec, &'a ServiceRoutes)>,
     now: Timestamp,
 ) -> Result<(), ControlError> {
     let mut problems = Problems::default();
     // Parsing is slow, and many services may share a secret.
     let mut parsed: BTreeMap<SecretOrConfigId, Result<Leaf, String>> = BTreeMap::new();
-    for spec in specs {
-        let service_routes = effective_routes(spec);
-        for (name, routes) in by_certificate(&service_routes) {
+    for (spec, service_routes) in services {
+        for (name, routes) in by_certificate(service_routes) {
             let Some(new_secret) = secret(after, spec, name) else {
                 continue;
             };
@@ -80,7 +78,8 @@ fn by_certificate(routes: &ServiceRoutes) -> BTreeMap<&str, Vec<&Route>> {
 /// Like [`check_certificates`], for all services in `after`.
 pub(crate) fn check_all_certificates(before: &Tables, after: &Tables, now: Timestamp) -> Result<(), ControlError> {
     let services = after.routed_services().filter(|(_, routes)| routes.has_certificates());
-    check_certificates(before, after, services.map(|(service, _)| &service.spec), now)
+    let services = services.map(|(service, routes)| (&service.spec, &**routes));
+    check_certificates(before, after, services, now)
 }
 
 /// Returns whether a host gets its certificate from this superseded version of a secret.

@@ -137,8 +137,11 @@ pub(super) fn check_new_content(
 ///
 /// A sign-in service may be missing or have no route yet, because Docker's client creates and updates a stack's
 /// services in any order. Until it has its route, the proxy admits nobody.
-pub(crate) fn check_sign_in_services(tables: &Tables, spec: &ServiceSpec) -> Result<(), String> {
-    let routes = effective_routes(spec);
+pub(crate) fn check_sign_in_services(
+    tables: &Tables,
+    spec: &ServiceSpec,
+    routes: &ServiceRoutes,
+) -> Result<(), String> {
     for auth in routes.forward_auths() {
         let name = &auth.service;
         let Some(found) = named_service(tables, spec, name) else {

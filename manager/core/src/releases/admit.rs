@@ -19,6 +19,7 @@ use super::services::{create_service, update_service};
 use super::target::{self, Target};
 use super::{advance, direct, history, homes, one_off, view};
 use crate::admission::check_all_certificates;
+use crate::labels::routes::effective_routes;
 use crate::limits::REVISION_BYTES;
 use crate::predicates::baseline;
 use crate::random::Random;
@@ -113,7 +114,7 @@ fn dry_run(
     }
     // These checks look at other services, so they run once all specs have been written.
     for (entry, spec) in changed {
-        direct::check_labels(copy.tables(), entry.before.as_deref(), spec)
+        direct::check_labels(copy.tables(), entry.before.as_deref(), spec, &effective_routes(spec))
             .map_err(|error| in_service(&entry.name, error))?;
         if release.policy.is_atomic || release.policy.is_compose {
             check_dependencies_exist(copy.tables(), &entry.name, spec)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     AUTOSCALE, ControlError, ControlErrorKind, ControlReply, DEPENDS_ON, EntryStage, ONE_OFF_OF, RevisionEntry,
-    RevisionOrigin, Rollback, RouteSpec, Service, ServiceId, ServiceSpec, StackRevision, Version,
+    RevisionOrigin, Rollback, RouteSpec, Service, ServiceId, ServiceRoutes, ServiceSpec, StackRevision, Version,
 };
 
 use super::canary::{UpdateKind, fail_release};
@@ -16,6 +16,7 @@ use crate::ObjectKey;
 use crate::admission::{
     check_certificates, check_dependencies, check_namespaces, check_sign_in_services, is_earlier_spec,
 };
+use crate::labels::routes::effective_routes;
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
 use crate::lookup::find_service;
 use crate::objects::{not_found, unused_id};
@@ -32,8 +33,9 @@ pub(crate) fn create(
     random: &mut Random,
     spec: ServiceSpec,
 ) -> Result<ControlReply, ControlError> {
-    check_labels(pending.tables(), None, &spec)?;
-    check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
+    let routes = effective_routes(&spec);
+    check_labels(pending.tables(), None, &spec, &routes)?;
+    check_certificates(pending.tables(), pending.tables(), [(&spec, &routes)], pending.now())?;
     let name = spec.name.clone();
     let reply = create_service(pending, random, spec)?;
     if let Some(service) = pending.tables().service_named(&name).cloned() {
@@ -60,7 +62,8 @@ pub(crate) fn update(
             .ok_or_else(|| not_found("service", id))
     };
     let before = stored(pending)?;
-    check_labels(pending.tables(), Some(&before.spec), &spec)?;
+    let routes = effective_routes(&spec);
+    check_labels(pending.tables(), Some(&before.spec), &spec, &routes)?;
     check_manual_scaling(&before, version, &spec)?;
     if before.canary.is_some() && spec.is_stopped() {
         let name = &spec.name;
@@ -70,7 +73,7 @@ pub(crate) fn update(
         return Err(ControlError::new(ControlErrorKind::FailedPrecondition, text));
     }
     let kind = if rollback == Rollback::No {
-        check_certificates(pending.tables(), pending.tables(), [&spec], pending.now())?;
+        check_certificates(pending.tables(), pending.tables(), [(&spec, &routes)], pending.now())?;
         UpdateKind::Forward
     } else {
         UpdateKind::Rollback(rollback)
@@ -139,11 +142,12 @@ pub(crate) fn remove(
 }
 
 /// Checks the labels that concern other services. The labels for one-off jobs and dependencies are checked only if they
-/// change, because an earlier version of Shoal stored any value.
+/// change, because an earlier version of Shoal stored any value. `routes` are those of `spec`.
 pub(super) fn check_labels(
     tables: &Tables,
     before: Option<&ServiceSpec>,
     spec: &ServiceSpec,
+    routes: &ServiceRoutes,
 ) -> Result<(), ControlError> {
     let is_changed = |label| before.and_then(|before| before.labels.get(label)) != spec.labels.get(label);
     let invalid = |problem| ControlError::new(ControlErrorKind::Invalid, problem);
@@ -160,7 +164,7 @@ pub(super) fn check_labels(
     let are_routes_changed =
         before.is_none_or(|before| RouteSpec::labels(&before.labels).ne(RouteSpec::labels(&spec.labels)));
     if are_routes_changed {
-        check_sign_in_services(tables, spec).map_err(invalid)?;
+        check_sign_in_services(tables, spec, routes).map_err(invalid)?;
     }
     check_virtual_ips(tables, spec).map_err(|error| invalid(error.into()))?;
     check_namespaces(tables, spec)
