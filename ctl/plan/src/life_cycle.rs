@@ -16,7 +16,7 @@ use shoal_api::types::{
     TaskState,
 };
 use shoal_compose::{Dialect, Stack, StackService};
-use shoal_syntax::label::{self, CANARY, COMPOSE_CONTAINER, DEPENDS_ON, ROUTE, STOPPED};
+use shoal_syntax::label::{self, CANARY, COMPOSE_CONTAINER, DEPENDS_ON, ROUTE, SCHEDULE, SENT_PATHS, STOPPED};
 use shoal_syntax::reason::TaskReason;
 use shoal_values::refusal::Refusal;
 
@@ -24,7 +24,7 @@ use crate::container_names::CONTAINER_NAME_LABEL;
 use crate::directory::short_digest;
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::{Intent, Meaning, Names, Recreate};
-use crate::spec::{container, container_mut, has_home, is_bind, source_path, stop_first};
+use crate::spec::{container, container_mut, has_home, is_bind, mounts, source_path, stop_first};
 use crate::{image_time, select};
 
 impl Intent {
@@ -87,14 +87,22 @@ pub(crate) fn keeps_definition(input: Input<'_>, service: &str) -> bool {
 
 /// Returns whether a container of the service has ended, and nothing is about to replace it.
 pub(crate) fn has_exited(service: &Service, swarm: &SwarmFacts) -> bool {
-    let has_ended_itself = |task: &Task| {
-        let has_ended = matches!(
-            task.status.state,
-            TaskState::Complete | TaskState::Failed | TaskState::Rejected
-        );
-        has_ended && task.desired_state != TaskState::Remove
-    };
     !is_stopped(&service.spec) && newest_tasks(service, swarm).any(has_ended_itself)
+}
+
+fn has_ended_itself(task: &Task) -> bool {
+    let has_ended = matches!(
+        task.status.state,
+        TaskState::Complete | TaskState::Failed | TaskState::Rejected
+    );
+    has_ended && task.desired_state != TaskState::Remove
+}
+
+/// Returns whether all containers of the service have ended. A cron job is then only between two runs.
+fn has_finished(service: &Service, swarm: &SwarmFacts) -> bool {
+    let is_cron_job = service.spec.labels.contains_key(SCHEDULE);
+    let has_live_task = newest_tasks(service, swarm).any(|task| task.status.state <= TaskState::Running);
+    has_exited(service, swarm) && !has_live_task && !is_cron_job
 }
 
 /// Returns the newest task of each slot, or of each node for a global service, whose tasks have no slots.
@@ -318,11 +326,19 @@ pub(crate) fn mark_stopped(spec: &mut ServiceSpec, input: Input<'_>) {
     }
     if let Some(deployed) = input.swarm.service(&spec.name) {
         let is_kept = ContainerIdentity::of(spec) == ContainerIdentity::of(&deployed.spec);
-        if is_kept && !is_stopped(&deployed.spec) {
+        // Edits replace the tasks even of a kept container, which would run a finished service once more.
+        let would_run_again = has_finished(deployed, input.swarm) && gets_edits(spec, &deployed.spec);
+        if is_kept && !is_stopped(&deployed.spec) && !would_run_again {
             return;
         }
     }
     spec.labels.insert(STOPPED.to_owned(), "true".to_owned());
+}
+
+/// Returns whether the release gives the service other versions of its mounted paths, secrets or configs.
+fn gets_edits(spec: &ServiceSpec, deployed: &ServiceSpec) -> bool {
+    let has_new_source = mounts(spec).any(|new| mounts(deployed).all(|old| old.source != new.source));
+    has_new_source || spec.labels.get(SENT_PATHS) != deployed.labels.get(SENT_PATHS)
 }
 
 /// Returns whether a selected service's tasks must be replaced even if its spec is unchanged, which is how an exited

@@ -149,6 +149,25 @@ fn no_start_leaves_only_new_containers_stopped() {
 }
 
 #[test]
+fn no_start_does_not_repeat_a_finished_service_for_an_edit() {
+    for (other_replica, is_stopped) in [(TaskState::Complete, true), (TaskState::Running, false)] {
+        let mut world = World::on_node();
+        world.up(APP);
+        exit(&mut world);
+        let mut other = world.swarm.tasks.last().unwrap().clone();
+        other.slot = 2;
+        other.status.state = other_replica;
+        world.swarm.tasks.push(other);
+        world.intent.leaves_stopped = true;
+        world.up(APP);
+        assert!(!world.spec("app").labels.contains_key(STOPPED));
+        world.disk.version += 1;
+        world.up(APP);
+        assert_eq!(world.spec("app").labels.contains_key(STOPPED), is_stopped);
+    }
+}
+
+#[test]
 fn edits_reach_a_service_whose_definition_is_not_released() {
     let mut world = World::on_node();
     world.up(APP);
