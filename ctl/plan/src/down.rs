@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use shoal_api::types::{Mount, MountType, NodeVolume, Service, ServiceSpec, VolumeRecord};
 use shoal_compose::STACK_LABEL;
 use shoal_syntax::label::{self, ANONYMOUS, FILL_FROM, ONE_OFF_OF, Value};
+use shoal_syntax::template_name;
 
 use crate::Names;
 
@@ -108,7 +109,8 @@ enum Kind {
 }
 
 impl Down {
-    /// Returns the services to remove, with their one-off jobs. `depends_on` has each deployed service's dependencies.
+    /// Returns the services to remove, with their one-off jobs. As in Compose, a `run` in progress goes only with
+    /// `--remove-orphans`, or with the whole stack. `depends_on` has each deployed service's dependencies.
     #[must_use]
     pub fn services(&self, deployed: &[Service], depends_on: &BTreeMap<String, Vec<String>>) -> Vec<Service> {
         let dependents = self.named_with_dependents(depends_on);
@@ -126,8 +128,14 @@ impl Down {
                 is_asked_for || (is_orphan && *removes_orphans)
             }
         };
+        let ends_runs = match &self.target {
+            Target::Stack => true,
+            Target::Project { removes_orphans, .. } => *removes_orphans,
+            Target::Services(_) => false,
+        };
         deployed
             .iter()
+            .filter(|service| ends_runs || !is_run(&service.spec))
             .filter(|service| is_removed(owning_service(&service.spec)))
             .cloned()
             .collect()
@@ -366,6 +374,13 @@ fn refers_to(spec: &ServiceSpec, id: &str, name: &str) -> bool {
         names_an_object && (value == name || value == short_name)
     });
     is_in_label || references.contains(&id) || references.contains(&name)
+}
+
+/// Returns whether the service is the job of a `run`, which exists for as long as its client is connected. The managers
+/// name it like a template, and unlike the job of a `pre_start` step.
+#[must_use]
+pub fn is_run(spec: &ServiceSpec) -> bool {
+    spec.labels.contains_key(ONE_OFF_OF) && template_name::may_be_template(&spec.name)
 }
 
 /// Returns the name of the service, or of the one whose one-off job it is.

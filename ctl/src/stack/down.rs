@@ -16,7 +16,7 @@ use shoal_compose::service_name;
 use shoal_console::error::{EXIT_SUCCESS, Error, daemon_text};
 use shoal_console::screen::Screen;
 use shoal_console::streams::{note, print_line};
-use shoal_plan::down::{Deletes, Down, Target, has_anonymous_volumes, is_left_over};
+use shoal_plan::down::{Deletes, Down, Target, has_anonymous_volumes, is_left_over, is_run};
 use shoal_plan::{Disk, NamedPaths, Names, normalize};
 
 use super::disk::LocalDisk;
@@ -306,14 +306,20 @@ impl Removal {
         let Target::Project { named, .. } = &self.down.target else {
             return;
         };
+        let mut keys = Vec::new();
+        for Service { spec, .. } in &self.remaining {
+            if !is_run(spec) {
+                keys.push(select::key(stack, &spec.name));
+            } else if named.is_empty() {
+                note(&format!(
+                    "Keeping {}, a `run` in progress; --remove-orphans ends it",
+                    spec.name
+                ));
+            }
+        }
         if self.members.is_empty() {
             note(&format!("Nothing found in stack: {stack}"));
-        } else if named.is_empty() && !self.remaining.is_empty() {
-            let keys: Vec<&str> = self
-                .remaining
-                .iter()
-                .map(|service| select::key(stack, &service.spec.name))
-                .collect();
+        } else if named.is_empty() && !keys.is_empty() {
             note(&format!(
                 "Keeping the services that are not in the files or their active profiles: {}",
                 keys.join(", ")

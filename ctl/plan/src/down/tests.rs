@@ -82,7 +82,7 @@ fn down(target: Target, deletes: Deletes) -> Down {
 }
 
 fn removed(down: &Down) -> String {
-    let mut job = service("db-run", &[]);
+    let mut job = service("db-pre-start", &[]);
     job.spec.labels.insert(ONE_OFF_OF.to_owned(), "shop_db".to_owned());
     let deployed = [
         service("web", &[]),
@@ -102,25 +102,46 @@ fn removed(down: &Down) -> String {
 
 #[test]
 fn compose_removes_only_the_services_that_the_files_select() {
-    assert_eq!(removed(&down(project(&[], false), VOLUMES)), "web db db-run");
-    assert_eq!(removed(&down(project(&[], true), VOLUMES)), "web db db-run old");
+    assert_eq!(removed(&down(project(&[], false), VOLUMES)), "web db db-pre-start");
+    assert_eq!(removed(&down(project(&[], true), VOLUMES)), "web db db-pre-start old");
     assert_eq!(removed(&down(project(&["web"], false), VOLUMES)), "web");
-    assert_eq!(removed(&down(Target::Stack, VOLUMES)), "web db db-run tool old");
+    assert_eq!(removed(&down(Target::Stack, VOLUMES)), "web db db-pre-start tool old");
     assert_eq!(
         removed(&Down {
             files: None,
             ..down(project(&[], false), VOLUMES)
         }),
-        "web db db-run tool old"
+        "web db db-pre-start tool old"
     );
+}
+
+#[test]
+fn a_run_in_progress_outlives_its_service_and_keeps_its_volume() {
+    let mut job = service("db-run-0123abcd", &["shop_data"]);
+    job.spec.labels.insert(ONE_OFF_OF.to_owned(), "shop_db".to_owned());
+    let deployed = [service("db", &["shop_data"]), job];
+    for (target, count, fate) in [
+        (project(&[], false), 1, Fate::Keep(KeepReason::InUse)),
+        (Target::Services(names(&["db"])), 1, Fate::Unrelated),
+        (project(&[], true), 2, Fate::Delete),
+        (Target::Stack, 2, Fate::Delete),
+    ] {
+        let command = down(target, VOLUMES);
+        let (gone, remaining) = deployed.split_at(count);
+        assert_eq!(command.services(&deployed, &BTreeMap::new()), gone);
+        assert_eq!(
+            command.fate(&volume("shop_data", None, "shop_db"), gone, remaining),
+            fate
+        );
+    }
 }
 
 #[test]
 fn a_dependent_goes_only_if_it_is_selected() {
     let mut of_db = down(project(&["db"], false), VOLUMES);
     of_db.files.as_mut().unwrap().selected = names(&["db"]);
-    assert_eq!(removed(&of_db), "db db-run");
-    assert_eq!(removed(&Down { files: None, ..of_db }), "web db db-run");
+    assert_eq!(removed(&of_db), "db db-pre-start");
+    assert_eq!(removed(&Down { files: None, ..of_db }), "web db db-pre-start");
 }
 
 #[test]
