@@ -443,6 +443,20 @@ fn only_wait_makes_a_detached_up_fail_for_a_container() {
 }
 
 #[test]
+fn up_without_a_terminal_warns_that_its_services_still_run() {
+    let project = Project::with(|swarm| swarm.next_status = json!({"web": exited(0)}));
+    for (command, warns) in [
+        ("up", true),
+        ("up web", false),
+        ("up -d", false),
+        ("up --wait db", false),
+    ] {
+        let stderr = project.run(command).stderr;
+        assert_eq!(stderr.contains("--exit-code-from"), warns, "{command}: {stderr}");
+    }
+}
+
+#[test]
 fn the_flags_of_up_select_what_is_recreated() {
     let project = Project::new();
     let recreated = |flags: &str| {

@@ -9,13 +9,14 @@ use clap::Args;
 use shoal_client::Client;
 use shoal_compose::service_name;
 use shoal_console::error::{EXIT_SUCCESS, Error};
-use shoal_console::streams::is_terminal;
+use shoal_console::streams::{is_terminal, note};
 use shoal_plan::{Builds, ImageUpdates, Meaning, Names, Recreate};
 
 use super::attach::{AttachFlags, Session};
 use super::options::Options;
 use super::readiness::{self, Goal};
 use crate::flags::duration::PositiveNanoseconds;
+use crate::stack::containers::{Snapshot, is_running};
 use crate::stack::deploy::DeployFlags;
 use crate::stack::images::ImageFlags;
 use crate::stack::managers::managers_are_current;
@@ -224,6 +225,9 @@ pub(super) async fn up(
                 readiness::await_conditions(client, &selection.stack, &selection.selected).await
             };
             wait::within(health_seconds, stack, ready).await?;
+            if !args.wait {
+                warn_of_running(client, &selection).await?;
+            }
         }
         AfterStart::Attach => {
             let has_names = !args.selection.services.is_empty();
@@ -237,6 +241,24 @@ pub(super) async fn up(
         }
     }
     Ok(EXIT_SUCCESS)
+}
+
+/// Warns if `up` returns while one of its services runs, for whose exit Compose would wait.
+async fn warn_of_running(client: &Client, selection: &Selection) -> Result<(), Error> {
+    let stack = &selection.stack.name;
+    let mut services = stack_services(client, stack).await?;
+    services.retain(|service| selection.named.contains(&service.spec.name));
+    let snapshot = Snapshot::fetch(client, stack).await?;
+    if services
+        .iter()
+        .any(|service| snapshot.tasks_of(service).any(is_running))
+    {
+        note(
+            "WARNING: without a terminal, `up` returns while the services still run; add --exit-code-from SERVICE to \
+             wait until one exits, or --detach or --wait to leave them running without this warning",
+        );
+    }
+    Ok(())
 }
 
 impl ComposeUpArgs {
