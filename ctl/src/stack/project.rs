@@ -4,13 +4,17 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::Value;
+use shoal_client::Client;
+use shoal_client::volume_records::fetch_records;
 use shoal_compose as compose;
 use shoal_compose::{Dialect, FILE_NAMES, Stack};
 use shoal_console::error::Error;
 use shoal_console::input;
+use shoal_console::streams::note;
 
 use super::files::{Reader, Variables};
 use super::load::{FileFlags, active_profiles, environment};
+use super::members::stack_services;
 use super::outline::Outline;
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
@@ -68,8 +72,84 @@ impl ProjectFlags {
     /// Loads the project. Naming a service activates its profiles. `builds` selects whether `build` keys are read.
     pub(super) fn load(&self, services: &[String], builds: bool) -> Result<Stack, Error> {
         let (name, mut files) = self.find()?;
+        if let Some(link) = self.link_with_other_name(&name, &files)? {
+            note(&format!(
+                "WARNING: the project is named {name} after the target of the symlink {}, so another target means \
+                 another stack with empty volumes; set `name:` in the Compose file",
+                link.display()
+            ));
+        }
         files.services = services.to_vec();
         files.load(&name, Dialect::Project, builds)
+    }
+
+    /// Refuses to create a stack for a symlink's new target, as in `current -> releases/42`, if the same services have
+    /// volumes in the stack of a directory beside that target. Compose names both projects after the link, but the
+    /// stacks that exist have their targets' names.
+    pub(super) async fn check_link_target(&self, client: &Client, stack: &Stack) -> Result<(), Error> {
+        let (name, files) = self.find()?;
+        let Some(link) = self.link_with_other_name(&name, &files)? else {
+            return Ok(());
+        };
+        let records = fetch_records(client, "find the volumes").await?;
+        let has_volumes = |project: &str| {
+            stack.services.iter().any(|service| {
+                let user = compose::service_name(project, &service.key);
+                records.iter().any(|record| record.service == user)
+            })
+        };
+        if has_volumes(&name) || !stack_services(client, &name).await?.is_empty() {
+            return Ok(());
+        }
+        // The kernel follows the link before `..`, so this is the target's parent.
+        let Ok(siblings) = link.join("..").read_dir() else {
+            return Ok(());
+        };
+        let mut earlier: Vec<String> = siblings.flatten().map(|entry| directory_name(&entry.path())).collect();
+        earlier.retain(|project| has_volumes(project));
+        if earlier.is_empty() {
+            return Ok(());
+        }
+        earlier.sort();
+        Err(Error::usage(
+            format!(
+                "the new stack {name} would start without the volumes of stack {}",
+                earlier.join(" or ")
+            ),
+            format!(
+                "to keep the data, set `name:` in the Compose file to the stack that has it; to start a separate \
+                 stack, add --project-name {name}"
+            ),
+        ))
+    }
+
+    /// Returns the symlink in `$PWD` after which Compose would name the project, if `name` is that of its target instead.
+    fn link_with_other_name(&self, name: &str, files: &FileFlags) -> Result<Option<PathBuf>, Error> {
+        let Some(current) = std::env::var_os("PWD").map(PathBuf::from) else {
+            return Ok(None);
+        };
+        let Ok(directory) = files.directory()?.canonicalize() else {
+            return Ok(None);
+        };
+        let link = current
+            .ancestors()
+            .find(|path| path.is_symlink() && path.canonicalize().is_ok_and(|target| target == directory));
+        let Some(link) = link else { return Ok(None) };
+        let has_name_of_target = name == directory_name(&directory) && name != directory_name(link);
+        if !has_name_of_target || self.given_name(files)?.is_some() {
+            return Ok(None);
+        }
+        Ok(Some(link.to_owned()))
+    }
+
+    /// Returns the name that a flag, a variable or the files give the project.
+    fn given_name(&self, files: &FileFlags) -> Result<Option<String>, Error> {
+        let variables = Reader::default().variables(&files.env_file, &environment())?;
+        match (&self.project_name, variables.get("COMPOSE_PROJECT_NAME")) {
+            (Some(name), _) => Ok(Some(name.clone())),
+            (None, Some(name)) if !name.is_empty() => Ok(Some(name.clone())),
+            (None, _) => name_in_files(&files.compose_file, &variables),
+        }
     }
 
     /// Like [`Self::outline`], but returns `None` if `--project-name` is given and no file is named. As in Compose, the
@@ -135,11 +215,9 @@ impl ProjectFlags {
                 "change to the project's directory, or name the file with --file",
             ));
         };
-        let variables = Reader::default().variables(&files.env_file, &environment())?;
-        let name = match (&self.project_name, variables.get("COMPOSE_PROJECT_NAME")) {
-            (Some(name), _) => name.clone(),
-            (None, Some(name)) if !name.is_empty() => name.clone(),
-            (None, _) => default_name(&files.compose_file, &files.directory()?, &variables)?,
+        let name = match self.given_name(&files)? {
+            Some(name) => name,
+            None => default_name(&files.directory()?)?,
         };
         if name.is_empty() || normalized(&name) != name.to_lowercase() {
             return Err(Error::usage(
@@ -228,9 +306,8 @@ fn default_files(start: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// Returns the `name` in the files, or else the name of the project's directory. It replaces variables only in `name`,
-/// so that `down` needs none of the others.
-fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> Result<String, Error> {
+/// Returns the `name` in the files. It replaces variables only in `name`, so that `down` needs none of the others.
+fn name_in_files(files: &[PathBuf], variables: &Variables) -> Result<Option<String>, Error> {
     for file in files.iter().rev() {
         let is_pipe = file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
         if is_pipe || file == Path::new("-") {
@@ -250,16 +327,25 @@ fn default_name(files: &[PathBuf], directory: &Path, variables: &Variables) -> R
         expand_key(&mut document, "name", variables, file)?;
         let value = compose::take(&mut document, "name");
         if let Some(name) = compose::texts(&value).pop().filter(|name| !name.is_empty()) {
-            return Ok(normalized(&name));
+            return Ok(Some(normalized(&name)));
         }
     }
+    Ok(None)
+}
+
+/// Returns the name of a project that is given none.
+fn default_name(directory: &Path) -> Result<String, Error> {
     // A path that ends in `..` has no name until it is resolved.
     let resolved = if directory.file_name().is_some() {
         directory.into()
     } else {
         directory.canonicalize().map_err(Error::file("open", directory))?
     };
-    Ok(normalized(&resolved.file_name().unwrap_or_default().to_string_lossy()))
+    Ok(directory_name(&resolved))
+}
+
+fn directory_name(directory: &Path) -> String {
+    normalized(&directory.file_name().unwrap_or_default().to_string_lossy())
 }
 
 /// Returns a name as Compose spells a project's: in lower case, and without the characters that it does not allow.

@@ -457,6 +457,44 @@ fn up_without_a_terminal_warns_that_its_services_still_run() {
 }
 
 #[test]
+fn a_new_target_of_a_symlink_does_not_start_without_the_earlier_volumes() {
+    let root = TempDir::new().unwrap();
+    let link = root.path().join("current");
+    let fake = FakeDaemon::start(|request| {
+        ok(match request.path() {
+            "/shoal/volume-records" => json!([{"Name": "41_data", "Service": "41_db"}]),
+            "/info" => json!({"FormatVersion": 13}),
+            path if path.starts_with("/distribution") => json!({"Descriptor": {"digest": "sha256:found"}}),
+            path if path.starts_with("/images") || path.ends_with("/revisions") => json!({}),
+            _ => json!([]),
+        })
+    });
+    for (release, name, is_refused) in [("41", "", false), ("42", "", true), ("43", "name: '43'\n", false)] {
+        let target = root.path().join("releases").join(release);
+        std::fs::create_dir_all(&target).unwrap();
+        std::fs::write(
+            target.join("compose.yaml"),
+            format!("{name}services: {{db: {{image: db}}}}"),
+        )
+        .unwrap();
+        std::os::unix::fs::symlink(&target, &link).unwrap();
+        let mut command = fake.client(Path::new(SHOAL));
+        command
+            .current_dir(&link)
+            .env("PWD", &link)
+            .args(["compose", "up", "-d"]);
+        let stderr = text(&command.output().unwrap().stderr);
+        assert_eq!(
+            stderr.contains("without the volumes of stack 41"),
+            is_refused,
+            "{stderr}"
+        );
+        assert_eq!(stderr.contains("target of the symlink"), name.is_empty(), "{stderr}");
+        std::fs::remove_file(&link).unwrap();
+    }
+}
+
+#[test]
 fn the_flags_of_up_select_what_is_recreated() {
     let project = Project::new();
     let recreated = |flags: &str| {

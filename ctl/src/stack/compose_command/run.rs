@@ -85,6 +85,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
     let mut stack = files.load(&name, Dialect::Project, builds_images)?;
     // This fails if the files have no such service, so `add_template` below finds it.
     select::named(&stack, keys)?;
+    project.check_link_target(client, &stack).await?;
     let service = service_name(&stack.name, &keys[0]);
     let random_suffix = format!("{:08x}", RandomState::new().hash_one(0) as u32);
     let template = one_off::add_template(&mut stack, &service, &random_suffix).unwrap_or_default();

@@ -194,6 +194,7 @@ pub(super) async fn up(
         project,
         &mut deploy,
     )?;
+    project.check_link_target(client, &selection.stack).await?;
     // The services that get new containers even if their definitions have not changed.
     let mut forced = Names::new();
     if args.selection.force_recreate || args.renew_anon_volumes {
@@ -355,6 +356,7 @@ pub(super) async fn create(
         project,
         &mut deploy,
     )?;
+    project.check_link_target(client, &selection.stack).await?;
     release(client, deploy, &selection, None).await?;
     Ok(EXIT_SUCCESS)
 }
@@ -381,6 +383,7 @@ pub(super) async fn scale(
         project,
         &mut deploy,
     )?;
+    project.check_link_target(client, &selection.stack).await?;
     release(client, deploy, &selection, None).await?;
     Ok(EXIT_SUCCESS)
 }
