@@ -9,6 +9,7 @@
 mod announcer;
 mod conflicts;
 mod holder;
+mod routers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

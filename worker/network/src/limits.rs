@@ -293,6 +293,9 @@ pub(crate) const FLOATING_PERIOD_TICKS: u64 = 20;
 pub(crate) const FLOATING_PROBES: u64 = 3;
 /// Ticks after which a probe without an answer shows that the address is free. A LAN answers within milliseconds.
 pub(crate) const FLOATING_PROBE_TICKS: u64 = 5;
+/// The other addresses of a subnet that are probed to recognize a router. It must answer for all but one, because one
+/// may be reserved or belong to a neighbour.
+pub(crate) const FLOATING_SAMPLES: usize = 4;
 /// Ticks between probes. A conflict is found, and its end is noticed, within ten seconds.
 pub(crate) const FLOATING_PROBE_PAUSE_TICKS: u64 = 90;
 /// The lifetime of an address that expires. It outlasts a restart of the daemon.

@@ -24,6 +24,7 @@ use shoal_proto::model::{FloatingRole, HoldTerms};
 use super::announcer::{Announcer, Heard};
 use super::conflicts::{ConflictCheck, Usage};
 use super::failed;
+use super::routers::RouterTest;
 use crate::firewall::{IpFamily, NextHop, NextHops, floating_rules};
 use crate::limits::{
     FLOATING_BURST_TICKS, FLOATING_HANDOVER_TICKS, FLOATING_LIFETIME_SECONDS, FLOATING_PERIOD_TICKS, FLOATING_RENEWAL,
@@ -231,11 +232,7 @@ impl Holder {
         let is_new = present_on.is_none();
         let usage = self.usage(address, &link);
         if let Some(check) = self.checks.get_mut(&address) {
-            check.ignored = if self.wanted.terms(address).ignores_gateway {
-                routes.proxying_gateways(address)?
-            } else {
-                Vec::new()
-            };
+            check.router_test = RouterTest::new(address, self.wanted.terms(address), &routes.destinations(address)?);
         }
         let is_first_attempt = is_new && !self.held.contains_key(&address);
         if is_first_attempt && self.wanted.terms(address).probes_first && usage != Usage::Free {

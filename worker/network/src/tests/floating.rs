@@ -278,12 +278,8 @@ fn a_clouds_gateway_may_answer_for_any_address_but_its_own() {
     let router = &fabric.hosts[1];
     router.ip("addr add 192.168.77.100/24 dev up0");
     router.ip("addr add 192.168.77.200/24 dev up0");
-    let link = router.ip("-br link show up0");
-    let mac = link.split_whitespace().nth(2).unwrap();
     let node = Node::new(&fabric.hosts[0]);
     node.host.ip("route replace default via 192.168.77.200");
-    node.host
-        .ip(&format!("neigh replace 192.168.77.200 lladdr {mac} dev up0"));
     let gateway = IpAddr::from([192, 168, 77, 200]);
     let terms = HoldTerms {
         probes_first: true,
@@ -294,6 +290,22 @@ fn a_clouds_gateway_may_answer_for_any_address_but_its_own() {
     node.await_addresses(&ADDRESSES[..1]);
     let conflicts = node.floating.conflicts();
     until(|| conflicts.borrow().keys().eq([&gateway]));
+}
+
+#[test]
+fn a_router_that_answers_for_the_whole_subnet_is_no_owner_and_hides_none() {
+    let fabric = Fabric::new(3);
+    fabric.hosts[1].ip("route add local 192.168.77.0/24 dev lo");
+    let owned = IpAddr::from(fabric.hosts[2].address());
+    let node = Node::new(&fabric.hosts[0]);
+    let terms = HoldTerms {
+        probes_first: true,
+        ..HoldTerms::NONE
+    };
+    node.set(&[ADDRESSES[0], owned], FloatingRole::Hold { previous: None, terms });
+    let conflicts = node.floating.conflicts();
+    until(|| conflicts.borrow().keys().eq([&owned]));
+    node.await_addresses(&ADDRESSES[..1]);
 }
 
 #[test]

@@ -17,8 +17,8 @@ use shoal_proto::model::Cidr;
 use super::dump::route_links;
 use super::neighbour::{added, destination, neighbour};
 use super::{FoundLink, NetlinkRequest, RouteChannel, family, request};
+use crate::Tag;
 use crate::firewall::NextHop;
-use crate::{MacAddress, Tag};
 
 /// A floating address has this first byte in its metric. The other three bytes hold the tag of the daemon that added
 /// it.
@@ -144,57 +144,33 @@ impl RouteChannel {
             .map_or(Ok(None), |index| self.link_by_index(index))
     }
 
-    /// Returns the MAC addresses of the gateways that may answer for `address` on behalf of another machine. There are
-    /// none if the address is a gateway's own.
-    pub(crate) fn proxying_gateways(&mut self, address: IpAddr) -> io::Result<Vec<MacAddress>> {
-        let gateways = self.default_gateways(family(address))?;
-        if gateways.contains(&address) {
-            return Ok(Vec::new());
-        }
-        let keys: Vec<NeighbourAttribute> = gateways
-            .into_iter()
-            .map(|gateway| NeighbourAttribute::Destination(destination(gateway)))
-            .collect();
-        let mut wanted = NeighbourMessage::default();
-        wanted.header.family = family(address);
-        let mut macs = Vec::new();
-        for message in self.channel.dump(RouteNetlinkMessage::GetNeighbour(wanted))? {
-            let RouteNetlinkMessage::NewNeighbour(found) = message else {
-                continue;
-            };
-            let is_gateway = keys.iter().any(|key| found.attributes.contains(key));
-            for attribute in &found.attributes {
-                if is_gateway
-                    && let NeighbourAttribute::LinkLayerAddress(bytes) = attribute
-                    && let Ok(mac) = bytes.as_slice().try_into()
-                {
-                    macs.push(MacAddress(mac));
-                }
-            }
-        }
-        Ok(macs)
-    }
-
-    fn default_gateways(&mut self, family: AddressFamily) -> io::Result<Vec<IpAddr>> {
+    /// Lists the destination and the gateway, if any, of each route in the family of `address`.
+    pub(crate) fn destinations(&mut self, address: IpAddr) -> io::Result<Vec<(Cidr, Option<IpAddr>)>> {
         let mut wanted = RouteMessage::default();
-        wanted.header.address_family = family;
-        let mut gateways = Vec::new();
+        wanted.header.address_family = family(address);
+        let mut found = Vec::new();
         for message in self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))? {
             let RouteNetlinkMessage::NewRoute(route) = message else {
                 continue;
             };
-            if route.header.destination_prefix_length != 0 {
-                continue;
-            }
+            // A default route states no destination. Its prefix length is zero, so any address will do.
+            let mut subnet = Cidr {
+                address,
+                prefix: route.header.destination_prefix_length,
+            };
+            let mut gateway = None;
             for attribute in route.attributes {
                 match attribute {
-                    RouteAttribute::Gateway(RouteAddress::Inet(gateway)) => gateways.push(gateway.into()),
-                    RouteAttribute::Gateway(RouteAddress::Inet6(gateway)) => gateways.push(gateway.into()),
+                    RouteAttribute::Destination(RouteAddress::Inet(first)) => subnet.address = IpAddr::V4(first),
+                    RouteAttribute::Destination(RouteAddress::Inet6(first)) => subnet.address = IpAddr::V6(first),
+                    RouteAttribute::Gateway(RouteAddress::Inet(via)) => gateway = Some(IpAddr::V4(via)),
+                    RouteAttribute::Gateway(RouteAddress::Inet6(via)) => gateway = Some(IpAddr::V6(via)),
                     _ => {}
                 }
             }
+            found.push((subnet.network(), gateway));
         }
-        Ok(gateways)
+        Ok(found)
     }
 
     /// Makes an IPv4 neighbour usable as a next hop for IPv6. This derives a link-local IPv6 address from `host`, and
