@@ -62,7 +62,7 @@ pub(crate) fn advertised_address(node: &Node) -> Option<IpAddr> {
 /// Returns the addresses that the node holds or is handing over to a new holder, for its assignments.
 pub(crate) fn node_roles(tables: &Tables, node: NodeId) -> BTreeMap<IpAddr, FloatingRole> {
     let mut roles = BTreeMap::new();
-    for record in tables.floating_addresses() {
+    for record in tables.floating_addresses().filter(|record| !record.is_released) {
         if record.holder == node {
             let previous = record
                 .previous

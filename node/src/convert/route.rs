@@ -37,6 +37,7 @@ pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
         holder: view.holder.map(node),
         previous: view.previous.map(node),
         fault: view.fault.unwrap_or_default(),
+        in_use: view.is_in_use,
         warning: view.warning.unwrap_or_default(),
     };
     let command = |run: FloatingCommandStatus| types::FloatingCommand {

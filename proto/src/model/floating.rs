@@ -25,6 +25,10 @@ pub struct FloatingAddress {
     /// hear from this holder, has the next one probe too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_other_owner: bool,
+    /// A pause has taken the address from `holder`, and no node has it. The record only shows that the address is the
+    /// swarm's own, so that the next holder takes it without a probe.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_released: bool,
 }
 
 /// The precautions with which a node holds an address. A node from before format version 17 takes none.
@@ -98,6 +102,9 @@ pub struct FloatingAddressView {
     pub previous: Option<FloatingNode>,
     /// Why the address does not answer.
     pub fault: Option<String>,
+    /// The fault is that another machine has the address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_use: bool,
     /// Why clients may not reach the address, although it is held.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -270,6 +270,22 @@ fn an_address_in_use_is_probed_again_after_the_loss_of_its_holder_and_leader() {
 }
 
 #[test]
+fn a_later_command_ignores_the_gateway_and_a_pause_does_not_lift_the_probe() {
+    let (mut lan, holder) = in_use_at_the_leader("");
+    assert!(lan.status().addresses[0].is_in_use);
+    lan.label(FLOATING_COMMAND, "true").unwrap();
+    lan.run_for(1);
+    let role = lan.role(holder);
+    assert!(matches!(role, Some(FloatingRole::Hold { terms, .. }) if terms.probes_first && terms.ignores_gateway));
+
+    lan.label("shoal.floating.paused", "true").unwrap();
+    lan.run_for(1);
+    lan.label("shoal.floating.paused", "").unwrap();
+    let next = lan.settle()[0];
+    assert!(matches!(lan.role(next), Some(FloatingRole::Hold { terms, .. }) if terms.probes_first));
+}
+
+#[test]
 fn a_command_does_not_lift_the_probe_unless_the_address_is_stated_to_be_routed() {
     const ROUTED: &str = "shoal.floating.routed";
     let (mut lan, holder) = in_use_at_the_leader("true");

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, FloatingAddress, FloatingAddressView, FloatingCommandStatus, FloatingNode, FloatingStatus,
-    HealthReport, Meta, Node, NodeId, NodeState, Timestamp,
+    HealthReport, HoldTerms, Meta, Node, NodeId, NodeState, Timestamp,
 };
 use shoal_syntax::label::{FLOATING_ROUTED, PUBLIC_ADDRESS};
 
@@ -153,10 +153,30 @@ impl Controller {
         record.terms.probes_first && has_other_owner
     }
 
-    /// Returns whether the address was found in use before a command was set. It then stays refused, because the
-    /// command may have another purpose, such as DNS.
-    fn was_refused_without_command(&self, record: Option<&FloatingAddress>) -> bool {
-        self.is_untaken(record) && record.is_some_and(|record| !record.terms.ignores_gateway)
+    /// Returns whether a node has had the address: its probe, if it needed one, has found no other machine.
+    fn is_taken(&self, record: &FloatingAddress) -> bool {
+        let awaits_probe = record.terms.probes_first && self.probed_at.contains_key(&record.address);
+        !awaits_probe && !self.is_untaken(Some(record))
+    }
+
+    /// Returns the step for a record whose holder must not have the address. The record of a taken address outlasts a
+    /// pause, because a host of the swarm from before a restore may still answer a probe for it.
+    fn release(&self, tables: &Tables, record: &FloatingAddress) -> Option<Step> {
+        let settings = settings(tables);
+        let is_listed = settings.addresses.contains(&record.address);
+        if is_listed && record.is_released {
+            return None;
+        }
+        if is_listed && settings.is_paused && self.is_taken(record) && can_store(tables, FormatVersion::V17) {
+            return Some(Step::SetFloatingAddress(Box::new(FloatingAddress {
+                previous: None,
+                terms: HoldTerms::NONE,
+                has_other_owner: false,
+                is_released: true,
+                ..record.clone()
+            })));
+        }
+        Some(Step::DeleteFloatingAddress { id: record.id })
     }
 
     /// Plans the changes of holders, and the ends of handovers.
@@ -178,12 +198,10 @@ impl Controller {
         self.probed_at.retain(|_, at| now.since(*at) < PROBE_REPORT_TIME);
         self.is_waiting = false;
         let is_valid = |record: &FloatingAddress| {
-            settings.addresses.contains(&record.address) && tables.node(record.holder).is_some()
+            !record.is_released && settings.addresses.contains(&record.address) && tables.node(record.holder).is_some()
         };
         let obsolete = tables.floating_addresses().filter(|record| !is_valid(record));
-        let mut steps: Vec<Step> = obsolete
-            .map(|record| Step::DeleteFloatingAddress { id: record.id })
-            .collect();
+        let mut steps: Vec<Step> = obsolete.filter_map(|record| self.release(tables, record)).collect();
         if settings.addresses.is_empty() {
             return steps;
         }
@@ -215,7 +233,6 @@ impl Controller {
                 let mut terms = hold_terms(tables, address, next, &candidates, is_untaken);
                 let has_other_owner = stored.is_some() && is_untaken && !is_routed;
                 terms.probes_first |= has_other_owner;
-                terms.ignores_gateway &= !self.was_refused_without_command(stored);
                 if terms.probes_first {
                     self.probed_at.insert(address, now);
                 }
@@ -234,6 +251,7 @@ impl Controller {
                     previous,
                     terms,
                     has_other_owner,
+                    is_released: false,
                 })));
                 self.command.hurry(now);
             } else if let Some(record) = stored
@@ -244,7 +262,6 @@ impl Controller {
                 // Only the user's statement lifts the probe, whose result may not have been reported yet.
                 terms.probes_first = record.terms.probes_first && !is_routed;
                 let has_other_owner = self.is_untaken(stored) && !is_routed;
-                terms.ignores_gateway &= !self.was_refused_without_command(stored);
                 let updated = FloatingAddress {
                     terms,
                     has_other_owner,
@@ -399,11 +416,8 @@ impl Controller {
     fn without_untaken(&self, tables: &Tables, status: &FloatingStatus) -> FloatingStatus {
         let mut taken = status.clone();
         taken.addresses.retain(|view| {
-            let record: Option<&FloatingAddress> =
-                tables.floating_address(floating_id(view.address)).map(AsRef::as_ref);
-            let is_first_holder = record.is_some_and(|record| record.terms.probes_first);
-            let awaits_probe = is_first_holder && self.probed_at.contains_key(&view.address);
-            !awaits_probe && !self.is_untaken(record)
+            let record = tables.floating_address(floating_id(view.address));
+            record.is_some_and(|record| !record.is_released && self.is_taken(record))
         });
         taken
     }
@@ -412,7 +426,9 @@ impl Controller {
     pub(crate) fn status(&self, tables: &Tables, contact: &dyn Contact) -> FloatingStatus {
         let settings = settings(tables);
         let view = |address: &IpAddr| {
-            let record = tables.floating_address(floating_id(*address));
+            let record = tables
+                .floating_address(floating_id(*address))
+                .filter(|record| !record.is_released);
             let fault = match record {
                 Some(record) => self.fault(tables, contact, record),
                 None => Some("no node holds it".to_owned()),
@@ -424,6 +440,7 @@ impl Controller {
                 holder,
                 previous,
                 fault,
+                is_in_use: record.is_some_and(|record| self.other_owner(tables, contact, record).is_some()),
                 warning: routing_warning(tables, *address).or_else(|| self.doubtful_conflict(tables, record?)),
             }
         };
@@ -436,14 +453,18 @@ impl Controller {
         }
     }
 
+    /// Describes the other machine that has the address, unless the holder's finding is outdated or doubtful.
+    fn other_owner(&self, tables: &Tables, contact: &dyn Contact, record: &FloatingAddress) -> Option<&String> {
+        let is_reliable = is_running(tables, contact, record.holder) && is_answer_a_fault(tables, record);
+        if is_reliable { self.conflict(record) } else { None }
+    }
+
     fn fault(&self, tables: &Tables, contact: &dyn Contact, record: &FloatingAddress) -> Option<String> {
         let holder = node_name(tables, record.holder);
         if !is_running(tables, contact, record.holder) {
             return Some(format!("its holder {holder} is unreachable"));
         }
-        if let Some(owner) = self.conflict(record)
-            && is_answer_a_fault(tables, record)
-        {
+        if let Some(owner) = self.other_owner(tables, contact, record) {
             let fault = format!("{holder} finds it in use by {owner}");
             return Some(match settings(tables).command {
                 Some(_) => format!("{fault}; {}", router_advice()),

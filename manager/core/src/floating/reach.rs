@@ -43,7 +43,7 @@ pub(super) fn hold_terms(
 }
 
 /// Returns whether an answer to a probe counts as coming from the address's owner. A router may answer for an address of
-/// another subnet. On a node's own subnet, the holder recognizes its gateway, and the user must vouch for any other router.
+/// another subnet. On a node's own subnet, the holder recognizes most routers, and the user must vouch for the others.
 pub(super) fn can_probe(tables: &Tables, address: IpAddr) -> bool {
     let settings = settings(tables);
     if settings.routed.contains(&address) {

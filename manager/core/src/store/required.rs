@@ -238,7 +238,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Cluster { object, .. } => for_stored_cluster(object),
         Write::Service { object, .. } => for_stored_service(object),
         Write::ProjectRecord { .. } | Write::MaintenanceRun { .. } => V17,
-        Write::FloatingAddress { object, .. } if !object.terms.is_default() => V17,
+        Write::FloatingAddress { object, .. } if object.is_released || !object.terms.is_default() => V17,
         Write::FloatingAddress { .. } => V15,
         Write::ProblemRecord { .. } | Write::AlertChannel { .. } | Write::Silence { .. } => V14,
         Write::Home { .. } => V13,

@@ -188,7 +188,8 @@ fn a_restored_swarm_is_paused() {
     assert_eq!(host.plane.tables().floating_addresses().count(), 1);
     restore(&mut host);
     host.open_with(current());
-    assert_eq!(host.plane.tables().floating_addresses().count(), 0);
+    assert!(host.plane.tables().floating_addresses().next().unwrap().is_released);
     try_label(&mut host, FLOATING_PAUSED, "false").unwrap();
-    assert_eq!(host.plane.tables().floating_addresses().count(), 1);
+    let record = host.plane.tables().floating_addresses().next().unwrap();
+    assert!(!record.is_released && !record.terms.probes_first, "{record:?}");
 }

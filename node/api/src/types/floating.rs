@@ -29,6 +29,9 @@ pub struct FloatingAddress {
     pub previous: Option<FloatingNode>,
     /// Why the address does not answer.
     pub fault: String,
+    /// The fault is that another machine has the address.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub in_use: bool,
     /// Why clients may not reach the address, although it is held.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub warning: String,

@@ -140,7 +140,7 @@ checked_fields! {
     AlertChannelSpec { name, kind, url, secret, destination, ca_pem, stacks, severity, releases }
     Silence { id, meta, scope, until, author, comment }
     SilenceScope { problem, stack, service, node }
-    FloatingAddress { id, meta, address, holder, previous, terms, has_other_owner }
+    FloatingAddress { id, meta, address, holder, previous, terms, has_other_owner, is_released }
     HoldTerms { probes_first, expires, ignores_gateway }
     ProjectRecord { id, meta, stack, directories }
     MaintenanceRun { id, meta, owner, purpose, arguments, driver, renewed_at, granted }
