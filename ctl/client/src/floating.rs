@@ -4,62 +4,97 @@
 //! the network for another machine that uses the address.
 
 use std::net::IpAddr;
-use std::time::Instant;
 
-use shoal_api::types::FloatingStatus;
-use shoal_console::error::Error;
+use shoal_api::types::{FloatingStatus, SwarmSpec};
+use shoal_console::error::{Error, Operation};
+use shoal_console::follow::Follow;
+use shoal_console::screen::Screen;
 use shoal_console::streams::note;
-use tokio::time::sleep;
+use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_ROUTED};
 
 use crate::Client;
-use crate::limits::{FLOATING_PROBE_POLL, FLOATING_PROBE_TIME};
-
-/// The words that mark a fault as an address conflict. The API has no field that distinguishes it from a temporary fault.
-const IN_USE: &str = " finds it in use by ";
+use crate::limits::FLOATING_PROBE_TIME;
+use crate::swarm::fetch_swarm;
 
 pub async fn fetch_floating(client: &Client) -> Result<FloatingStatus, Error> {
     let call = client.get("/shoal/swarm/addresses", "read the floating addresses");
     call.fetch().await.map_err(Error::or_unsupported)
 }
 
+/// Returns the floating addresses in a swarm's labels.
+pub fn listed_addresses(spec: &SwarmSpec) -> Vec<IpAddr> {
+    let entries = label::entries(&spec.labels, FLOATING_ADDRESSES);
+    entries.into_iter().filter_map(|entry| entry.parse().ok()).collect()
+}
+
 /// Waits until the holders have probed the `added` addresses, and prints the managers' warnings about them.
 ///
 /// # Errors
-/// Fails if another machine has one of them.
-pub async fn check_added(client: &Client, added: &[IpAddr]) -> Result<(), Error> {
+/// Fails if another machine has one of them. That address is removed again, because the swarm would take it when its
+/// owner reboots. The `earlier` addresses, which the swarm had before this command, may be in service and always stay.
+pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) -> Result<(), Error> {
     if added.is_empty() {
         return Ok(());
     }
-    let started = Instant::now();
-    loop {
-        let mut status = fetch_floating(client).await?;
-        status
-            .addresses
-            .retain(|entry| entry.address.parse().is_ok_and(|address| added.contains(&address)));
-        if let Some(entry) = status.addresses.iter().find(|entry| entry.fault.contains(IN_USE)) {
-            let address = &entry.address;
-            return Err(Error::Task {
-                message: format!("the floating address {address} is not served: {}", entry.fault),
+    let mut follow = Follow::new(Operation::FloatingProbe, Screen::Quiet)?;
+    // Until then, the status may show the conflict of an earlier attempt to add the address.
+    follow.pause_for(FLOATING_PROBE_TIME).await?;
+    let status = follow.fetch(|| fetch_floating(client)).await?;
+    let mut failures = Vec::new();
+    for entry in &status.addresses {
+        let Some(&address) = added.iter().find(|address| entry.address.parse() == Ok(**address)) else {
+            continue;
+        };
+        let fault = &entry.fault;
+        if !entry.in_use {
+            if !fault.is_empty() {
+                note(&format!("WARNING: {address} is not served yet: {fault}"));
+            }
+            if !entry.warning.is_empty() {
+                note(&format!("WARNING: {address} may be unreachable: {}", entry.warning));
+            }
+        } else if earlier.contains(&address) {
+            failures.push(still_listed(address, fault));
+        } else if let Err(error) = follow.fetch(|| remove_address(client, address)).await {
+            failures.extend([error, still_listed(address, fault)]);
+        } else {
+            failures.push(Error::Task {
+                message: format!("the floating address {address} was removed again: {fault}"),
                 hint: format!(
-                    "remove it with `shoal swarm update --floating-address-rm {address}`, or the swarm takes it once it is free"
+                    "choose an unused address; if only a router answers for this one, first list it in the swarm's label {FLOATING_ROUTED}"
                 ),
             });
         }
-        if started.elapsed() >= FLOATING_PROBE_TIME {
-            for entry in status.addresses.iter().filter(|entry| !entry.fault.is_empty()) {
-                note(&format!(
-                    "WARNING: {} is not served yet: {}",
-                    entry.address, entry.fault
-                ));
-            }
-            for entry in status.addresses.iter().filter(|entry| !entry.warning.is_empty()) {
-                note(&format!(
-                    "WARNING: {} may be unreachable: {}",
-                    entry.address, entry.warning
-                ));
-            }
-            return Ok(());
-        }
-        sleep(FLOATING_PROBE_POLL).await;
     }
+    Error::all(failures)
+}
+
+fn still_listed(address: IpAddr, fault: &str) -> Error {
+    Error::Task {
+        message: format!("the floating address {address} is not served: {fault}"),
+        hint: format!(
+            "remove it with `shoal swarm update --floating-address-rm {address}`, or the swarm takes it once it is free"
+        ),
+    }
+}
+
+async fn remove_address(client: &Client, address: IpAddr) -> Result<(), Error> {
+    let mut cluster = fetch_swarm(client).await?.cluster;
+    let mut remaining = listed_addresses(&cluster.spec);
+    remaining.retain(|listed| *listed != address);
+    if remaining.is_empty() {
+        cluster.spec.labels.remove(FLOATING_ADDRESSES);
+    } else {
+        let list: Vec<String> = remaining.iter().map(IpAddr::to_string).collect();
+        cluster
+            .spec
+            .labels
+            .insert(FLOATING_ADDRESSES.to_owned(), list.join(","));
+    }
+    client
+        .post("/swarm/update", "remove the floating address")
+        .query("version", cluster.version.index.to_string())
+        .json(&cluster.spec)
+        .done()
+        .await
 }

@@ -60,4 +60,3 @@ pub(crate) const LEARNED_MANAGERS_MAX: usize = 9;
 /// How long a command waits for a conflict of a new floating address. The holder probes for half a second, and reports
 /// at most once a second.
 pub(crate) const FLOATING_PROBE_TIME: Duration = Duration::from_millis(2500);
-pub(crate) const FLOATING_PROBE_POLL: Duration = Duration::from_millis(250);

@@ -208,6 +208,8 @@ pub enum Operation {
     Drain,
     #[error("the rotation continues in the background")]
     CaRotation,
+    #[error("the floating addresses stay added: `shoal swarm addresses` shows whether another machine has one")]
+    FloatingProbe,
     #[error("the host is left as it is; `shoal node ls` shows whether it is in maintenance")]
     Hosts,
     #[error("a group may be down: run the same command again to continue")]

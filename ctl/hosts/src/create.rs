@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use shoal_client::floating::check_added;
+use shoal_client::floating::{check_added, listed_addresses};
 use shoal_client::select::Selection;
 use shoal_client::swarm::fetch_swarm;
 use shoal_client::{Client, Destination, SwarmContext};
@@ -80,6 +80,10 @@ impl<'a> Creation<'a> {
     /// # Errors
     /// Fails at the first step that fails. The same command then continues.
     pub async fn apply(mut self) -> Result<(), Error> {
+        let earlier_addresses = match &self.setup.existing {
+            Some(existing) => listed_addresses(&existing.cluster.spec),
+            None => Vec::new(),
+        };
         let steps = async {
             let manager = self.setup.apply(&Locator::default()).await?;
             self.save_context(&manager).await?;
@@ -91,8 +95,8 @@ impl<'a> Creation<'a> {
                 Ok(true)
             };
             wait_until("the swarm has its floating addresses", add_addresses).await?;
-            self.try_context().await?;
-            check_added(&manager, &self.setup.request.floating_addresses).await
+            check_added(&manager, &self.setup.request.floating_addresses, &earlier_addresses).await?;
+            self.try_context().await
         };
         runner::apply(Operation::Steps, steps).await
     }
@@ -129,11 +133,7 @@ impl<'a> Creation<'a> {
 /// Adds those of the addresses that the swarm lacks.
 async fn add_floating_addresses(manager: &Client, addresses: &[IpAddr]) -> Result<(), Error> {
     let mut cluster = fetch_swarm(manager).await?.cluster;
-    let stored = cluster.spec.labels.get(FLOATING_ADDRESSES).map_or("", String::as_str);
-    let mut all: Vec<IpAddr> = stored
-        .split(',')
-        .filter_map(|address| address.trim().parse().ok())
-        .collect();
+    let mut all = listed_addresses(&cluster.spec);
     let stored_count = all.len();
     for address in addresses {
         if !all.contains(address) {

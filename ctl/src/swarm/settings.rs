@@ -3,7 +3,7 @@
 use clap::Args;
 use shoal_api::types::{SwarmSpec, SystemInfo};
 use shoal_client::Client;
-use shoal_client::floating::check_added;
+use shoal_client::floating::{check_added, listed_addresses};
 use shoal_client::swarm::{fetch_swarm, fetch_unlock_key, limited_logs};
 use shoal_console::error::Error;
 use shoal_console::streams::{print, print_line};
@@ -179,7 +179,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     if spec.encryption_config.auto_lock_managers && !was_autolocked {
         print(&unlock_text(&fetch_unlock_key(client).await?))?;
     }
-    check_added(client, &added_addresses).await
+    check_added(client, &added_addresses, &listed_addresses(&swarm.cluster.spec)).await
 }
 
 /// Fails if the daemon is too old for swarm-wide defaults of route options. It would store their labels and ignore

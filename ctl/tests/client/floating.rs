@@ -57,6 +57,26 @@ fn the_flags_edit_the_list_of_addresses() {
 }
 
 #[test]
+fn an_address_in_use_is_removed_only_by_the_command_that_added_it() {
+    let fake = FakeDaemon::start(|request| match request.path() {
+        "/shoal/swarm/addresses" => ok(json!({"Addresses": [
+            {"Address": "192.0.2.8", "Fault": "a printer has it", "InUse": true},
+            {"Address": "192.0.2.9", "Fault": "a laptop has it", "InUse": true}
+        ]})),
+        _ => ok(json!({"Spec": {"Labels": {"shoal.floating.addresses": "192.0.2.9"}}})),
+    });
+    let (code, _, error) = run(&fake, "swarm update --floating-address-add 192.0.2.8,192.0.2.9");
+    assert_ne!(code, Some(0));
+    assert!(error.contains("192.0.2.8 was removed again"), "{error}");
+    assert!(error.contains("--floating-address-rm 192.0.2.9"), "{error}");
+    let update = fake.take().into_iter().rfind(|request| request.method == "POST");
+    assert_eq!(
+        update.unwrap().json()["Labels"]["shoal.floating.addresses"],
+        "192.0.2.9"
+    );
+}
+
+#[test]
 fn the_flags_edit_the_lists_of_providers_and_published_hosts() {
     for (flags, key, expected) in [
         (

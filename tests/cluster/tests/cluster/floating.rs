@@ -1,4 +1,4 @@
-//! Floating addresses on a LAN, through a drain and the loss of their holder.
+//! Floating addresses on a LAN: conflicts, a drain and the loss of their holder.
 
 use std::fs;
 
@@ -88,4 +88,22 @@ fn the_addresses_survive_a_drain_and_the_loss_of_their_holder() {
     swarm.hosts[leader].heal();
     wait_count(&swarm, leader, 0);
     wait_served(&swarm);
+}
+
+#[test]
+fn a_machines_address_is_removed_again_and_one_that_only_a_router_answers_for_is_taken() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    outside(&swarm, "ip address add 10.99.0.200/24 dev eth0").ok();
+    let refused = swarm.cli(0, &["swarm", "update", "--floating-address-add=10.99.0.200"]);
+    assert!(refused.err.contains("was removed again"), "{}", refused.err);
+    assert!(!swarm.cli_ok("swarm addresses").contains("10.99.0.200"));
+    wait_count(&swarm, 0, 0);
+
+    // Now that machine answers for the whole subnet, as a cloud's router does.
+    outside(&swarm, "ip address del 10.99.0.200/24 dev eth0").ok();
+    outside(&swarm, "ip route add local 10.99.0.0/24 dev lo").ok();
+    swarm.cli_ok("swarm update --floating-address-add=10.99.0.200");
+    swarm.cli_ok("swarm update --floating-command true");
+    wait_count(&swarm, 0, 1);
+    wait_has("Command: succeeded", || swarm.cli(0, &["swarm", "addresses"]));
 }
