@@ -112,12 +112,14 @@ mod tests {
     #[tokio::test]
     async fn the_examples_call_their_providers_programs() {
         // Functions stand in for the programs.
-        let facts = r#"SHOAL_HOLDERS='192.0.2.9 host1 id 10.0.0.1' SHOAL_SERVING_ADDRESSES='10.0.0.1 fd00::2'
+        let facts = r#"SHOAL_HOLDERS='192.0.2.9 host1 id 10.0.0.1
+            2001:db8:1:2::9 host2 id fd00::2' SHOAL_SERVING_ADDRESSES='10.0.0.1 fd00::2'
             TOKEN_FILE=/dev/null; set -- ns shop.example key
-            hcloud() { if [ "$2" = list ]; then printf '6 192.0.2.90\n7 192.0.2.9\n'; else echo "$@"; fi; }
+            list='6 192.0.2.90\n7 192.0.2.9\n8 2001:db8:1::/64\n9 2001:db8:1:2::/64\n'
+            hcloud() { if [ "$2" = list ]; then printf "$list"; else echo "$@"; fi; }
             nsupdate() { grep add; }"#;
         for (example, expected) in [
-            ("hetzner", "floating-ip assign 7 host1\n"),
+            ("hetzner", "floating-ip assign 7 host1\nfloating-ip assign 9 host2\n"),
             (
                 "nsupdate",
                 "update add shop.example 30 A 10.0.0.1\nupdate add shop.example 30 AAAA fd00::2\n",
