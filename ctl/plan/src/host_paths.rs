@@ -39,7 +39,7 @@ pub(crate) fn new_host_paths<'a>(input: Input<'a>, uses: &Uses<'_>, held: &HeldB
     let mut found = Vec::new();
     for spec in input.stack.services.iter().map(|service| &service.spec) {
         let runs_on_one_node = !is_spread(spec) && !refuses_home(spec);
-        if !input.is_selected(&spec.name) || !runs_on_one_node || input.swarm.nodes.len() < 2 {
+        if !input.is_selected(&spec.name) || !runs_on_one_node {
             continue;
         }
         let deployed: Vec<PathBuf> = input
@@ -67,6 +67,10 @@ pub(crate) fn new_host_paths<'a>(input: Input<'a>, uses: &Uses<'_>, held: &HeldB
                 });
             }
         }
+    }
+    // With one node, the only question is whether it lacks the client's files.
+    if input.swarm.nodes.len() < 2 {
+        found.retain(|mount| mount.may_mean_local_files(input));
     }
     found
 }
@@ -139,11 +143,17 @@ impl NewHostPath<'_> {
     /// `required_node` is the node that the service already needs for other data.
     fn find_node(&self, input: Input<'_>, required_node: Option<&str>) -> Result<Option<String>, Refusal> {
         let answers = &self.answers_of_allowed_nodes(input);
-        // The user has said where the service runs.
-        if answers.len() <= 1 && !node_constraints(self.spec).is_empty() {
+        let holders = self.holders(answers);
+        let is_chosen_by_user = answers.len() <= 1 && !node_constraints(self.spec).is_empty();
+        if is_chosen_by_user || input.swarm.nodes.len() < 2 {
+            if let Some(only) = answers.first()
+                && only.error.is_empty()
+                && holders.is_empty()
+            {
+                self.check_is_not_local(input, Some(only.node_id.as_str()))?;
+            }
             return Ok(None);
         }
-        let holders = self.holders(answers);
         // If no node has reported the path, any node may create it, unless the data may be on one that has not
         // answered.
         if holders.is_empty() {
@@ -249,19 +259,28 @@ impl NewHostPath<'_> {
         ))
     }
 
+    /// Returns whether Compose would show the service files of the client's machine, which is not a node.
+    fn may_mean_local_files(&self, input: Input<'_>) -> bool {
+        let is_on_client = input.swarm.client_node.is_none() && !input.disk.find(&self.path).is_lacking();
+        let needs_files = !self.is_writable || may_hold_data(&self.path, input.disk);
+        input.intent.meaning == Meaning::Compose && is_on_client && needs_files
+    }
+
     /// Fails if a service would read an empty directory, where Compose would show it the files of the client's machine.
     fn check_is_not_local(&self, input: Input<'_>, required_node: Option<&str>) -> Result<(), Refusal> {
         let was_asked = !input.swarm.host_paths.is_empty();
-        let is_only_on_client = input.swarm.client_node.is_none() && !input.disk.find(&self.path).is_lacking();
-        let needs_files = !self.is_writable || may_hold_data(&self.path, input.disk);
-        let would_read_nothing = needs_files && was_asked && is_only_on_client;
-        if !would_read_nothing || input.intent.meaning == Meaning::Swarm {
+        if !was_asked || !self.may_mean_local_files(input) {
             return Ok(());
         }
+        let nowhere = if self.holders(&input.swarm.host_paths).is_empty() {
+            "no node"
+        } else {
+            "no node that its constraints allow"
+        };
         let node = required_node.map_or("a node", |node| input.swarm.hostname(node));
         Err(Refusal::new(
             format!(
-                "{} reads {}, which is on this machine but on no node",
+                "{} reads {}, which is on this machine but on {nowhere}",
                 self.spec.name,
                 self.key()
             ),
