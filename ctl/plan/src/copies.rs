@@ -26,6 +26,9 @@ pub const TOP: &str = "files";
 /// What follows the stack's name in the name of a copy's volume.
 const INFIX: &str = "_files-";
 
+/// The length of the digest with which [`name_for`] ends a name.
+const DIGEST_DIGITS: usize = 10;
+
 /// A volume that stands for a local path, and for the paths below it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CopyVolume {
@@ -49,7 +52,14 @@ enum Layout {
 /// Returns the stack that a volume with this name would be a copy for.
 #[must_use]
 pub fn stack_of_copy(volume: &str) -> Option<&str> {
-    volume.split_once(INFIX).map(|(stack, _)| stack)
+    split_name(volume).map(|(stack, _)| stack)
+}
+
+/// Splits the name of a current or an old copy, `STACK_WORDS-DIGEST`, into the stack and the words.
+pub(crate) fn split_name(volume: &str) -> Option<(&str, &str)> {
+    let (rest, digest) = volume.rsplit_once('-')?;
+    let is_digest = digest.len() == DIGEST_DIGITS && digest.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if is_digest { rest.rsplit_once('_') } else { None }
 }
 
 impl CopyVolume {
@@ -78,6 +88,18 @@ impl CopyVolume {
             old("volume", Layout::OldDirectory),
             Self::new(directory, root),
         ]
+    }
+
+    /// Returns the volume with this name, if it stands for one of the `roots`.
+    pub(crate) fn with_name(
+        directory: &Directory,
+        name: &str,
+        roots: impl IntoIterator<Item = impl AsRef<Path>>,
+    ) -> Option<Self> {
+        let mut candidates = roots
+            .into_iter()
+            .flat_map(|root| Self::named_after(directory, root.as_ref()));
+        candidates.find(|copy| copy.name == name)
     }
 
     /// Returns the path in the volume for a local path at or below the root.

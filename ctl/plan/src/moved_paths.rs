@@ -3,10 +3,13 @@
 //! In Compose, a directory takes its data along when it is renamed, or replaced by a symlink. Here, the data is in the
 //! copy under the old name, and a service on the new name would start without it.
 
+mod own_volumes;
+
 use std::path::{Path, PathBuf};
 
 use shoal_values::refusal::Refusal;
 
+use self::own_volumes::Missed;
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
 use crate::disk::Found;
@@ -15,17 +18,53 @@ use crate::transfers::CopyUpdate;
 use crate::uses::Uses;
 
 /// Refuses the path `new`, for which the stack has no data yet, if it may be the result of a rename: one of the stack's
-/// copies, `volumes`, has data for a path that has vanished from the checkout.
+/// copies has data for a path that has vanished from the checkout. Also refuses it if it would hide another volume's
+/// data. `volumes` are the copies that the nodes were asked about.
 pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], new: &Path) -> Option<Refusal> {
-    // A path that does not exist cannot be the result of a rename.
-    if input.intent.uses_checkout || input.disk.find(new) == Found::Nothing {
+    if input.intent.uses_checkout {
         return None;
     }
-    let old = volumes.iter().find_map(|volume| vanished_path(input, uses, volume))?;
     let directory = Directory::of(input.stack);
-    let old = directory.relative(&old);
+    // A path that does not exist cannot be the result of a rename.
+    if input.disk.find(new) != Found::Nothing
+        && let Some(old) = volumes.iter().find_map(|volume| vanished_path(input, uses, volume))
+    {
+        return Some(refuse_renamed(&directory, &old, new));
+    }
+    Some(match own_volumes::find_missed(input, uses, volumes, new)? {
+        Missed::Renamed(old) => refuse_renamed(&directory, &old, new),
+        Missed::Inside { old, volume } => refuse_widened(&directory, &old, &volume, new),
+        Missed::UnknownPath { volume } => Refusal::new(
+            format!(
+                "the files no longer mount the path of the volume {volume}, and {} would start without its data",
+                directory.relative(new).display()
+            ),
+            "to keep that data, run `shoal compose down` and `shoal compose fetch` with the earlier path, and move the \
+             files to the new one; then, or if the two are unrelated, add --use-checkout",
+        ),
+    })
+}
+
+fn refuse_widened(directory: &Directory, old: &Path, volume: &str, new: &Path) -> Refusal {
+    let old = directory.relative(old);
+    Refusal::new(
+        format!(
+            "the swarm has data for {} in a separate volume, and {} would start without that data",
+            old.display(),
+            directory.relative(new).display()
+        ),
+        format!(
+            "to keep that data, run `shoal compose down` and `shoal compose fetch {}`; then add --use-checkout, and \
+             delete the volume {volume} once you no longer need it",
+            old.display()
+        ),
+    )
+}
+
+fn refuse_renamed(directory: &Directory, old: &Path, new: &Path) -> Refusal {
+    let old = directory.relative(old);
     let new = directory.relative(new);
-    Some(Refusal::new(
+    Refusal::new(
         format!(
             "the swarm has data for {}, which is no longer here, and {} would start without that data",
             old.display(),
@@ -36,7 +75,7 @@ pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], n
              it again; then, or if the two are unrelated, add --use-checkout",
             old.display()
         ),
-    ))
+    )
 }
 
 /// Refuses to fill a path that the copy may lack only because it comes from an earlier backup. The checkout may have the

@@ -6,18 +6,23 @@
 
 use std::path::Path;
 
+use shoal_api::types::VolumeRecord;
 use shoal_values::refusal::Refusal;
 
+use crate::copies::{CopyVolume, stack_of_copy};
 use crate::directory::{Directory, overlap};
+use crate::disk::Found;
 use crate::facts::Input;
 use crate::intent::Meaning;
 use crate::origins::origin_below;
-use crate::sent_record::SentRecord;
+use crate::sent_record::{MountedPath, SentRecord};
+use crate::uses::{PathUse, Uses};
 
 /// The record of another stack's copy.
 #[derive(Clone, Debug)]
 pub struct OtherCopy {
     pub stack: String,
+    pub volume: String,
     pub record: SentRecord,
 }
 
@@ -58,10 +63,109 @@ pub(crate) fn check_unreachable(input: Input<'_>, copy: &UnreachableCopy) -> Res
 }
 
 /// Checks one path that this stack has no copy of yet. Returns a warning, if there is one.
-pub(crate) fn check(input: Input<'_>, path: &Path, others: &[OtherCopy]) -> Result<Option<String>, Refusal> {
-    let Some(OtherCopy { stack: other, .. }) = find_written_copy(input, path, others) else {
-        return Ok(None);
+pub(crate) fn check(
+    input: Input<'_>,
+    uses: &Uses<'_>,
+    path: &Path,
+    others: &[OtherCopy],
+) -> Result<Option<String>, Refusal> {
+    if let Some(copy) = find_written_copy(input, path, others) {
+        return report_written_copy(input, path, &copy.stack);
+    }
+    for record in &input.swarm.volumes {
+        if let Some(other) = stack_of_copy(&record.name)
+            && other != input.stack.name
+            && !has_origins(&record.name, others)
+            && uses
+                .at_or_below(path)
+                .any(|used| seems_old_copy_of(input, used, other, record))
+        {
+            return report_written_copy(input, path, other);
+        }
+    }
+    check_readers(input, uses, path, others)
+}
+
+/// Returns whether the volume's record says which local paths it was copied from.
+fn has_origins(volume: &str, others: &[OtherCopy]) -> bool {
+    let copies = others.iter().filter(|copy| copy.volume == volume);
+    let mut paths = copies.flat_map(|copy| copy.record.paths.values());
+    paths.any(|mounted| !mounted.origins.is_empty())
+}
+
+/// Returns whether a volume that the stack `other` got before format version 17 seems to have a mount's data. Its name
+/// shows only a relative path such as `./data`, which unrelated projects have too.
+fn seems_old_copy_of(input: Input<'_>, used: &PathUse<'_>, other: &str, record: &VolumeRecord) -> bool {
+    if !record.current || record.node_removed {
+        return false;
+    }
+    let is_copy_from = |base: &Path| {
+        let directory = Directory {
+            stack: other.to_owned(),
+            path: base.to_owned(),
+        };
+        CopyVolume::with_name(&directory, &record.name, used.path.ancestors()).is_some_and(|copy| copy.is_old())
     };
+    // A project is usually named after its directory.
+    if used
+        .path
+        .ancestors()
+        .any(|base| base.ends_with(other) && is_copy_from(base))
+    {
+        return true;
+    }
+    // Otherwise, this directory may be the other project's under a new name.
+    let here = Directory::of(input.stack).path;
+    let namesake = here.with_file_name(other);
+    let is_neighbour = namesake != here && input.disk.find(&namesake) != Found::Nothing;
+    let service = used
+        .spec
+        .and_then(|spec| spec.name.strip_prefix(input.stack.name.as_str()));
+    let is_same_service = service.is_some() && service == record.service.strip_prefix(other);
+    !record.in_use && !is_neighbour && is_same_service && is_copy_from(&here)
+}
+
+/// Checks whether another stack's services read a copy of what this stack begins to write. They would not see the writes.
+fn check_readers(
+    input: Input<'_>,
+    uses: &Uses<'_>,
+    path: &Path,
+    others: &[OtherCopy],
+) -> Result<Option<String>, Refusal> {
+    for written in uses.at_or_below(path).filter(|used| used.is_writable) {
+        let origins = origins_of(input, &written.path);
+        let reader = others.iter().find(|copy| {
+            let is_in_use = input
+                .swarm
+                .volumes
+                .iter()
+                .any(|record| record.name == copy.volume && record.in_use);
+            is_in_use
+                && copy
+                    .record
+                    .paths
+                    .values()
+                    .any(|mounted| is_copied_from(mounted, &origins))
+        });
+        let Some(reader) = reader else { continue };
+        let problem = format!(
+            "stack {} reads its own copy of {}, which does not get what stack {} writes",
+            reader.stack,
+            Directory::of(input.stack).relative(&written.path).display(),
+            input.stack.name
+        );
+        if input.intent.uses_checkout || input.intent.meaning == Meaning::Swarm {
+            return Ok(Some(format!("WARNING: {problem}")));
+        }
+        let fix =
+            "to share the data, mount an external volume in both projects; to keep them separate, add --use-checkout";
+        return Err(Refusal::new(problem, fix));
+    }
+    Ok(None)
+}
+
+/// Refuses, or warns of, a path whose data is in a copy of the stack `other`.
+fn report_written_copy(input: Input<'_>, path: &Path, other: &str) -> Result<Option<String>, Refusal> {
     if input.intent.uses_checkout {
         return Ok(None);
     }
@@ -125,16 +229,23 @@ fn find_written_copy<'a>(
     path: &Path,
     copies: impl IntoIterator<Item = &'a OtherCopy>,
 ) -> Option<&'a OtherCopy> {
-    // A record names the local path that it was copied from, its *origin*, relative to a directory above that path. The
-    // other project's directory is unknown, so every directory above the path is tried.
-    let own_origins: Vec<String> = path
-        .ancestors()
-        .filter_map(|base| origin_below(input.disk, base, path))
-        .collect();
-    let is_own_origin = |origin: &String| own_origins.iter().any(|own| overlap(Path::new(own), Path::new(origin)));
+    let origins = origins_of(input, path);
     let of_this_path = copies.into_iter().filter(|copy| {
         let mut written = copy.record.paths.values().filter(|mounted| mounted.is_written);
-        written.any(|mounted| mounted.origins.iter().any(is_own_origin))
+        written.any(|mounted| is_copied_from(mounted, &origins))
     });
     of_this_path.max_by_key(|copy| copy.record.generation)
+}
+
+/// A record names the local path that it was copied from, its *origin*, relative to a directory above that path. The
+/// other project's directory is unknown, so this returns an origin for every directory above the path.
+fn origins_of(input: Input<'_>, path: &Path) -> Vec<String> {
+    path.ancestors()
+        .filter_map(|base| origin_below(input.disk, base, path))
+        .collect()
+}
+
+fn is_copied_from(mounted: &MountedPath, origins: &[String]) -> bool {
+    let mut recorded = mounted.origins.iter();
+    recorded.any(|origin| origins.iter().any(|own| overlap(Path::new(own), Path::new(origin))))
 }

@@ -214,7 +214,7 @@ impl<'a> Plan<'a> {
         let mut warnings = Vec::new();
         let mut refusals = Vec::new();
         for path in self.new_paths() {
-            match other_stacks::check(self.input, path, &others.readable) {
+            match other_stacks::check(self.input, &self.uses, path, &others.readable) {
                 Ok(Some(warning)) => warnings.push(warning),
                 Ok(None) => {}
                 Err(refusal) => refusals.push(refusal),

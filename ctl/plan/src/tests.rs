@@ -4,6 +4,7 @@ mod edits;
 mod fake;
 mod host_paths;
 mod life_cycle;
+mod missed_data;
 mod other_directories;
 mod paths;
 mod successors;

@@ -190,6 +190,7 @@ pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &Swarm
         let described = copy.describe(swarm).await?;
         Some(OtherCopy {
             stack: copy.stack.to_owned(),
+            volume: described.volume,
             record: described.record?,
         })
     };

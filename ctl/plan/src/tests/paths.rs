@@ -280,6 +280,7 @@ fn a_path_that_another_stack_has_written_is_not_copied_silently() {
     shop.up(DB);
     let others = [OtherCopy {
         stack: "shop".to_owned(),
+        volume: shop.swarm.copies[0].volume.clone(),
         record: shop.swarm.copies[0].record.clone().unwrap(),
     }];
     for (directory, mount, meaning, is_refused) in [
@@ -310,6 +311,7 @@ fn another_stacks_copy_also_counts_on_a_node_and_after_a_second_checkout() {
     shop.up(DB);
     let others = [OtherCopy {
         stack: "shop".to_owned(),
+        volume: shop.swarm.copies[0].volume.clone(),
         record: shop.swarm.copies[0].record.clone().unwrap(),
     }];
     for world in [World::elsewhere(), World::on_node()] {
@@ -324,6 +326,7 @@ fn a_project_does_not_return_silently_to_the_copy_of_its_earlier_name() {
     world.up(DB);
     let mut others = [OtherCopy {
         stack: "renamed".to_owned(),
+        volume: world.swarm.copies[0].volume.clone(),
         record: world.swarm.copies[0].record.clone().unwrap(),
     }];
     world.down();

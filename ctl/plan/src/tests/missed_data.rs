@@ -1,0 +1,180 @@
+//! Data that a service would miss, because it is in a volume of another path or stack, or only on the client's machine.
+
+use std::path::Path;
+
+use shoal_api::types::{HostPath, NodeHostPaths, VolumeRecord};
+
+use super::fake::World;
+use crate::{Directory, Found, Meaning, OtherCopy, stack_of_copy};
+
+fn db(path: &str) -> String {
+    format!("db: {{volumes: ['{path}:/d']}}")
+}
+
+fn assert_accepted(outcome: &str) {
+    assert!(outcome.contains(":files"), "{outcome}");
+}
+
+/// Returns a swarm in which a client from before format version 17 has released and removed `shop_db` with this path.
+fn with_old_volume(path: &str) -> World {
+    let mut world = World::elsewhere();
+    let directory = Directory::of(&world.read(&db(path)));
+    world.swarm.volumes.push(VolumeRecord {
+        name: directory.name(&Path::new("/p/shop").join(path), "volume"),
+        node_id: "a".to_owned(),
+        service: "shop_db".to_owned(),
+        current: true,
+        written: true,
+        ..VolumeRecord::default()
+    });
+    world
+}
+
+#[test]
+fn a_wider_mount_does_not_hide_an_old_volume() {
+    for (old, new) in [
+        ("./pg/data", "./pg"),
+        ("./docker/volumes/postgres/pg_data", "./docker/volumes/postgres"),
+    ] {
+        let mut world = with_old_volume(old);
+        assert_eq!(
+            world.up(&db(new)),
+            format!("the swarm has data for {old} in a separate volume, and {new} would start without that data")
+        );
+        world.intent.uses_checkout = true;
+        assert_accepted(&world.up(&db(new)));
+        world.intent.uses_checkout = false;
+        world.down();
+        assert_accepted(&world.up(&db(new)));
+        assert_accepted(&world.up(&db(".")));
+    }
+}
+
+#[test]
+fn a_path_outside_the_project_is_neither_widened_nor_renamed_silently() {
+    let mut world = World::elsewhere();
+    world.up(&db("../pg/data"));
+    world.swarm.volumes[0].written = true;
+    world.swarm.volumes[0].service = "shop_db".to_owned();
+    world.swarm.copies.clear();
+    for _ in 0..2 {
+        for new in ["../pg", "../shared"] {
+            let outcome = world.up(&db(new));
+            assert!(outcome.starts_with("the swarm has data for ../pg/data"), "{outcome}");
+        }
+        world.down();
+    }
+}
+
+#[test]
+fn a_renamed_path_does_not_leave_its_old_volume() {
+    for (old, expected) in [
+        ("./pg", "the swarm has data for ./pg, which is no longer here"),
+        (
+            "./anamethatistoolongtobeguessed",
+            "the files no longer mount the path of the volume",
+        ),
+    ] {
+        let outcome = with_old_volume(old).up(&db("./data"));
+        assert!(outcome.starts_with(expected), "{outcome}");
+    }
+}
+
+#[test]
+fn an_old_volume_does_not_stop_unrelated_paths() {
+    for (old, services) in [
+        ("./data", "db: {volumes: [./conf:/d]}"),
+        ("./pg", "db: {volumes: [./missing:/d]}"),
+        ("./pg", "tests: {volumes: [./conf:/d]}"),
+        ("./pg", "db: {volumes: [./pg:/d, ./conf:/c]}"),
+        ("./pg/data", "db: {volumes: [./pg/data:/d, ./pg:/p]}"),
+    ] {
+        assert_accepted(&with_old_volume(old).up(services));
+    }
+}
+
+#[test]
+fn a_volumes_name_shows_whether_it_is_a_copy() {
+    assert_eq!(stack_of_copy("shop_files-project-e0d5dd5cf9"), Some("shop"));
+    assert_eq!(stack_of_copy("my_shop_data-db-26c98b02cc"), Some("my_shop"));
+    assert_eq!(stack_of_copy("shop_db-own-26c98b02cc-1"), None);
+    assert_eq!(stack_of_copy("shop_db-data"), None);
+}
+
+#[test]
+fn a_renamed_project_does_not_leave_its_old_volume() {
+    for (services, old_directory, is_in_use, is_refused) in [
+        ("db: {volumes: [./data:/d]}", Found::Nothing, false, true),
+        ("db: {volumes: [./data:/d]}", Found::Directory, false, false),
+        ("db: {volumes: [./data:/d]}", Found::Nothing, true, false),
+        ("db: {volumes: [./other:/d]}", Found::Nothing, false, false),
+        ("wiki: {volumes: [./data:/d]}", Found::Nothing, false, false),
+        ("backup: {volumes: [../shop/data:/d:ro]}", Found::Directory, true, true),
+    ] {
+        let mut world = with_old_volume("./data");
+        world.name = "store";
+        world.directory = "/p/store";
+        world.put("/p/shop", old_directory);
+        world.swarm.volumes[0].in_use = is_in_use;
+        let outcome = world.up(services);
+        assert_eq!(
+            outcome.starts_with("stack shop has its own copy"),
+            is_refused,
+            "{services}: {outcome}"
+        );
+        world.intent.uses_checkout = true;
+        assert_accepted(&world.up(services));
+    }
+}
+
+#[test]
+fn a_writer_is_told_of_another_stacks_reader() {
+    let mut backup = World::elsewhere();
+    backup.name = "backup";
+    backup.directory = "/p/backup";
+    backup.up("job: {volumes: [../shop/data:/d:ro]}");
+    let others = [OtherCopy {
+        stack: "backup".to_owned(),
+        volume: backup.swarm.copies[0].volume.clone(),
+        record: backup.swarm.copies[0].record.clone().unwrap(),
+    }];
+    for (path, meaning, is_in_use, is_refused, warns) in [
+        ("./data", Meaning::Compose, true, true, false),
+        ("./data", Meaning::Swarm, true, false, true),
+        ("./data", Meaning::Compose, false, false, false),
+        ("./conf", Meaning::Compose, true, false, false),
+    ] {
+        let mut world = World::elsewhere();
+        world.intent.meaning = meaning;
+        world.add_volume(&others[0].volume);
+        world.swarm.volumes[0].in_use = is_in_use;
+        let stack = world.read(&db(path));
+        assert_eq!(world.plan(&stack, &others).is_err(), is_refused);
+        assert_eq!(world.says("stack backup reads its own copy of ./data"), warns);
+    }
+}
+
+#[test]
+fn the_only_possible_node_must_have_a_host_path_that_the_client_has() {
+    for (nodes, constraints) in [(1, ""), (2, "node.hostname==host-a")] {
+        let services =
+            format!("db: {{volumes: [/seed:/s:ro], deploy: {{placement: {{constraints: [{constraints}]}}}}}}");
+        let mut world = World::elsewhere();
+        world.swarm.nodes.truncate(nodes);
+        world.put("/seed", Found::Directory);
+        world.swarm.host_paths.push(NodeHostPaths {
+            node_id: "a".to_owned(),
+            ..NodeHostPaths::default()
+        });
+        assert_eq!(
+            world.up(&services),
+            "shop_db reads /seed, which is on this machine but on no node"
+        );
+        let empty = HostPath {
+            is_empty: true,
+            identity: "a".to_owned(),
+        };
+        world.swarm.host_paths[0].paths.insert("/seed".to_owned(), empty);
+        assert_eq!(world.up(&services), "/seed");
+    }
+}
