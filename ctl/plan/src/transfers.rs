@@ -14,7 +14,6 @@ use crate::directory::{Directory, overlap};
 use crate::disk::{FileInfo, Found};
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::Meaning;
-use crate::intent::Meaning;
 use crate::limits::{
     INLINE_FILE_BYTES_MAX, INLINE_FILES_BYTES_MAX, INLINE_FILES_MAX, SECRET_OR_CONFIG_NAME_LENGTH_MAX,
 };
