@@ -128,7 +128,7 @@ impl<'a> Sender<'a> {
                 let path = comparison.display(&mount);
                 let path = path.display();
                 note(&format!(
-                    "{path} keeps the swarm's data, and is not restored from here; `shoal compose replace {path}` does that"
+                    "The services use the swarm's copy of {path}; only `shoal compose replace {path}` restores it from here"
                 ));
             }
         }
