@@ -12,14 +12,14 @@ use shoal_api::types::{
     ContainerSpec, NetworkResource, OneOffSpec, ReleaseRequest, ReplicatedService, ServiceMode, ServiceSpec,
 };
 use shoal_compose::{IMAGE_LABEL, STACK_LABEL, Stack, variable_name};
-use shoal_syntax::label::{DEPENDS_ON, HOME, STOPPED};
+use shoal_syntax::label::{DEPENDS_ON, FILL_FROM, HOME, STOPPED};
 use shoal_syntax::template_name;
 
 use self::mounts::stands_for_anonymous;
 use self::settings::Settings;
 use crate::facts::SwarmFacts;
 use crate::life_cycle::ContainerIdentity;
-use crate::spec::{container, mounts};
+use crate::spec::{container, mounts, volume_label};
 
 pub(crate) use dependencies::check_dependencies;
 pub use dependencies::check_dependency_settings;
@@ -77,10 +77,12 @@ pub fn choose_parent(
         .services
         .iter()
         .any(|released| released.spec.name != template && is_started(&released.spec, request, swarm));
+    // Only a release removes orphans, and it must have a service. Older managers take no template.
+    let needs_release = starts_dependency || (swarm.is_current() && removes_orphans(request, swarm));
     let is_usable = |deployed: &&ServiceSpec| {
         // A service that is not released may still have earlier versions of its secrets and configs.
         let may_have_old_files = swarm.is_current() && has_secrets_or_configs(deployed) && released_service.is_none();
-        can_stand_in(deployed, &wanted, swarm, networks) && !may_have_old_files && !starts_dependency
+        can_stand_in(deployed, &wanted, swarm, networks) && !may_have_old_files && !needs_release
     };
     let Some(deployed) = deployed.filter(is_usable) else {
         return Parent {
@@ -98,6 +100,11 @@ pub fn choose_parent(
     }
 }
 
+fn removes_orphans(request: &ReleaseRequest, swarm: &SwarmFacts) -> bool {
+    let mut names = swarm.deployed_services().map(|service| &service.spec.name);
+    request.prune && names.any(|name| !request.keep.contains(name) && released_spec(request, name).is_none())
+}
+
 fn released_spec<'a>(request: &'a ReleaseRequest, name: &str) -> Option<&'a ServiceSpec> {
     let mut specs = request.services.iter().map(|service| &service.spec);
     specs.find(|spec| spec.name == name)
@@ -113,7 +120,23 @@ fn can_stand_in(
     // Older managers would give the task the service's own anonymous volumes.
     let has_fresh_volumes = swarm.is_current() || !mounts(deployed).any(stands_for_anonymous);
     let has_same_settings = Settings::of(deployed, networks) == Settings::of(wanted, networks);
-    has_fresh_volumes && has_same_settings && !drops_setting(deployed, wanted)
+    has_fresh_volumes
+        && has_same_settings
+        && !drops_setting(deployed, wanted)
+        && !has_stale_fill(deployed, wanted, swarm)
+}
+
+/// Returns whether a task of the deployed service would fill a new copy with earlier files than the wanted ones.
+fn has_stale_fill(deployed: &ServiceSpec, wanted: &ServiceSpec, swarm: &SwarmFacts) -> bool {
+    // Older nodes are not asked for their copies.
+    if !swarm.is_current() {
+        return false;
+    }
+    mounts(wanted).any(|new| {
+        let is_on_no_node = swarm.copies.iter().all(|copy| copy.volume != new.source);
+        let mut earlier = mounts(deployed).filter(|old| old.source == new.source);
+        is_on_no_node && earlier.any(|old| volume_label(old, FILL_FROM) != volume_label(new, FILL_FROM))
+    })
 }
 
 /// Returns whether the files lack a setting of the deployed service. A task can add or override one, but not remove it.
