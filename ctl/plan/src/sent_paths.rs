@@ -5,15 +5,22 @@
 //! restored.
 //!
 //! An *immutable copy* is the config, secret or image that carries a read-only path of the project. A service is
-//! *refreshed* by turning those back into bind mounts, and planning them again with the present files.
+//! *refreshed* by turning those back into bind mounts, and planning them again with the present files. So are its
+//! mounts of a volume that no node has filled yet.
+
+mod deployed_mounts;
+mod starts;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use shoal_api::types::{BindOptions, FileTarget, Mount, MountType, Service, ServiceSpec};
+use shoal_syntax::label::STOPPED;
 use shoal_syntax::project_files;
 
+use self::deployed_mounts::{is_of_copy, unfilled_paths};
 use crate::directory::{Directory, normalize};
+use crate::disk::Found;
 use crate::facts::{Input, SwarmFacts};
 use crate::intent::Meaning;
 use crate::life_cycle::{ContainerIdentity, has_exited, keeps_definition};
@@ -25,7 +32,7 @@ use crate::spec::{self, container, container_mut};
 #[derive(Debug)]
 pub(crate) struct Refreshed {
     pub(crate) spec: ServiceSpec,
-    /// The immutable copies that the deployed service has.
+    /// The immutable copies that the deployed service has, and its paths in volumes that need a new fill.
     pub(crate) sent: SentPaths,
 }
 
@@ -44,7 +51,8 @@ impl Refreshed {
         let writable_name = Directory::of(input.stack).inline_name(path, is_writable);
         let deployed = input.swarm.deployed(&self.spec.name);
         let was_writable = deployed.is_some_and(|spec| has_config_or_secret(spec, &writable_name));
-        has_copy && !was_writable
+        let is_restored_writable = self.binds().any(|bind| bind.target == target && !bind.read_only);
+        has_copy && !was_writable && !is_restored_writable
     }
 }
 
@@ -168,6 +176,21 @@ fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
     input.disk.fingerprint(&sent.local_path(input)) != sent.fingerprint
 }
 
+/// Returns whether a path that existed when it was sent is missing now.
+fn has_vanished(input: Input<'_>, sent: &SentPath) -> bool {
+    let is_missing = input.disk.find(&sent.local_path(input)) == Found::Nothing;
+    is_missing && !sent.fingerprint.is_empty() && is_edited(input, sent)
+}
+
+/// Returns whether the command starts the service, should it be down.
+fn is_started(input: Input<'_>, service: &str) -> bool {
+    input.is_selected(service) || input.intent.started.contains(service)
+}
+
+fn is_down(service: &Service, swarm: &SwarmFacts) -> bool {
+    service.spec.labels.contains_key(STOPPED) || has_exited(service, swarm)
+}
+
 /// Returns the services that get this checkout's edits, although the command does not redefine them.
 fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
     let mut refreshed = Vec::new();
@@ -175,7 +198,19 @@ fn refreshed_services(input: Input<'_>) -> Vec<Refreshed> {
         if !may_get_edits(input, service) {
             continue;
         }
-        let sent = sent_paths(input, &service.spec);
+        let is_started = is_started(input, &service.spec.name);
+        // `shoal up` does not record which paths it has sent. The present files may name others, such as a test's.
+        let mut sent = if is_started || read_label(&service.spec).is_some() {
+            sent_paths(input, &service.spec)
+        } else {
+            SentPaths::new()
+        };
+        // In Compose, a container keeps a directory that has been moved away, until it starts again.
+        let starts_again = is_started && is_down(service, input.swarm);
+        if !starts_again && sent.values().any(|path| has_vanished(input, path)) {
+            continue;
+        }
+        sent.extend(unfilled_paths(input, &service.spec));
         if !sent.is_empty() || !secret_files::edited(input, &service.spec).is_empty() {
             refreshed.push(restore_binds(input, service, sent));
         }
@@ -190,15 +225,10 @@ fn may_get_edits(input: Input<'_>, service: &Service) -> bool {
     if input.intent.meaning != Meaning::Compose || is_redefined {
         return false;
     }
-    let is_started = input.is_selected(name) || input.intent.started.contains(name);
-    if !is_started {
+    if !is_started(input, name) {
         // New files replace the tasks, which would run a finished command again.
         let is_job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
         if is_job || has_exited(service, input.swarm) {
-            return false;
-        }
-        // `shoal up` does not record which paths it has sent. The present files may name others, such as a test's.
-        if read_label(&service.spec).is_none() {
             return false;
         }
     }
@@ -266,16 +296,18 @@ fn is_at(file: Option<&FileTarget>, target: &str) -> bool {
     file.is_some_and(|file| Path::new(&file.name) == normalize(Path::new(target)))
 }
 
-/// Turns the immutable copies of a deployed service back into the bind mounts that they were made from.
+/// Turns the `sent` paths of a deployed service back into the bind mounts that they were made from.
 fn restore_binds(input: Input<'_>, service: &Service, sent: SentPaths) -> Refreshed {
     let mut spec = service.spec.clone();
     let container = container_mut(&mut spec);
     for (target, SentPath { path, .. }) in &sent {
+        let is_writable =
+            spec::mounts(&service.spec).any(|mount| mount.target == *target && is_of_copy(mount) && !mount.read_only);
         let bind = Mount {
             kind: Some(MountType::Bind),
             source: input.stack.directory.join(path).display().to_string(),
             target: target.clone(),
-            read_only: true,
+            read_only: !is_writable,
             bind_options: Some(BindOptions {
                 create_mountpoint: true,
                 ..BindOptions::default()
@@ -285,7 +317,7 @@ fn restore_binds(input: Input<'_>, service: &Service, sent: SentPaths) -> Refres
         container.configs.retain(|config| !is_at(config.file.as_ref(), target));
         container.secrets.retain(|secret| !is_at(secret.file.as_ref(), target));
         match container.mounts.iter_mut().find(|mount| mount.target == *target) {
-            Some(image) => *image = bind,
+            Some(mount) => *mount = bind,
             None => container.mounts.push(bind),
         }
     }

@@ -7,4 +7,5 @@ mod life_cycle;
 mod missed_data;
 mod other_directories;
 mod paths;
+mod starts;
 mod successors;

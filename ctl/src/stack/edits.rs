@@ -4,7 +4,7 @@
 //! for the commands that leave the services' definitions as they are, such as `start`, `restart` and `ps`.
 
 use serde_json::Value;
-use shoal_api::types::{ReleaseOptions, Revision};
+use shoal_api::types::{ReleaseOptions, Revision, Service};
 use shoal_client::Client;
 use shoal_client::stacks::revisions_path;
 use shoal_compose::{Dialect, Stack, declared_binds};
@@ -34,17 +34,62 @@ pub(super) fn outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {
     with_binds(project, &document).map(Some)
 }
 
-/// Like [`outline`], but also returns `None` if the project has nothing that could be edited.
-fn editable_outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {
-    let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? else {
-        return Ok(None);
-    };
-    let stack = with_binds(project, &document)?;
-    let has_secrets_or_configs = !document["secrets"].is_null() || !document["configs"].is_null();
-    if stack.binds.is_empty() && !has_secrets_or_configs {
-        return Ok(None);
+/// Where the edits for a stack's services come from.
+enum Editable {
+    /// The services have no files that could be edited.
+    Nothing,
+    /// The project, as [`outline`] returns it.
+    Project(Box<Stack>),
+    /// These services have a checkout's files, but the command has no Compose files of that checkout.
+    UnknownCheckout(Names),
+}
+
+async fn find_editable(client: &Client, project: &ProjectFlags) -> Result<Editable, Error> {
+    let mut given = None;
+    if let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? {
+        let stack = with_binds(project, &document)?;
+        let has_secrets_or_configs = !document["secrets"].is_null() || !document["configs"].is_null();
+        if !stack.binds.is_empty() || has_secrets_or_configs {
+            return Ok(Editable::Project(Box::new(stack)));
+        }
+        given = Some(stack);
     }
-    Ok(Some(stack))
+    // `up` may have had other Compose files.
+    let services = stack_services(client, &project.name()?).await?;
+    let with_files: Names = services
+        .iter()
+        .filter(|service| Deployment::has_sent_files(&service.spec))
+        .map(|service| service.spec.name.clone())
+        .collect();
+    if with_files.is_empty() {
+        return Ok(Editable::Nothing);
+    }
+    if let Some(stack) = given {
+        return Ok(Editable::Project(Box::new(stack)));
+    }
+    match deployed_from_here(client, project, services).await {
+        Some(stack) => Ok(Editable::Project(Box::new(stack))),
+        None => Ok(Editable::UnknownCheckout(with_files)),
+    }
+}
+
+/// For `--project-name` without files: returns the project in the current directory, if the stack was deployed from it.
+/// Its files may be unrelated, so an error in them does not fail the command.
+async fn deployed_from_here(client: &Client, project: &ProjectFlags, services: Vec<Service>) -> Option<Stack> {
+    let Outline { document, .. } = project.outline(&[], &["volumes"]).ok()??;
+    let stack = with_binds(project, &document).ok()?;
+    let swarm = SwarmFacts {
+        services,
+        claims: facts::claims(client, &stack.name).await.ok()?,
+        ..SwarmFacts::default()
+    };
+    let binds = Deployment::deployed_binds(Input {
+        stack: &stack,
+        intent: &only_edits(),
+        swarm: &swarm,
+        disk: &LocalDisk::of(&stack),
+    })?;
+    Some(Stack { binds, ..stack })
 }
 
 /// Returns a stack that has the bind mounts of the merged files, and no services.
@@ -72,12 +117,21 @@ pub(super) fn only_edits() -> Intent {
 
 /// Fails if [`send`] would, so that a command can find out before it stops anything.
 pub(super) async fn check(client: &Client, project: &ProjectFlags, started: &Names) -> Result<(), Error> {
-    let Some(stack) = editable_outline(project)? else {
+    let Editable::Project(stack) = find_editable(client, project).await? else {
         return Ok(());
     };
     let mut deploy = quiet_release(started);
     deploy.release.dry_run = true;
-    deploy.preparation(client).run(&stack).await.map(drop)
+    let prepared = deploy.preparation(client).run(&stack).await?;
+    if let Some(swarm) = &prepared.swarm {
+        Deployment::check_restart(Input {
+            stack: &stack,
+            intent: &deploy.intent,
+            swarm,
+            disk: &LocalDisk::of(&stack),
+        })?;
+    }
+    Ok(())
 }
 
 /// Returns the flags of a release that prints no progress, and only sends edits.
@@ -95,8 +149,18 @@ fn quiet_release(started: &Names) -> DeployFlags {
 
 /// Sends the edits before the services in `started` start.
 pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Names) -> Result<(), Error> {
-    let Some(stack) = editable_outline(project)? else {
-        return Ok(());
+    let stack = match find_editable(client, project).await? {
+        Editable::Project(stack) => *stack,
+        Editable::Nothing => return Ok(()),
+        Editable::UnknownCheckout(services) => {
+            for service in services.intersection(started) {
+                note(&format!(
+                    "WARNING: {service} keeps the files that it was last sent; to send edits, name the project's Compose \
+                     files with --file"
+                ));
+            }
+            return Ok(());
+        }
     };
     let deploy = quiet_release(started);
     let prepared = deploy.preparation(client).run(&stack).await?;
@@ -107,6 +171,10 @@ pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Name
             swarm,
             disk: &LocalDisk::of(&stack),
         };
+        Deployment::check_start(input)?;
+        for warning in Deployment::warn_of_undeclared(input) {
+            note(&warning);
+        }
         for unsent in Deployment::unsent(input) {
             match unsent {
                 Unsent::OtherCheckout { service } if started.contains(&service) => note(&format!(
@@ -187,7 +255,7 @@ pub(super) async fn warn(client: &Client, project: &ProjectFlags) {
 
 /// Returns the paths that have unsent edits, as texts for a message.
 async fn find_unsent(client: &Client, project: &ProjectFlags) -> Result<Vec<String>, Error> {
-    let Some(stack) = editable_outline(project)? else {
+    let Editable::Project(stack) = find_editable(client, project).await? else {
         return Ok(Vec::new());
     };
     let intent = only_edits();
