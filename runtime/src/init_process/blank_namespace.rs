@@ -37,8 +37,9 @@ pub(crate) fn create_blank_namespace(single: &SingleThread) -> io::Result<OwnedF
         pivot_root(".", ".")?;
         Ok(unmount(".", UnmountFlags::DETACH)?)
     };
-    with_helper(single, enter_new_namespace, |process| {
-        Ok(File::open(process.join("ns/mnt"))?.into())
+    // A forked helper runs `enter_new_namespace`. This process stays in its own namespace, and opens the helper's.
+    with_helper(single, enter_new_namespace, |proc_directory| {
+        Ok(File::open(proc_directory.join("ns/mnt"))?.into())
     })
 }
 
@@ -51,7 +52,8 @@ pub(super) fn enter_copy(
 ) -> Result<(), StartFailure> {
     let detail = || "the blank mount namespace".to_owned();
     sys::join_namespaces(single, blank, libc::CLONE_NEWNS).at(Stage::Namespace, detail)?;
-    namespaces.join()?;
+    // Unsharing makes the copy. Mount nothing before it, because all children share `blank`.
+    namespaces.join_and_unshare_mounts()?;
     attach(root, open_directory(MOUNTPOINT).at(Stage::Rootfs, detail)?).at(Stage::Rootfs, detail)
 }
 

@@ -91,7 +91,7 @@ impl<'a> Namespaces<'a> {
 
     /// Joins the existing namespaces, and creates a mount namespace in which the root can be assembled. A mount
     /// namespace to join is left to `rootfs::change_root`.
-    pub(super) fn join(&self) -> Result<(), StartFailure> {
+    pub(super) fn join_and_unshare_mounts(&self) -> Result<(), StartFailure> {
         for (flag, descriptor) in self.joins.iter().filter(|(flag, _)| *flag != libc::CLONE_NEWNS) {
             sys::join_namespaces(self.single, descriptor, *flag).at(Stage::Namespace, || {
                 format!("joining the {} namespace", namespace_name(*flag))
@@ -106,7 +106,7 @@ impl<'a> Namespaces<'a> {
     /// Creates the namespaces that the initial clone(2) did not. The cgroup namespace's root is the cgroup that the
     /// process is in now. With both a user and a PID namespace, this returns in a new process, and the caller exits.
     pub(super) fn create(&self, channel: &Channel) -> Result<(), StartFailure> {
-        // `join` has created the mount namespace, and only a clone can put a process into a new PID namespace.
+        // The mount namespace is already unshared, and only a clone can put a process into a new PID namespace.
         let created_elsewhere = self.plan.clone_flags() | libc::CLONE_NEWNS | libc::CLONE_NEWPID;
         let mut flags = self.plan.new & !created_elsewhere;
         if let Some(user) = &self.user {

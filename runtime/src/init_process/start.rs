@@ -27,6 +27,8 @@ use crate::plan::{ProcessPlan, StartPlan};
 use crate::sys::{self, SingleThread};
 
 /// Creates the container's environment for this process. `descriptors` are those that `Work::Start` describes.
+///
+/// The setup has five phases. Each one's comment says which steps belong in it.
 pub(super) fn start(
     single: &SingleThread,
     channel: &Channel,
@@ -34,6 +36,8 @@ pub(super) fn start(
     entry: CgroupEntry,
     mut descriptors: impl Iterator<Item = OwnedFd>,
 ) -> Result<PreparedProcess, StartFailure> {
+    // 1. On the host: whatever needs the host's paths or its root user. The cgroup comes first, because it limits the
+    // CPU affinity and becomes the root of the cgroup namespace.
     enter_cgroup(&plan, entry)?;
     scheduling::reset_affinity();
     credentials::use_host_privileges(&plan.process)?;
@@ -48,17 +52,23 @@ pub(super) fn start(
         hook_runner = Some(descriptors.next().ok_or_else(missing)?);
     }
     let blank_mount_namespace = descriptors.next();
+
+    // 2. Enter the namespaces. That may continue in a new process, so whatever names this process comes afterwards: its
+    // AppArmor attribute, and its PID for the seccomp listener. Both need `/proc`, which is still the host's.
     let (sources, root) = enter_namespaces(single, channel, &plan, &namespaces, blank_mount_namespace)?;
     let root = root.creating_link_targets(plan.root.creates_link_targets);
-    let has_helpers = plan.init || plan.hooks.as_ref().is_some_and(|hooks| hooks.runs_in_container());
-    let profile_change = apparmor::prepare(&plan.process, has_helpers)?;
+    let runs_init_or_hooks = plan.init || plan.hooks.as_ref().is_some_and(|hooks| hooks.runs_in_container());
+    let profile_change = apparmor::prepare(&plan.process, runs_init_or_hooks)?;
     if let Some(listener) = &mut listener {
         listener.set_pid()?;
     }
     if namespaces.user.is_some() {
         become_root()?;
     }
-    let unfinished = mounts::mount_all(single, &root, &plan, sources)?;
+
+    // 3. Populate the root: whatever writes to it. The mounts come first, because they may supply `/dev` and
+    // `/etc/passwd`. Changes such as making a mount read-only are deferred to the next phase.
+    let deferred_mount_changes = mounts::mount_all(single, &root, &plan, sources)?;
     set_host_and_domain_name(&plan)?;
     sysctls(&plan)?;
     let identity = user::resolve(&root, &plan.process)?;
@@ -69,16 +79,20 @@ pub(super) fn start(
         fchdir(&root).at(Stage::Rootfs, || "entering the root".to_owned())?;
         hooks::create(hooks, runner, namespaces.user.is_some())?;
     }
-    // Create the working directory while the mounts are still writable.
     let cwd = Path::new(&plan.process.cwd);
     root.directory(cwd)
         .at(Stage::WorkingDirectory, || plan.process.cwd.clone())?;
-    unfinished.finish()?;
+
+    // 4. Restrict the mounts. From here on, any path may be read-only or masked.
+    deferred_mount_changes.finish()?;
     masked_paths::read_only(&root, &plan.readonly)?;
     masked_paths::mask(&root, &plan.masked)?;
+
+    // 5. Switch to the container's root. The host's paths are out of reach afterwards.
     let root = rootfs::change_root(single, channel, &plan, root, namespaces.joined(libc::CLONE_NEWNS))?;
     enter_directory(&root, &plan.process)?;
     if namespaces.user.is_none() {
+        // Only without a user namespace could the container's root user chmod or chown the host's `/dev/null`.
         stdio::reopen_null(&root)?;
     }
     drop(namespaces);
@@ -117,8 +131,9 @@ fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure
     let cgroup = &plan.cgroup;
     match entry {
         CgroupEntry::Inside => Ok(()),
-        CgroupEntry::Rename(parked) => {
-            cgroup::rename(&parked, &cgroup.location).and_then(|()| cgroup::apply(&cgroup.limits))
+        // The process is already in a cgroup that was created in advance, which now becomes the container's.
+        CgroupEntry::Rename(precreated) => {
+            cgroup::rename(&precreated, &cgroup.location).and_then(|()| cgroup::apply(&cgroup.limits))
         }
         CgroupEntry::Move => cgroup::apply(cgroup.steps()).and_then(|()| cgroup::enter(&cgroup.location)),
     }
@@ -129,6 +144,8 @@ fn enter_cgroup(plan: &StartPlan, entry: CgroupEntry) -> Result<(), StartFailure
 ///
 /// `blank` is a mount namespace without the host's mounts, if the parent has sent one. Copying it is faster than
 /// copying the host's, but works only if the root can be created as a detached mount.
+///
+/// With both a user and a PID namespace, this returns in a new process: see [`Namespaces::create`].
 fn enter_namespaces(
     single: &SingleThread,
     channel: &Channel,
@@ -147,7 +164,9 @@ fn enter_namespaces(
         namespaces.create(channel)?;
         return Ok((sources, root));
     }
-    namespaces.join()?;
+
+    // Otherwise, mount the root in a copy of the host's mount namespace, while still the host's root user.
+    namespaces.join_and_unshare_mounts()?;
     let remap = match (user, plan.namespaces.root_ids()) {
         (Some(namespace), Some(root)) if plan.root.id_mapped => Some(Remap {
             namespace: namespace.as_fd(),
@@ -161,6 +180,9 @@ fn enter_namespaces(
         namespaces.create(channel)?;
         return Ok((sources, root));
     }
+
+    // Entering the user namespace copies the mount namespace again, and open descriptors still refer to the old mounts.
+    // So stage the mounts under the working directory, which follows the copy, and reopen them from there.
     let detail = || "moving the mounts into the user namespace".to_owned();
     let staged = sources.stage(root).at(Stage::Mount, detail)?;
     namespaces.create(channel)?;
