@@ -55,20 +55,10 @@ pub(crate) fn put_updated(
         pending.put(service);
         return Ok(());
     }
-    let tables = pending.tables();
-    let (canary_tasks, stable_tasks): (Vec<_>, Vec<_>) = tables
-        .service_tasks(service.id)
-        .filter(|task| is_live(task))
-        .partition(|task| before.is_canary_slot(task.slot));
     let (stable, stable_version) = baseline(before);
-    let differs_from_stable = replaces(tables, &service, stable, &stable_tasks);
-    // A running canary continues if the update would replace the stable tasks, but not the canary's own.
-    let continues =
-        differs_from_stable && old_canary.is_some() && !replaces(tables, &service, &before.spec, &canary_tasks);
-    let has_replicas = service.mode().replicas() != Some(0) && !service.spec.is_stopped();
-    let has_version_to_protect = || old_canary.is_some() || has_served(tables, before, stable);
-    let starts = differs_from_stable && has_replicas && kind == UpdateKind::Forward && has_version_to_protect();
-    let is_on_trial = continues || starts;
+    let trial = choose_trial(pending.tables(), before, &service, kind, old_canary.as_deref());
+    let continues = trial == Trial::Continue;
+    let is_on_trial = trial != Trial::Skip;
     // A rollback during the trial must return to the stable spec, not to an earlier canary's. An update that keeps the
     // version, such as scaling, has kept that target already.
     if is_on_trial && service.spec_version != before.spec_version {
@@ -92,6 +82,44 @@ pub(crate) fn put_updated(
     };
     execute_all(pending, random, steps);
     Ok(())
+}
+
+/// Whether an updated spec is tried beside the stable one, provided that its labels ask for a canary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Trial {
+    /// The running canary stays, because the update would replace the stable tasks but not the canary's own.
+    Continue,
+    /// A new canary replaces the running one, if any.
+    Start,
+    /// The update needs no canary, and a running one is discarded.
+    Skip,
+}
+
+fn choose_trial(
+    tables: &Tables,
+    before: &Service,
+    service: &Service,
+    kind: UpdateKind,
+    old_canary: Option<&Canary>,
+) -> Trial {
+    let (canary_tasks, stable_tasks): (Vec<_>, Vec<_>) = tables
+        .service_tasks(service.id)
+        .filter(|task| is_live(task))
+        .partition(|task| before.is_canary_slot(task.slot));
+    let (stable, _) = baseline(before);
+    if !replaces(tables, service, stable, &stable_tasks) {
+        return Trial::Skip;
+    }
+    if old_canary.is_some() && !replaces(tables, service, &before.spec, &canary_tasks) {
+        return Trial::Continue;
+    }
+    let has_replicas = service.mode().replicas() != Some(0) && !service.spec.is_stopped();
+    let has_version_to_protect = || old_canary.is_some() || has_served(tables, before, stable);
+    if has_replicas && kind == UpdateKind::Forward && has_version_to_protect() {
+        Trial::Start
+    } else {
+        Trial::Skip
+    }
 }
 
 /// Returns whether the service's spec would replace `tasks`, which were created from the spec `earlier`.

@@ -112,45 +112,65 @@ pub(super) fn update_service(
         .map_err(|error| with_fields(error, &conflict_diff::service_conflict(&service, &resolved, version)))?;
     check_service_change(&service, &spec)?;
     check_service(pending_state.tables(), Some(&service), &spec)?;
-    let new_version = pending_state.version();
-    let old_spec = &stored.spec;
     match rollback {
-        // Stopping or starting keeps the rollback target, so that a later rollback does not stop the service again.
-        Rollback::No if only_stops_or_starts(old_spec, &resolved) => {
-            service.spec = resolved;
-            service.update_status = None;
-        }
-        // Scaling lets the update continue and keeps its rollback target.
-        Rollback::No if is_scaling_during_update(&service, &resolved) => {
-            if let Some(previous) = &mut service.previous_spec
-                && !previous.is_at_most_one()
-            {
-                previous.mode = resolved.mode.clone();
-            }
-            service.spec = resolved;
-        }
-        Rollback::No => {
-            replace_spec(&mut service, resolved, new_version);
-            service.update_status = None;
-        }
+        Rollback::No => set_requested_spec(&mut service, resolved, pending_state.version()),
         Rollback::Previous | Rollback::KeepSecrets => roll_back(&mut service, pending_state, rollback)?,
     }
-    // Running tasks are not replaced for a port change, so no task status would report the shortage. Reject the request
-    // instead.
+    follow_spec_change(pending_state, &mut service, &stored.spec, rollback)?;
+    // `Back` is the kind of update that starts no canary.
+    let kind = if skips_canary(baseline(&stored).0, &service.spec) {
+        UpdateKind::Back
+    } else {
+        kind
+    };
+    canary::put_updated(pending_state, random, &stored, service, kind)?;
+    Ok(ControlReply::Done)
+}
+
+/// Gives the service the spec of an update that is not a rollback, and decides what a later rollback returns to.
+fn set_requested_spec(service: &mut Service, spec: ServiceSpec, new_version: Version) {
+    if only_stops_or_starts(&service.spec, &spec) {
+        // Stopping or starting keeps the rollback target, so that a later rollback does not stop the service again.
+        service.spec = spec;
+        service.update_status = None;
+    } else if is_scaling_during_update(service, &spec) {
+        // Scaling lets the update continue and keeps its rollback target.
+        if let Some(previous) = &mut service.previous_spec
+            && !previous.is_at_most_one()
+        {
+            previous.mode = spec.mode.clone();
+        }
+        service.spec = spec;
+    } else {
+        replace_spec(service, spec, new_version);
+        service.update_status = None;
+    }
+}
+
+/// Adjusts the autoscaling, the job's run and the update status of a service whose spec has replaced `old_spec`. Fails
+/// if its new ports cannot be allocated.
+fn follow_spec_change(
+    pending_state: &PendingState,
+    service: &mut Service,
+    old_spec: &ServiceSpec,
+    rollback: Rollback,
+) -> Result<(), ControlError> {
+    // Running tasks are not replaced for a port change, so no task status would report that a port cannot be
+    // allocated. Reject the request instead.
     let endpoint_changed = matches!(rollback, Rollback::No) && old_spec.endpoint != service.spec.endpoint;
-    if endpoint_changed && let Some(problem) = port_allocation_error(pending_state.tables(), &service) {
+    if endpoint_changed && let Some(problem) = port_allocation_error(pending_state.tables(), service) {
         return Err(ControlError::new(ControlErrorKind::Invalid, problem));
     }
-    scale::follow_spec(&mut service, old_spec.mode.replicas().unwrap_or_default());
+    scale::follow_spec(service, old_spec.mode.replicas().unwrap_or_default());
     // Wake a service that has scaled to zero, so that a broken version fails now, and not at the next request.
     let wakes = service.is_asleep() && old_spec.task != service.spec.task;
     if wakes {
-        scale::set(&mut service, 1, "the service was updated");
+        scale::set(service, 1, "the service was updated");
     }
     let needs_update = || rollback == Rollback::No && (wakes || adds_route_port(old_spec, &service.spec));
     if service.spec.mode.is_job() {
         if !changes_only_incidental_labels(old_spec, &service.spec) {
-            rerun_job(&mut service, old_spec, new_version);
+            rerun_job(service, old_spec, pending_state.version());
         }
     } else if endpoint_changed || needs_update() {
         // Docker replaces the tasks for a port change, so clients wait for the update to complete.
@@ -160,14 +180,7 @@ pub(super) fn update_service(
             pending_state.now(),
         ));
     }
-    // `Back` is the kind of update that starts no canary.
-    let kind = if skips_canary(baseline(&stored).0, &service.spec) {
-        UpdateKind::Back
-    } else {
-        kind
-    };
-    canary::put_updated(pending_state, random, &stored, service, kind)?;
-    Ok(ControlReply::Done)
+    Ok(())
 }
 
 /// Returns the requested spec as it would be stored: with network IDs, and with what it inherits from the stored one.
