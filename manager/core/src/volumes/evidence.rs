@@ -1,9 +1,11 @@
 //! Finds the nodes that have a group's data, and tells the user what to do if no single node has all of it.
 //!
 //! The data consists of *parts*, such as a volume or a host path. Each part has a *copy* on one or more nodes. To *give
-//! up* a copy is to run the commands that let the group start without it. A *member* is a service of the group.
+//! up* a copy is to run the commands that let the group start without it. A *group* is a set of services, its
+//! *members*, that share data and therefore run on one node, their *home*.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use shoal_proto::model::{Home, NodeId, Service, ServiceSpec, VolumeRecord, VolumeStorage};
 use shoal_syntax::label::{HOME, HOME_PATHS_ON};
@@ -92,18 +94,28 @@ impl<'a> Evidence<'a> {
         );
     }
 
-    /// Adds the copies of a volume. It looks at four classes in turn, and stops at the first that has a copy: written
-    /// by members, written by other services, not written by any slot, and only read.
+    /// Adds the copies of a volume. It looks at four classes in turn, and stops at the first that has a copy.
     fn add_volume(&mut self, group: &Group<'a>, reports: Option<&ReportedVolumes>, name: &str) -> Result<(), NodeId> {
-        let tables = self.tables;
-        let part = format!("volume {name}");
-        let current: Vec<_> = tables
-            .named_volume_records(name)
-            .filter(|record| record.is_current)
-            .collect();
+        let part = volume_part(name);
+        self.add_copies_of_members(group, name);
+        if self.parts.contains_key(&part) || has_given_up(group, name) {
+            return Ok(());
+        }
+        self.add_copies_of_other_services(group, name);
+        if self.parts.contains_key(&part) {
+            return Ok(());
+        }
+        self.add_copies_without_slot(reports, name)?;
+        if !self.parts.contains_key(&part) {
+            self.add_read_copies(name);
+        }
+        Ok(())
+    }
 
-        // The copies that members have written.
-        for record in current.iter().filter(|record| record.is_written && group.uses(record)) {
+    /// Adds the copies that members have written.
+    fn add_copies_of_members(&mut self, group: &Group<'a>, name: &str) {
+        let tables = self.tables;
+        for record in current_records(tables, name).filter(|record| record.is_written && group.uses(record)) {
             let mut commands = Vec::new();
             if let Some(user) = &record.user
                 && let Some(service) = tables.service_named(&user.service_name)
@@ -111,44 +123,39 @@ impl<'a> Evidence<'a> {
                 commands.push(stop_command(service));
             }
             commands.push(advice::forget_command(tables, record));
-            self.add(part.clone(), Kind::Written, record.node, commands);
+            self.add(volume_part(name), Kind::Written, record.node, commands);
         }
-        // A group that has left its copies behind and has no current one was allowed to start empty, so it does not
-        // take over another copy.
-        let has_left = tables
-            .named_volume_records(name)
-            .any(|record| group.uses(record) && !record.is_current);
-        let has_given_up = has_left && !current.iter().any(|record| group.uses(record));
-        if self.parts.contains_key(&part) || has_given_up {
-            return Ok(());
-        }
+    }
 
-        // The copies that the slots of other services have written. A copy that the group reads at its home counts too,
-        // so that it is not given up for one that appears later.
+    /// Adds the copies that the slots of other services have written. A copy that the group reads at its home counts
+    /// too, so that it is not given up for one that appears later.
+    fn add_copies_of_other_services(&mut self, group: &Group<'a>, name: &str) {
+        let tables = self.tables;
         let is_at_home = |record: &VolumeRecord| group.home().is_some_and(|home| home.node == record.node);
-        for record in &current {
+        for record in current_records(tables, name) {
             let is_written_by_slot = record.is_written && has_numbered_slot(record);
             let is_read_at_home = || group.uses(record) && is_at_home(record);
             if is_written_by_slot || is_read_at_home() {
                 self.add(
-                    part.clone(),
+                    volume_part(name),
                     Kind::Adoptable,
                     record.node,
                     [advice::forget_command(tables, record)],
                 );
             }
         }
-        if self.parts.contains_key(&part) {
-            return Ok(());
-        }
+    }
 
-        // The copies that no slot has written, including those that only their nodes know of.
+    /// Adds the copies that no numbered slot has written, including those that only their nodes know of. Fails with the
+    /// ID of a node that has yet to report.
+    fn add_copies_without_slot(&mut self, reports: Option<&ReportedVolumes>, name: &str) -> Result<(), NodeId> {
+        let tables = self.tables;
         if let Some(node) = reports.and_then(|reports| reports.missing(tables)) {
             return Err(node);
         }
-        for record in current.iter().filter(|record| record.is_written) {
+        for record in current_records(tables, name).filter(|record| record.is_written) {
             self.add(
-                part.clone(),
+                volume_part(name),
                 Kind::Adoptable,
                 record.node,
                 [discard_command(tables, name, record)],
@@ -161,22 +168,22 @@ impl<'a> Evidence<'a> {
             } else {
                 Kind::Adoptable
             };
-            self.add(part.clone(), kind, node, [remove_command(tables, name, node)]);
+            self.add(volume_part(name), kind, node, [remove_command(tables, name, node)]);
         }
-        if self.parts.contains_key(&part) {
-            return Ok(());
-        }
+        Ok(())
+    }
 
-        // The copies that have only been read.
-        for record in current.iter().filter(|record| has_numbered_slot(record)) {
+    /// Adds the copies that have only been read.
+    fn add_read_copies(&mut self, name: &str) {
+        let tables = self.tables;
+        for record in current_records(tables, name).filter(|record| has_numbered_slot(record)) {
             self.add(
-                part.clone(),
+                volume_part(name),
                 Kind::Adoptable,
                 record.node,
                 [discard_command(tables, name, record)],
             );
         }
-        Ok(())
     }
 
     /// Adds the nodes that have a member's host paths. They are known from the stack's home records and from the tasks
@@ -352,6 +359,24 @@ impl<'a> Evidence<'a> {
         }
         remedies.join("; ")
     }
+}
+
+/// Returns a volume's key in [`Evidence::parts`].
+fn volume_part(name: &str) -> String {
+    format!("volume {name}")
+}
+
+/// Returns the records of a volume, without those of copies that their slots have left behind.
+fn current_records<'a>(tables: &'a Tables, name: &str) -> impl Iterator<Item = &'a Arc<VolumeRecord>> + use<'a> {
+    tables.named_volume_records(name).filter(|record| record.is_current)
+}
+
+/// Returns whether the group has left its copies of a volume behind, and has no current one. It was then allowed to
+/// start empty, so it does not take over another copy.
+fn has_given_up(group: &Group<'_>, name: &str) -> bool {
+    let mut records = group.tables.named_volume_records(name);
+    let has_left = records.any(|record| group.uses(record) && !record.is_current);
+    has_left && !current_records(group.tables, name).any(|record| group.uses(record))
 }
 
 fn mounts_path(spec: &ServiceSpec, path: &str) -> bool {

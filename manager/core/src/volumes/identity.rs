@@ -23,14 +23,15 @@ use crate::versions::can_store;
 pub(super) fn compare(tables: &Tables, node: &Node, report: &VolumeReport, record: &VolumeRecord) -> VolumeRecord {
     let found = report.identities.get(&record.name).copied();
     let reports_identities = node.description.format_version >= FormatVersion::V12;
-    if let Some(identity) = record.identity
+    if let Some(expected) = record.identity
         && reports_identities
-        && !report.removed.contains(&identity)
+        && !report.removed.contains(&expected)
     {
         let fault = match found {
-            Some(found) if found == identity => None,
+            Some(found) if found == expected => None,
             Some(_) => Some(VolumeFault::Replaced),
             None if report.lacks(&record.name) => Some(VolumeFault::Missing),
+            // The report proves nothing about this volume.
             None => record.fault,
         };
         if fault.is_none() || is_required(tables, record) {
@@ -40,7 +41,8 @@ pub(super) fn compare(tables: &Tables, node: &Node, report: &VolumeReport, recor
             };
         }
     }
-    // The record has no identity to insist on, so it adopts the one that the node reports.
+    // The record has no identity, the node is too old to check it, the volume was removed on purpose, or its services
+    // accept other data. In each case the record adopts what the node reports.
     let identity = if can_learn(tables, record) { found } else { None };
     VolumeRecord {
         identity,
