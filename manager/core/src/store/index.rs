@@ -2,6 +2,9 @@
 //!
 //! The indexes are derived from the tasks, and one also from which nodes exist. [`TaskIndex::update`] sees every
 //! version of every task and applies the difference between two versions.
+//!
+//! A task is *live* if it is desired to run, now or later. It *occupies* its node from its assignment until it is
+//! terminal, and is *active* while both hold. An *at-most-one* task must never run beside its replacement.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -56,7 +59,7 @@ pub(super) struct SchedulingOrder {
 }
 
 /// A task as `[before, after]` a change. The first is `None` for a new task, and the second for a removed one.
-type Versions<'a> = [Option<&'a Arc<Task>>; 2];
+type BeforeAndAfter<'a> = [Option<&'a Arc<Task>>; 2];
 
 /// Returns a task's key in an index, or `None` if it does not belong in that index.
 type Key<K> = fn(&Task) -> Option<K>;
@@ -111,7 +114,7 @@ impl TaskIndex {
     }
 
     /// Updates the indexes for a task that was created, changed or removed.
-    pub(super) fn update(&mut self, versions: Versions<'_>) {
+    pub(super) fn update(&mut self, versions: BeforeAndAfter<'_>) {
         self.update_slot(versions);
         move_task(&mut self.fresh, versions, fresh_key);
         move_task(&mut self.bound, versions, bound_key);
@@ -133,7 +136,7 @@ impl TaskIndex {
     }
 
     /// Updates the resources that the task uses on its node.
-    fn update_load(&mut self, versions: Versions<'_>) {
+    fn update_load(&mut self, versions: BeforeAndAfter<'_>) {
         let load_fields = |task: &Task| (task.node, is_active(task), task.spec.resources.reservations);
         let [old, new] = versions.map(|task| task.filter(|task| occupies(task)));
         if let (Some(old), Some(new)) = (old, new)
@@ -199,7 +202,7 @@ impl TaskIndex {
     }
 
     /// Updates the addresses that the task holds until it is terminal.
-    fn update_addresses(&mut self, versions: Versions<'_>) {
+    fn update_addresses(&mut self, versions: BeforeAndAfter<'_>) {
         let holds_addresses = |task: &'_ Arc<Task>| !task.status.state.is_terminal() && !task.attachments.is_empty();
         let [old, new] = versions.map(|task| task.filter(|task| holds_addresses(task)));
         if old.map(|task| &task.attachments) == new.map(|task| &task.attachments) {
@@ -220,7 +223,7 @@ impl TaskIndex {
     }
 
     /// Updates the reference count of the task's shared spec.
-    fn update_specs(&mut self, versions: Versions<'_>) {
+    fn update_specs(&mut self, versions: BeforeAndAfter<'_>) {
         let [old, new] = versions.map(|task| task.map(|task| (task.service, task.spec_version)));
         if old == new {
             return;
@@ -289,7 +292,7 @@ fn leased_key(task: &Task) -> Option<(String, TaskId)> {
 }
 
 /// Removes the old version of a task from an index, and inserts the new one under its key.
-fn move_task<K: Ord + Clone>(index: &mut CowMap<K, Arc<Task>>, versions: Versions<'_>, key: Key<K>) {
+fn move_task<K: Ord + Clone>(index: &mut CowMap<K, Arc<Task>>, versions: BeforeAndAfter<'_>, key: Key<K>) {
     let [old, new] = versions.map(|task| task.and_then(|task| key(task)));
     if let Some(old) = old.filter(|old| new.as_ref() != Some(old)) {
         index.remove(&old);

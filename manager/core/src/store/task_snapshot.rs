@@ -1,7 +1,8 @@
 //! The columnar encoding of tasks in a snapshot, which writes or reads a million of them in seconds.
 //!
-//! Columns are named, like fields elsewhere: a reader skips unknown columns and uses defaults for missing ones. Equal
-//! neighbouring values are run-length encoded. Specs are stored separately.
+//! Columns are named, like fields elsewhere: a reader skips unknown columns and uses defaults for those that older
+//! snapshots lack. Any other missing column is an error. Equal neighbouring values are run-length encoded. Specs are
+//! stored separately.
 
 use std::sync::Arc;
 
