@@ -12,14 +12,16 @@ mod self_test;
 mod x509;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
-use shoal_manager_core::Change;
 use shoal_manager_core::routes::certificates::{
     Action, decide, record_failure, record_later_test, record_success, starting_point,
 };
+use shoal_manager_core::{Change, ChangeSet};
 use shoal_proto::model::{Certificate, CertificateSubject, ControlRequest, Timestamp};
+use tokio::sync::broadcast;
 use tokio::time::{sleep, timeout};
 
 use crate::ManagerHandle;
@@ -45,16 +47,16 @@ async fn run(manager: &ManagerHandle) {
         return;
     }
     let mut jobs = FuturesUnordered::new();
-    let mut running = BTreeSet::new();
+    let mut busy_subjects = BTreeSet::new();
     // At most one round of self-tests runs at a time.
     let mut tests = FuturesUnordered::new();
     while let Some(tables) = manager.tables().await {
         let plan = decide(&tables, now());
         if tests.is_empty() && !plan.to_test.is_empty() {
-            tests.push(test_again(manager, plan.to_test));
+            tests.push(run_self_test_round(manager, plan.to_test));
         }
         let mut due = plan.due;
-        due.retain(|(_, certificate)| !running.contains(&certificate.subject));
+        due.retain(|(_, certificate)| !busy_subjects.contains(&certificate.subject));
         // Jobs are taken from the end. Those of the swarm's own CA are sorted there, because they need no other server.
         due.sort_by_key(|(_, certificate)| certificate.issuer.is_empty());
         // Release the copy of the store before the long wait below, unless a job needs it.
@@ -63,23 +65,13 @@ async fn run(manager: &ManagerHandle) {
             .wake
             .map_or(CERTIFICATE_SLEEP_MAX, |at| at.since(now()).min(CERTIFICATE_SLEEP_MAX));
         let mut has_job_finished = false;
-        // Resolves after a change that calls for a new plan. The first sleep limits the rate of plans.
-        let changed = async {
-            sleep(CERTIFICATE_PASS_INTERVAL).await;
-            while let Ok(set) = changes.recv().await {
-                if set.resynced || set.changes.iter().any(affects_certificates) {
-                    break;
-                }
-            }
-            // Skip the queued changes, because the next plan covers them.
-            changes = changes.resubscribe();
-        };
-        let mut changed = std::pin::pin!(timeout(pause, changed));
+        let mut plan_outdated = std::pin::pin!(timeout(pause, relevant_change(&mut changes)));
+        // Work through this plan. Jobs that are still running when the loop ends continue under the next plan.
         loop {
             while jobs.len() < CERTIFICATE_JOBS_MAX
                 && let (Some((action, certificate)), Some(tables)) = (due.pop(), &tables)
             {
-                running.insert(certificate.subject.clone());
+                busy_subjects.insert(certificate.subject.clone());
                 let job = Job {
                     manager,
                     tables: tables.clone(),
@@ -92,12 +84,24 @@ async fn run(manager: &ManagerHandle) {
                 break;
             }
             tokio::select! {
-                _ = &mut changed => break,
+                _ = &mut plan_outdated => break,
                 Some(()) = tests.next() => break,
-                Some(subject) = jobs.next() => has_job_finished = running.remove(&subject),
+                Some(subject) = jobs.next() => has_job_finished = busy_subjects.remove(&subject),
             }
         }
     }
+}
+
+/// Waits for a change that calls for a new plan. The first sleep limits the rate of plans.
+async fn relevant_change(changes: &mut broadcast::Receiver<Arc<ChangeSet>>) {
+    sleep(CERTIFICATE_PASS_INTERVAL).await;
+    while let Ok(set) = changes.recv().await {
+        if set.resynced || set.changes.iter().any(affects_certificates) {
+            break;
+        }
+    }
+    // Skip the queued changes, because the next plan covers them.
+    *changes = changes.resubscribe();
 }
 
 fn affects_certificates(change: &Change) -> bool {
@@ -109,19 +113,19 @@ fn affects_certificates(change: &Change) -> bool {
 
 /// Repeats the self-test of the certificates that are waiting after a failed one. If a test gets further than the
 /// previous one, for example because the name now resolves, the certificate's wait ends.
-async fn test_again(manager: &ManagerHandle, waiting: Vec<Certificate>) {
+async fn run_self_test_round(manager: &ManagerHandle, waiting: Vec<Certificate>) {
     sleep(SELF_TEST_INTERVAL).await;
     let Some(tables) = manager.tables().await else { return };
     let tables = &tables;
     stream::iter(waiting)
         .for_each_concurrent(CERTIFICATE_JOBS_MAX, |certificate| {
-            repeat_test(manager, tables, certificate)
+            repeat_self_test(manager, tables, certificate)
         })
         .await;
 }
 
 /// Repeats one certificate's self-test, and stores the result if it ends the wait.
-async fn repeat_test(manager: &ManagerHandle, tables: &crate::Tables, mut certificate: Certificate) {
+async fn repeat_self_test(manager: &ManagerHandle, tables: &crate::Tables, mut certificate: Certificate) {
     let CertificateSubject::Host(host) = certificate.subject.clone() else {
         return;
     };

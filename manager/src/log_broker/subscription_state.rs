@@ -5,7 +5,8 @@
 //!
 //! The target is the service or task whose logs are read. A publication is one stream of lines from one node. After an
 //! interruption, the node is asked to resume where it stopped. A node's archive holds the logs of its removed tasks.
-//! The [`Merge`] buffers the lines of all nodes to put them in time order.
+//! The [`Merge`] buffers the lines of all nodes to put them in time order. A node has *caught up* once it has sent the
+//! lines that existed when the subscription started.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -73,8 +74,8 @@ impl LogSource {
     fn new(task: Option<TaskId>, resumes: bool, now: Instant) -> Self {
         Self {
             phase: Phase::Requested {
-                next: now,
-                until: now + LOG_NODE_TIMEOUT,
+                send_at: now,
+                deadline: now + LOG_NODE_TIMEOUT,
             },
             task,
             positions: BTreeMap::new(),
@@ -130,10 +131,10 @@ struct Position {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The request is resent from `next` on, until the node publishes or times out at `until`.
+    /// The request is sent, or sent again, at `send_at`. The node is missing if it has not published by `deadline`.
     Requested {
-        next: Instant,
-        until: Instant,
+        send_at: Instant,
+        deadline: Instant,
     },
     Publishing,
     /// The node's logs are complete.
@@ -354,12 +355,12 @@ impl SubscriptionState {
         }
         source.interruptions += 1;
         // After too many interruptions, the request times out at once.
-        let until = if source.interruptions >= LOG_ATTEMPTS {
+        let deadline = if source.interruptions >= LOG_ATTEMPTS {
             now
         } else {
             now + LOG_NODE_TIMEOUT
         };
-        source.phase = Phase::Requested { next: now, until };
+        source.phase = Phase::Requested { send_at: now, deadline };
     }
 
     /// Returns the actions that are due now.
@@ -371,21 +372,21 @@ impl SubscriptionState {
             match source.phase {
                 Phase::Missing { retry_at } if self.follow && retry_at <= now && can_publish => {
                     source.phase = Phase::Requested {
-                        next: now,
-                        until: now + LOG_NODE_TIMEOUT,
+                        send_at: now,
+                        deadline: now + LOG_NODE_TIMEOUT,
                     };
                 }
-                Phase::Requested { until, .. } if !can_publish || until <= now => {
+                Phase::Requested { deadline, .. } if !can_publish || deadline <= now => {
                     if let Some(warning) = source.mark_missing(*node, known_node, now) {
                         actions.push(warning);
                     }
                 }
                 Phase::Requested { .. } | Phase::Publishing | Phase::Done | Phase::Missing { .. } => {}
             }
-            if let Phase::Requested { next, .. } = &mut source.phase
-                && *next <= now
+            if let Phase::Requested { send_at, .. } = &mut source.phase
+                && *send_at <= now
             {
-                *next = now + LOG_REQUEST_RETRY;
+                *send_at = now + LOG_REQUEST_RETRY;
                 let resume = source.resumes.then(|| source.resume(self.started_at));
                 actions.push(SubscriptionAction::Request { node: *node, resume });
             }
@@ -400,7 +401,7 @@ impl SubscriptionState {
     /// Returns when to call `step` next if no event arrives first.
     pub(super) fn next_wake(&self, now: Instant) -> Instant {
         let source_deadlines = self.sources.values().filter_map(|source| match source.phase {
-            Phase::Requested { next, until } => Some(next.min(until)),
+            Phase::Requested { send_at, deadline } => Some(send_at.min(deadline)),
             // `retry_at` stays in the past while the node is down, which must not cause a busy loop.
             Phase::Missing { retry_at } if self.follow => Some(retry_at.max(now + LOG_REQUEST_RETRY)),
             Phase::Missing { .. } | Phase::Publishing | Phase::Done => None,
@@ -422,19 +423,19 @@ impl SubscriptionState {
             return is_complete;
         }
         let is_quiet = now >= self.last_activity + LOG_SETTLE;
-        let is_complete_task = is_complete && matches!(self.target, LogTarget::Task(_));
-        self.has_ended() && (is_quiet || is_complete_task)
+        let is_task_fully_read = is_complete && matches!(self.target, LogTarget::Task(_));
+        self.has_ended() && (is_quiet || is_task_fully_read)
     }
 
     /// Returns whether the target can write no more lines. For logs in time order, the nodes must also have sent the
     /// lines that existed at the start.
     fn has_ended(&self) -> bool {
-        let is_searching = |(node, source): (&NodeId, &LogSource)| {
+        let is_catching_up = |(node, source): (&NodeId, &LogSource)| {
             source.phase == Phase::Publishing
                 && !source.is_caught_up
                 && self.nodes.get(node).is_some_and(|node| node.has_archive)
         };
-        if self.merge.is_some() && self.sources.iter().any(is_searching) {
+        if self.merge.is_some() && self.sources.iter().any(is_catching_up) {
             return false;
         }
         match self.target {

@@ -74,19 +74,8 @@ impl FileLog {
         let mut finished = VecDeque::new();
         for (position, sequence) in names.segments.iter().enumerate() {
             let path = segment_path(directory, *sequence);
-            let contents = SegmentContents::read(&path, &keys)?;
             let is_last = position + 1 == names.segments.len();
-            match contents.tail {
-                Tail::None => {}
-                // A segment is finished before the next one starts, so only the last can have a torn tail.
-                Tail::Torn(_) if !is_last => {
-                    return Err(LogError::Corrupt {
-                        path,
-                        offset: contents.end,
-                    });
-                }
-                Tail::Torn(_) | Tail::Zeros => contents.truncate_tail(&path)?,
-            }
+            let contents = read_and_truncate_segment(&path, &keys, is_last)?;
             let highest = replay.apply(contents.records).map_err(|Gap| LogError::Corrupt {
                 path: path.clone(),
                 offset: 0,
@@ -94,7 +83,7 @@ impl FileLog {
             finished.push_back(FinishedSegment { path, highest });
         }
         let snapshot_index = snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
-        let contents = replay.into_contents(snapshot, directory)?;
+        let restored = replay.into_restored(snapshot, directory)?;
         let mut log = Self {
             directory: directory.to_owned(),
             keys,
@@ -103,22 +92,22 @@ impl FileLog {
             current: None,
             current_sequence: names.segments.last().copied().unwrap_or(0),
             current_highest: 0,
-            last_index: contents
+            last_index: restored
                 .entries
                 .last()
                 .map_or(0, |entry| entry.index)
                 .max(snapshot_index),
             snapshot_index,
             old_snapshots_kept: 0,
-            hard_state: contents.hard_state.clone(),
+            hard_state: restored.hard_state.clone(),
             hard_state_deferred: false,
         };
         // A crash between writing the leader's snapshot and the record that refers to it leaves entries that contradict
-        // the snapshot. They were dropped above, and the reset record in the new segment makes that permanent.
-        let restarts_at_snapshot = contents.entries.is_empty() && snapshot_index > 0;
+        // the snapshot. `into_restored` has dropped them, and the new segment's reset record makes that permanent.
+        let restarts_at_snapshot = restored.entries.is_empty() && snapshot_index > 0;
         let reset = restarts_at_snapshot.then_some(snapshot_index);
         log.start_segment(reset)?;
-        Ok((log, contents))
+        Ok((log, restored))
     }
 
     fn try_append(&mut self, write: Persist) -> Result<(), LogError> {
@@ -317,6 +306,23 @@ impl LogStore for FileLog {
     }
 }
 
+/// Reads a segment, and cuts off what follows its last complete record: preallocated zeros, or a torn write.
+fn read_and_truncate_segment(path: &Path, keys: &DataKeys, is_last: bool) -> Result<SegmentContents, LogError> {
+    let contents = SegmentContents::read(path, keys)?;
+    match contents.tail {
+        Tail::None => {}
+        // A segment is finished before the next one starts, so only the last can have a torn tail.
+        Tail::Torn(_) if !is_last => {
+            return Err(LogError::Corrupt {
+                path: path.to_owned(),
+                offset: contents.end,
+            });
+        }
+        Tail::Torn(_) | Tail::Zeros => contents.truncate_tail(path)?,
+    }
+    Ok(contents)
+}
+
 /// Checks that `entries` continue a log that ends at `last_index` without a gap, and returns the new last index.
 fn check_order(entries: &[LogEntry], mut last_index: u64) -> Result<u64, LogError> {
     for (position, entry) in entries.iter().enumerate() {
@@ -384,7 +390,7 @@ impl Replay {
     }
 
     /// Combines the entries with the snapshot, dropping them if they contradict it.
-    fn into_contents(mut self, snapshot: Option<SnapshotRecord>, directory: &Path) -> Result<Restored, LogError> {
+    fn into_restored(mut self, snapshot: Option<SnapshotRecord>, directory: &Path) -> Result<Restored, LogError> {
         let snapshot_index = snapshot.as_ref().map_or(0, |snapshot| snapshot.index);
         let corrupt = |index| LogError::Corrupt {
             path: snapshot_path(directory, index),
