@@ -1,7 +1,8 @@
 //! Advances a release: changes each service once its dependencies are ready, and then monitors the services.
 //!
 //! A release is stored as a *revision*, with one *entry* for each service that it changes. If a service fails, an
-//! *atomic* release is reverted. Any other release leaves its changes in place.
+//! *atomic* release is reverted. Any other release leaves its changes in place. A *Compose* release behaves like
+//! `docker compose up --detach`: it is not atomic, and succeeds without monitoring once the containers have started.
 //!
 //! A revert writes every earlier spec in one log entry, so no leader ever finds half of one. It leaves out only the
 //! services that [`newer_data`] finds.
@@ -117,7 +118,8 @@ struct ReleaseStep<'a> {
 impl ReleaseStep<'_> {
     /// Judges each entry, advances those whose stage is over, and changes the revision's state once all are done.
     fn apply_and_watch(&mut self) {
-        let StackRevision { id, policy, state, .. } = *self.revision;
+        let StackRevision { policy, state, .. } = *self.revision;
+        // An atomic release may yet be reverted, so it prunes only when it succeeds, in `monitor`.
         if !policy.is_atomic {
             self.prune();
         }
@@ -166,13 +168,20 @@ impl ReleaseStep<'_> {
             return self.check_timeout(&entry.name, detail);
         }
         if !due.is_empty() {
+            // The next call judges the stages that have just begun.
             return;
         }
+        self.conclude(has_failed);
+    }
+
+    /// Ends the release, or starts or continues its monitoring, once no entry is left to advance.
+    fn conclude(&mut self, has_failed: bool) {
+        let StackRevision { id, policy, state, .. } = *self.revision;
         if has_failed {
             self.end_as_failed();
         } else if policy.is_compose {
             set_state(self.pending, id, RevisionState::Succeeded);
-        } else if is_applying {
+        } else if state == RevisionState::Applying {
             set_state(self.pending, id, RevisionState::Monitoring);
         } else {
             self.monitor();
@@ -294,21 +303,13 @@ impl ReleaseStep<'_> {
         set_state(self.pending, self.revision.id, RevisionState::Failed);
     }
 
-    /// Gives each service its earlier spec, and removes those that the release has created.
+    /// Gives each service its earlier spec, and removes those that the release has created. The services that
+    /// [`newer_data`] finds stay as they are.
     fn revert(&mut self) {
         let id = self.revision.id;
         set_state(self.pending, id, RevisionState::Reverting);
-        let keeps_secrets = self.revision.policy.keeps_secrets;
         let kept = newer_data::find(self.pending.tables(), self.revision, self.entries, self.pending.now());
-        if !kept.reasons.is_empty() {
-            let force = format!("`shoal stack rollback {}` forces the revert", self.revision.stack);
-            self.add_to_reason(&format!("{}; {force}", kept.reasons.join("; ")));
-        }
-        let reverted = self.entries.iter().filter(|entry| !kept.services.contains(&entry.name));
-        if let Some(secrets) = reverted_secrets(self.pending.tables(), reverted.map(AsRef::as_ref)) {
-            let verb = if keeps_secrets { "did not restore" } else { "restored" };
-            self.add_to_reason(&format!("the revert {verb} {secrets}"));
-        }
+        self.explain_revert(&kept);
         for entry in self.entries {
             one_off::remove_hook(self.pending, &entry.name);
             if kept.services.contains(&entry.name) {
@@ -319,7 +320,7 @@ impl ReleaseStep<'_> {
                 apply::remove(self.pending, &entry.name);
                 continue;
             };
-            if keeps_secrets {
+            if self.revision.policy.keeps_secrets {
                 keep_secrets(self.pending.tables(), entry.after.as_deref(), &mut before);
             }
             let current = self.pending.tables().service_named(&entry.name);
@@ -330,6 +331,20 @@ impl ReleaseStep<'_> {
                 self.add_to_reason(&format!("{} could not go back: {}", entry.name, error.message));
                 set_state(self.pending, id, RevisionState::Failed);
             }
+        }
+    }
+
+    /// Adds to the failure's reason which services stay, and what happens to replaced secrets.
+    fn explain_revert(&mut self, kept: &newer_data::Kept) {
+        let keeps_secrets = self.revision.policy.keeps_secrets;
+        if !kept.reasons.is_empty() {
+            let force = format!("`shoal stack rollback {}` forces the revert", self.revision.stack);
+            self.add_to_reason(&format!("{}; {force}", kept.reasons.join("; ")));
+        }
+        let reverted = self.entries.iter().filter(|entry| !kept.services.contains(&entry.name));
+        if let Some(secrets) = reverted_secrets(self.pending.tables(), reverted.map(AsRef::as_ref)) {
+            let verb = if keeps_secrets { "did not restore" } else { "restored" };
+            self.add_to_reason(&format!("the revert {verb} {secrets}"));
         }
     }
 

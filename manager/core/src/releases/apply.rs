@@ -66,8 +66,7 @@ pub(super) fn write(
     written
 }
 
-/// Stores the spec and releases the service's held tasks. On a return to an earlier spec, it also keeps jobs and
-/// completed commands from running again, and a revert marks the update as a rollback.
+/// Stores the spec, and clears `is_held`, which keeps a service from starting tasks while it waits for others.
 fn write_spec(
     pending: &mut PendingState,
     random: &mut Random,
@@ -92,45 +91,58 @@ fn write_spec(
     let Some(id) = pending.tables().service_named(&spec.name).map(|service| service.id) else {
         return Ok(());
     };
-    let now = pending.now();
-    let mut message = "update rolled back because the stack's release failed".to_owned();
-    if direction == Direction::Revert
-        && let Some(current) = &current
-    {
-        note_returning_secrets(pending.tables(), &current.spec, spec, &mut message);
-    }
     let is_changed = current
         .as_ref()
         .is_none_or(|current| current.is_held || current.spec != *spec);
-    let returns_to_earlier_spec = direction != Direction::Forward && is_changed;
+    if direction != Direction::Forward && is_changed {
+        finish_return(pending, random, id, current.as_deref(), spec, direction);
+    } else {
+        pending.change(id, |service| service.is_held = false);
+    }
+    Ok(())
+}
+
+/// Clears `is_held` of a service that has returned to the earlier `spec`, and keeps jobs and completed commands from
+/// running again. A revert also marks the update as a rollback. `current` is the service before it got `spec`.
+fn finish_return(
+    pending: &mut PendingState,
+    random: &mut Random,
+    id: ServiceId,
+    current: Option<&Service>,
+    spec: &ServiceSpec,
+    direction: Direction,
+) {
     // A command that has run to completion must not run again. Only format version 13 and later can record that.
-    let skips_tasks = returns_to_earlier_spec
-        && current
-            .as_ref()
-            .is_some_and(|current| has_completed(pending.tables(), current, spec))
+    let skips_tasks = current.is_some_and(|current| has_completed(pending.tables(), current, spec))
         && can_store(pending.tables(), FormatVersion::V13);
+    let rollback_status = if direction == Direction::Revert {
+        current.map(|current| revert_status(pending, &current.spec, spec))
+    } else {
+        None
+    };
     pending.change(id, |service| {
         service.is_held = false;
-        if !returns_to_earlier_spec {
-            return;
-        }
         if spec.mode.is_job() {
             // A job with this state runs only by its schedule, if it has one, or when it is updated again.
             service.cron_state.get_or_insert_with(CronState::default);
-        } else if let (Direction::Revert, Some(current)) = (direction, current)
-            && service.canary.is_none()
-        {
-            let status = UpdateStatus::new(UpdateState::RollbackStarted, message, now).caused_by(UpdateReason::Failed);
-            service.update_status = Some(UpdateStatus {
-                abandoned_image: current.spec.task.container.image.clone(),
-                ..status
-            });
+        } else if rollback_status.is_some() && service.canary.is_none() {
+            service.update_status = rollback_status;
         }
     });
     if skips_tasks {
         skip_tasks(pending, random, id);
     }
-    Ok(())
+}
+
+/// Returns the update status of a service that a revert takes from the `abandoned` spec to the `earlier` one.
+fn revert_status(pending: &PendingState, abandoned: &ServiceSpec, earlier: &ServiceSpec) -> UpdateStatus {
+    let mut message = "update rolled back because the stack's release failed".to_owned();
+    note_returning_secrets(pending.tables(), abandoned, earlier, &mut message);
+    let status = UpdateStatus::new(UpdateState::RollbackStarted, message, pending.now());
+    UpdateStatus {
+        abandoned_image: abandoned.task.container.image.clone(),
+        ..status.caused_by(UpdateReason::Failed)
+    }
 }
 
 /// Returns whether the service's tasks show that the spec `earlier` runs a command to completion, such as a database

@@ -21,9 +21,8 @@ use crate::volumes::advice::overlap_warning;
 use crate::volumes::groups::{self, Group, write_same_data};
 use crate::volumes::reports::ReportedVolumes;
 
-/// Records the homes of the groups that a stored revision changes, and adds the stack's homes to its view.
-///
-/// Deciding now takes every member into account, although they are released one by one.
+/// Checks the external volumes of a release whose revision is stored, chooses its homes and removes its renamed
+/// services. Adds the warnings and the stack's homes to `view`.
 pub(super) fn settle(
     pending: &mut PendingState,
     random: &mut Random,
@@ -34,9 +33,22 @@ pub(super) fn settle(
     if let ReleaseTarget::Specs(specs) = &release.target {
         check_external_volumes(pending.tables(), reports, specs)?;
     }
-    let entries = || view.entries.iter().map(|(entry, _)| entry);
+    choose_homes(pending, random, reports, view)?;
+    remove_replaced_services(pending, view);
+    view.homes = groups::list(pending.tables(), &release.stack);
+    Ok(())
+}
+
+/// Records the homes of the groups that the revision changes. Deciding now takes every member into account, although
+/// they are released one by one.
+fn choose_homes(
+    pending: &mut PendingState,
+    random: &mut Random,
+    reports: &ReportedVolumes,
+    view: &mut RevisionView,
+) -> Result<(), ControlError> {
     let mut settled = BTreeSet::new();
-    for spec in entries().filter_map(|entry| entry.after.as_deref()) {
+    for spec in view.entries.iter().filter_map(|(entry, _)| entry.after.as_deref()) {
         view.warnings.extend(overlap_warning(spec));
         if !spec.has_home() || settled.contains(&spec.name) {
             continue;
@@ -50,7 +62,12 @@ pub(super) fn settle(
             Err(NoHome::Conflict(text)) => return Err(refusal(text)),
         }
     }
-    // A service that another one replaces is removed now, and not only once the release has succeeded.
+    Ok(())
+}
+
+/// Removes each service that another one [`replaces`] now, and not only once the release has succeeded.
+fn remove_replaced_services(pending: &mut PendingState, view: &RevisionView) {
+    let entries = || view.entries.iter().map(|(entry, _)| entry);
     for old in entries().filter(|old| old.after.is_none() && !old.is_applied()) {
         let tables = pending.tables();
         // Look the service up in the store, because the entry lacks its spec if the release that created the service is
@@ -66,8 +83,6 @@ pub(super) fn settle(
         let stage = EntryStage::Applied(pending.now());
         pending.change(old.id, |entry| entry.stage = stage);
     }
-    view.homes = groups::list(pending.tables(), &release.stack);
-    Ok(())
 }
 
 /// Returns whether a spec takes over the data or a host port of a service that the release removes, as after a rename.

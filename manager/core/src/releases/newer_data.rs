@@ -1,6 +1,8 @@
 //! Finds the services that a revert must leave alone, because their earlier image would write to data that a newer,
 //! healthy image has written. Databases upgrade their files when they start, and an older version may then destroy
 //! them.
+//!
+//! A release is stored as a *revision*, with an *entry* for each service that holds its specs `before` and `after`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,7 +63,13 @@ pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<Rev
         needed.push(writer.to_owned());
         needed.extend(current.into_iter().flat_map(dependency_names));
     }
-    // The revert would remove the services that the release has created, although the kept ones need them.
+    keep_created_services(tables, revision, needed, &mut kept);
+    kept
+}
+
+/// Keeps the `needed` services that the release has created, which the revert would otherwise remove. The same applies
+/// to their dependencies in turn.
+fn keep_created_services(tables: &Tables, revision: &StackRevision, mut needed: Vec<String>, kept: &mut Kept) {
     while let Some(name) = needed.pop() {
         let Some(entry) = tables.entry_named(revision.id, &name) else {
             continue;
@@ -69,13 +77,12 @@ pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<Rev
         if entry.before.is_none()
             && let Some(created) = &entry.after
         {
-            let is_new = kept.services.insert(name);
-            if is_new {
+            let is_first_visit = kept.services.insert(name);
+            if is_first_visit {
                 needed.extend(dependency_names(created));
             }
         }
     }
-    kept
 }
 
 /// A service of the release, with a task of it that has been healthy with a new image.
@@ -108,15 +115,17 @@ fn newer_writer<'a>(
 /// Returns whether the writer ran a newer image than that of `before`, the spec to which a service would return.
 /// `current` is that service's spec now, or `None` if it has been removed.
 fn has_newer_image(writer: &Writer<'_>, before: &ServiceSpec, current: Option<&ServiceSpec>) -> bool {
-    let old = &before.task.container;
-    let written = &writer.task.spec.container;
+    let restored = &before.task.container;
+    let writing = &writer.task.spec.container;
     let Some(current) = current else {
-        return !is_same_image(old, written);
+        return !is_same_image(restored, writing);
     };
-    let new = &current.task.container;
-    // The image of a new service is known to be newer only if this service has changed to it too.
-    let is_known_newer = writer.entry.before.is_some() || is_same_image(new, written);
-    !is_same_image(old, new) && is_known_newer
+    let released = &current.task.container;
+    let revert_changes_image = !is_same_image(restored, released);
+    // A writer that the release has created has no earlier image to compare with. Its image is known to be newer only
+    // if the service to revert has changed to that image too.
+    let is_known_newer = writer.entry.before.is_some() || is_same_image(released, writing);
+    revert_changes_image && is_known_newer
 }
 
 fn dependency_names(spec: &ServiceSpec) -> impl Iterator<Item = String> {
@@ -137,7 +146,7 @@ fn healthy_task<'a>(
     let service = tables
         .service_named(&entry.name)
         .filter(|service| !service.spec.mode.is_job())?;
-    let is_old = |task: &&Arc<Task>| {
+    let has_old_image = |task: &&Arc<Task>| {
         entry
             .before
             .as_ref()
@@ -145,25 +154,25 @@ fn healthy_task<'a>(
     };
     let last_old_created_at = tables
         .service_tasks(service.id)
-        .filter(is_old)
+        .filter(has_old_image)
         .map(|task| task.meta.created_at)
         .max();
-    let has_failed_release = revision
+    let has_caused_failure = revision
         .failure
         .as_ref()
         .is_some_and(|failure| failure.service == entry.name && failure.task.is_some());
     // Without a health check, a task is taken for healthy while it runs, unless its service keeps exiting.
-    let is_running = |task: &Task| {
+    let is_presumed_healthy = |task: &Task| {
         let is_first_attempt = task.failures == 0 && task.status.state == TaskState::Running;
         let looks_healthy = is_first_attempt || has_run_for(task, service.spec.update.monitor, now);
-        looks_healthy && !has_failed_release
+        looks_healthy && !has_caused_failure
     };
     // `None` is less than any `Some`, so all tasks count as newer if none has the old image.
     let newer = tables
         .service_tasks(service.id)
         .filter(|task| Some(task.meta.created_at) > last_old_created_at);
     newer
-        .filter(|task| was_stable(task) || is_running(task))
+        .filter(|task| was_stable(task) || is_presumed_healthy(task))
         .max_by_key(|task| task.meta.created_at)
 }
 

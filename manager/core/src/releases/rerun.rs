@@ -1,4 +1,11 @@
 //! Chooses the unchanged services that a release runs again, by raising their `force_update` counter.
+//!
+//! A service runs again in these cases:
+//!
+//! - The client lists it in `recreate`.
+//! - It has failed, and the release follows a failed one. This needs `reruns`, or a Compose release (one that behaves
+//!   like `docker compose up`). A Compose release also retries any service that has failed to start.
+//! - With `reruns`, a changed service waits for it to complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,25 +33,26 @@ pub(super) fn set_counters(
         .active_revision(stack)
         .filter(|active| active.state != RevisionState::Reverting);
     let may_retry = specs.reruns || release.policy.is_compose;
-    let retries = may_retry && is_left_failed(tables, stack);
+    let follows_failure = may_retry && is_left_failed(tables, stack);
     let mut awaited = BTreeSet::new();
     let mut unchanged = BTreeSet::new();
     let mut dependencies_of_changed = Vec::new();
     for spec in services.values_mut().flatten() {
         if let Some(service) = tables.service_named(&spec.name) {
-            // A repeated command must describe the release in progress, and not run anything a second time.
+            // Start from the counter of the release in progress. If the user repeats a deploy, it then yields the same
+            // specs, and runs nothing a second time.
             let entry = unfinished.and_then(|active| tables.entry_named(active.id, &spec.name));
             let planned_spec = entry.and_then(|entry| entry.after.as_deref()).unwrap_or(&service.spec);
             spec.task.force_update = planned_spec.task.force_update;
             let need = if release.policy.is_compose {
-                need_under_compose(tables, service, retries)
-            } else if retries {
+                need_under_compose(tables, service, follows_failure)
+            } else if follows_failure {
                 need_after_failure(tables, service, now)
             } else {
                 Need::Nothing
             };
             if specs.recreate.contains(&spec.name) || need == Need::NewTasks {
-                force(spec);
+                raise_counter(spec);
             }
             if need != Need::Nothing {
                 awaited.insert(spec.name.clone());
@@ -75,7 +83,7 @@ fn rerun_needed_jobs(
         }
         let was_unchanged = unchanged.remove(&name);
         if was_unchanged && let Some(job) = services.get_mut(&name).and_then(Option::as_mut) {
-            force(job);
+            raise_counter(job);
             needed.extend(job.dependencies().unwrap_or_default());
         }
     }
@@ -86,7 +94,7 @@ fn rerun_needed_jobs(
 enum Need {
     Nothing,
     /// The release must not succeed before the service is ready.
-    Time,
+    Wait,
     /// The service's tasks must be replaced.
     NewTasks,
 }
@@ -97,7 +105,7 @@ fn need_after_failure(tables: &Tables, service: &Service, now: Timestamp) -> Nee
     } else if readiness(tables, service, Condition::Healthy) == Readiness::Ready {
         Need::Nothing
     } else {
-        Need::Time
+        Need::Wait
     }
 }
 
@@ -109,13 +117,13 @@ fn need_under_compose(tables: &Tables, service: &Service, follows_failure: bool)
     match compose::started(tables, service) {
         Readiness::Failed(_) => Need::NewTasks,
         Readiness::Ready | Readiness::Pending(_) if follows_failure && has_given_up() => Need::NewTasks,
-        Readiness::Pending(_) => Need::Time,
+        Readiness::Pending(_) => Need::Wait,
         Readiness::Ready => Need::Nothing,
     }
 }
 
 /// Makes the release replace the service's tasks, unless it is a scheduled job, which runs only by its schedule.
-fn force(spec: &mut ServiceSpec) {
+fn raise_counter(spec: &mut ServiceSpec) {
     if !spec.labels.contains_key(SCHEDULE) {
         spec.task.force_update = spec.task.force_update.wrapping_add(1);
     }

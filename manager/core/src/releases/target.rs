@@ -1,5 +1,8 @@
 //! Works out the spec that each service of a stack should have after a release. The release names its *target*: new
 //! specs for a deploy, or an earlier revision for a rollback.
+//!
+//! A *revision* records one release, and has an *entry* for each service that it changes. A *template* is the temporary
+//! service from which `shoal compose run` starts its task. Rollbacks ignore templates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,6 +66,16 @@ pub(super) fn resolve(
             target
         }
     };
+    adapt_to_stored(pending, stack, &mut target)?;
+    if let ReleaseTarget::Specs(specs) = &release.target {
+        target.awaited = rerun::set_counters(pending.tables(), pending.now(), release, specs, &mut target.services);
+    }
+    Ok(target)
+}
+
+/// Confines the specs to their author's rights, and gives them what they inherit from the stored services. Fails if a
+/// name belongs to a one-off job, or to a service outside the stack.
+fn adapt_to_stored(pending: &PendingState, stack: &str, target: &mut Target) -> Result<(), ControlError> {
     for (name, spec) in &mut target.services {
         if let Some(spec) = spec {
             confine_for_author(pending, spec);
@@ -82,10 +95,7 @@ pub(super) fn resolve(
             preserve_list_order(&mut spec.task.container, &current.spec.task.container);
         }
     }
-    if let ReleaseTarget::Specs(specs) = &release.target {
-        target.awaited = rerun::set_counters(pending.tables(), pending.now(), release, specs, &mut target.services);
-    }
-    Ok(target)
+    Ok(())
 }
 
 /// Creates the stack's missing networks, and creates or updates its secrets and configs. Returns a line for each
