@@ -1,7 +1,11 @@
 //! Handles users' requests for backups, restores and failovers. A request is applied to all of its slots or to none.
 //!
-//! Each slot with backups or a standby copy has a backup *record*. Services that share data form a *group*, which one
-//! member's record covers. A *switch* is a restore or a failover, and the *home* is the node with the current data.
+//! Each slot with backups or a standby copy has a backup *record*. Services that share data form a *group*. Several
+//! members may have records, and the record of a member's first slot covers the whole group.
+//!
+//! - A *tree* is a volume or a host directory that is copied, and the *home* is the node with the current data.
+//! - A *switch* is a restore or a failover. It ends by *publishing* a copy, which replaces the trees with it.
+//! - A *series* is the backups of the same volumes. A volume that is deleted and created again begins a new one.
 
 use std::sync::Arc;
 
@@ -39,55 +43,79 @@ pub(crate) fn list(
     Ok(ControlReply::BackupRecords(views.collect()))
 }
 
-/// Returns the records that a reference names. A service stands for its slots that have a task, or for all of them if
-/// none has. In a group, a slot without a record stands for the group's.
+/// Returns the records that `SERVICE[.SLOT]` names. An empty reference names the swarm's own state.
 fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRecord>>, ControlError> {
-    let missing = |text: String| ControlError::new(ControlErrorKind::NotFound, truncate_middle(text));
     if reference.is_empty() {
         // The record for the swarm's own state has an empty service name and slot 0.
         let text = "the swarm's state has no backups: set them up with shoal swarm update --backup-to";
-        return Ok(vec![
-            tables.backup_record_of("", 0).ok_or_else(|| missing(text.to_owned()))?,
-        ]);
+        let record = tables
+            .backup_record_of("", 0)
+            .ok_or_else(|| not_found(text.to_owned()))?;
+        return Ok(vec![record]);
     }
     let (name, slot) = split_slot(reference);
     let spec = &find_service(tables, name)?.spec;
-    let name = &spec.name;
-    let mut records: Vec<_> = tables.service_backup_records(name).collect();
-    if spec.has_home() {
-        // The service is in a group. Prefer its own record for the slot, or else for its first slot.
-        let own_record = tables
-            .backup_record_of(name, slot.unwrap_or(1))
-            .or_else(|| tables.backup_record_of(name, 1));
-        if let Some(record) = own_record {
-            return Ok(vec![record]);
-        }
-        // The record of another member's first slot covers the whole group.
-        records = backup_records_of(tables, name, 1);
-        records.retain(|record| record.slot == 1);
-        if records.len() == 1 {
-            return Ok(records);
-        }
-        if !records.is_empty() {
-            let others = name_list(records.iter().map(|record| record.service.clone()).collect());
+    let is_in_group = spec.has_home();
+    if is_in_group {
+        Ok(vec![find_in_group(tables, &spec.name, slot)?])
+    } else {
+        find_for_service(tables, &spec.name, slot)
+    }
+}
+
+/// Returns the record for a member of a group: its own for the slot, or else its own for the first slot, or else that of
+/// the only other member that has one. The slot need not exist.
+fn find_in_group<'a>(tables: &'a Tables, name: &str, slot: Option<u64>) -> Result<&'a Arc<BackupRecord>, ControlError> {
+    let own_record = tables
+        .backup_record_of(name, slot.unwrap_or(1))
+        .or_else(|| tables.backup_record_of(name, 1));
+    if let Some(record) = own_record {
+        return Ok(record);
+    }
+    // In a group, this returns the records of all slots of all members.
+    let mut group_records = backup_records_of(tables, name, 1);
+    group_records.retain(|record| record.slot == 1);
+    match group_records[..] {
+        [] => Err(no_copies(name)),
+        [record] => Ok(record),
+        _ => {
+            let others = name_list(group_records.iter().map(|record| record.service.clone()).collect());
             let text = format!("several services make copies of the group of {name}: name one of {others}");
-            return Err(ControlError::new(ControlErrorKind::Invalid, text));
+            Err(ControlError::new(ControlErrorKind::Invalid, text))
         }
     }
+}
+
+/// Returns the records for a service that is in no group. Without `slot`, those are the records of the slots that have a
+/// task, or of all slots if none has.
+fn find_for_service<'a>(
+    tables: &'a Tables,
+    name: &str,
+    slot: Option<u64>,
+) -> Result<Vec<&'a Arc<BackupRecord>>, ControlError> {
+    let records: Vec<_> = tables.service_backup_records(name).collect();
     if records.is_empty() {
-        return Err(missing(format!(
-            "service {name} has no backups and no standby copy: set the label {BACKUP_TO} or {STANDBY}"
-        )));
+        return Err(no_copies(name));
     }
     if let Some(slot) = slot {
         let record = tables
             .backup_record_of(name, slot)
-            .ok_or_else(|| missing(format!("service {name} has no slot {slot}")))?;
+            .ok_or_else(|| not_found(format!("service {name} has no slot {slot}")))?;
         return Ok(vec![record]);
     }
     let mut active = records.clone();
     active.retain(|record| BackedUpSlot::new(tables, record).has_live_task());
     Ok(if active.is_empty() { records } else { active })
+}
+
+fn no_copies(name: &str) -> ControlError {
+    not_found(format!(
+        "service {name} has no backups and no standby copy: set the label {BACKUP_TO} or {STANDBY}"
+    ))
+}
+
+fn not_found(text: String) -> ControlError {
+    ControlError::new(ControlErrorKind::NotFound, truncate_middle(text))
 }
 
 /// Begins the requested work on each slot that `SERVICE[.SLOT]` names, and describes those slots.
@@ -216,6 +244,7 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
         return Err("use restic dump and shoal swarm restore".to_owned());
     }
     check_repository(draft)?;
+    // The jobs that delete an old copy or set it aside stay until they succeed, so they pile up while a node is down.
     if draft.record.jobs.len() >= DATA_JOBS_MAX {
         return Err("too many old copies wait for nodes that are down: remove those nodes".to_owned());
     }
