@@ -3,6 +3,7 @@
 //!
 //! A *copy* is a volume that holds a directory of the project, and a *fill* is the image from which a new copy gets its
 //! first content. Each has a [`SentRecord`] of the files that were sent to it.
+//! A *tree* is an immutable path of the project. It is sent as an image, and has no record.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -37,12 +38,15 @@ const NO_ANSWER: &str = "the node does not answer";
 /// `shoal up` or `shoal compose up`, with its flags.
 #[derive(Debug)]
 pub(super) struct Up {
+    /// Which of the two commands it is.
     pub(super) meaning: Meaning,
+    /// The machine and the directory in which the command runs.
     pub(super) checkout: Checkout,
     /// Empty for all.
     pub(super) services: Vec<String>,
     pub(super) has_profile: bool,
     pub(super) prunes: bool,
+    /// `--use-checkout`: mount this checkout's paths, although the swarm has data for them elsewhere.
     pub(super) uses_checkout: bool,
 }
 
@@ -84,27 +88,29 @@ impl From<ControlError> for Failure {
 #[derive(Debug, Default)]
 pub(super) struct Client {
     /// By the image's reference.
-    fills: BTreeMap<String, SentRecord>,
+    fill_records: BTreeMap<String, SentRecord>,
     /// By the volume's name.
-    records: BTreeMap<String, SentRecord>,
+    copy_records: BTreeMap<String, SentRecord>,
     /// The number of containers that [`Self::note_fills`] has seen.
-    containers: usize,
+    containers_seen: usize,
 }
 
 impl Client {
-    /// Gives each new copy the record in the image that its first container names.
+    /// Records the new copies. A new volume is filled from the image in its [`FILL_FROM`] label, so it inherits that
+    /// image's [`SentRecord`].
     pub(super) fn note_fills(&mut self, swarm: &Swarm) {
-        let containers = &swarm.world.scenario.mounts;
-        if self.containers == containers.len() {
+        let mounts_by_container = &swarm.world.scenario.mounts;
+        if self.containers_seen == mounts_by_container.len() {
             return;
         }
-        self.containers = containers.len();
-        for mount in containers.values().flatten() {
+        self.containers_seen = mounts_by_container.len();
+        for mount in mounts_by_container.values().flatten() {
             if let MountKind::Volume { source, options } = &mount.kind
                 && let Some(image) = options.labels.get(FILL_FROM)
-                && !self.records.contains_key(source)
+                && !self.copy_records.contains_key(source)
             {
-                self.records.insert(source.clone(), self.fills[image].clone());
+                self.copy_records
+                    .insert(source.clone(), self.fill_records[image].clone());
             }
         }
     }
@@ -205,7 +211,7 @@ impl Client {
                     });
                 } else if host.kernel.data.copies.contains_key(&volume.name) {
                     copies.push(CopyOnNode {
-                        record: self.records.get(&volume.name).cloned(),
+                        record: self.copy_records.get(&volume.name).cloned(),
                         ..copy
                     });
                 }
@@ -215,6 +221,9 @@ impl Client {
     }
 
     /// Updates the records as if the files had been sent, and returns made-up references for their images.
+    ///
+    /// The images are numbered. All trees of a checkout share its index in [`CHECKOUTS`], and each fill takes the next
+    /// free number after those.
     fn send_files(&mut self, input: Input<'_>, transfers: &Transfers, checkout: Checkout) -> Images {
         let mut images = Images::default();
         let checkout_number = CHECKOUTS.iter().position(|known| *known == checkout).unwrap();
@@ -228,12 +237,12 @@ impl Client {
                 .on_nodes(input.swarm)
                 .find_map(|copy| copy.record.as_ref())
             {
-                self.records
+                self.copy_records
                     .insert(name.clone(), updated_record(input.stack, update, record));
             }
             if update.needs_fill {
-                let fill = image(CHECKOUTS.len() + self.fills.len());
-                self.fills.insert(
+                let fill = image(CHECKOUTS.len() + self.fill_records.len());
+                self.fill_records.insert(
                     fill.clone(),
                     updated_record(input.stack, update, &SentRecord::default()),
                 );
@@ -370,6 +379,8 @@ fn find_host_paths(host: &SimHost, machines: &Machines, paths: &[PathBuf]) -> ap
     answer
 }
 
+/// Returns the record after `update` is sent. The simulator has no files to compare, so only the planner's bookkeeping
+/// changes, such as the paths that services have mounted.
 fn updated_record(stack: &Stack, update: &CopyUpdate, record: &SentRecord) -> SentRecord {
     let comparison = Comparison {
         directory: &Directory::of(stack),
