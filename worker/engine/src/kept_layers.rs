@@ -219,6 +219,7 @@ fn parse_user(text: &str) -> Option<LayerUser> {
 /// Writes the `user` file, and creates the layer if it is missing.
 fn save_user(layer: &Path, user: &LayerUser) -> io::Result<()> {
     let is_new = !layer.exists();
+    // The image store recognizes a new layer by this mode, and then opens it to all users.
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)

@@ -218,8 +218,18 @@ fn create_directories(directory: &Path) -> io::Result<()> {
     // The mount's root takes its owner and mode from `upper`. Like Docker, ignore a layer's `./` entry: it often has the
     // mode 0700 of a temporary directory, which would lock out every user but root.
     let upper = directory.join(UPPER);
-    chown(&upper, Some(0), Some(0))?;
-    fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))
+    if is_new_layer(&upper)? {
+        chown(&upper, Some(0), Some(0))?;
+        fs::set_permissions(&upper, fs::Permissions::from_mode(0o755))?;
+    }
+    Ok(())
+}
+
+/// Returns whether a writable layer is still as it was created, here or by the module that has linked to it: empty, with
+/// mode 0700. In any other layer, the container may have changed the owner or the mode of `/`.
+fn is_new_layer(upper: &Path) -> io::Result<bool> {
+    let is_private = fs::metadata(upper)?.permissions().mode() & 0o777 == 0o700;
+    Ok(is_private && fs::read_dir(upper)?.next().is_none())
 }
 
 fn link_image(link: &Path, image: &ImageId) -> io::Result<()> {

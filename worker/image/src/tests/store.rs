@@ -245,6 +245,22 @@ async fn a_used_image_stays_until_its_container_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_root_directory_keeps_a_mode_that_the_container_has_set() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (store, id) = with_image(&scratch.path().join("store"), &TestImage::new(Vec::new())).await;
+    let upper = store.prepare_rootfs("c1", &id).unwrap().upper;
+    let prepare_with_mode = |mode: u32| {
+        fs::set_permissions(&upper, fs::Permissions::from_mode(mode)).unwrap();
+        store.prepare_rootfs("c1", &id).unwrap();
+        fs::metadata(&upper).unwrap().permissions().mode() & 0o7777
+    };
+    assert_eq!(prepare_with_mode(0o1777), 0o1777);
+    assert_eq!(prepare_with_mode(0o700), 0o755, "a new kept layer looks like this");
+    fs::write(upper.join("file"), "").unwrap();
+    assert_eq!(prepare_with_mode(0o700), 0o700);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_user_can_enter_the_root_directory() {
     let scratch = tempfile::tempdir().unwrap();
     let private = TestImage::new(vec![
