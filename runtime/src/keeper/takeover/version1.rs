@@ -286,7 +286,10 @@ fn take_partial_line(keeper: &mut PausedKeeper, output: (RawFd, u64)) -> io::Res
 }
 
 /// Ends a partial line. The line may stop inside a UTF-8 character, whose bytes the keeper would replace in the log and
-/// so lose. Three continuation bytes therefore precede the newline, to complete any such character.
+/// so lose. Three continuation bytes therefore precede the newline, to complete such a character.
+///
+/// No byte is valid after every lead byte. With 0xA0, a character is still lost if the line stops right after 0xED or
+/// 0xF4.
 const LINE_END: &[u8] = b"\xa0\xa0\xa0\n";
 
 /// Removes `LINE_END` from a logged line. Each of its continuation bytes either completed a character or became U+FFFD.
