@@ -43,6 +43,8 @@ pub(crate) enum FrameError {
     Kind(u8),
     #[error("message of {0} bytes exceeds the limit of {MESSAGE_BYTES_MAX}")]
     Length(u64),
+    #[error("message with {0} descriptors exceeds the limit of {MESSAGE_DESCRIPTORS_MAX}")]
+    TooManyDescriptors(usize),
     #[error("message declares {declared} descriptors, but {received} were received")]
     Descriptors { declared: usize, received: usize },
 }
@@ -61,12 +63,7 @@ pub(super) fn encode(kind: Kind, sequence: u32, body: &[u8], descriptors: usize)
     };
     let count = match u8::try_from(descriptors) {
         Ok(count) if descriptors <= MESSAGE_DESCRIPTORS_MAX => count,
-        _ => {
-            return Err(FrameError::Descriptors {
-                declared: descriptors,
-                received: 0,
-            });
-        }
+        _ => return Err(FrameError::TooManyDescriptors(descriptors)),
     };
     let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend_from_slice(&MAGIC);
@@ -145,10 +142,7 @@ impl Decoder {
             return Err(FrameError::Length(length as u64));
         }
         if declared > MESSAGE_DESCRIPTORS_MAX {
-            return Err(FrameError::Descriptors {
-                declared,
-                received: self.descriptors.len(),
-            });
+            return Err(FrameError::TooManyDescriptors(declared));
         }
         let end = HEADER_BYTES + length;
         if self.bytes.len() < end {
@@ -200,12 +194,10 @@ mod tests {
                 received: 0
             }
         );
+        assert_eq!(broken(4, 200), FrameError::TooManyDescriptors(200));
         assert_eq!(
-            broken(4, 200),
-            FrameError::Descriptors {
-                declared: 200,
-                received: 0
-            }
+            encode(Kind::Request, 0, b"", 200),
+            Err(FrameError::TooManyDescriptors(200))
         );
         assert!(matches!(broken(11, 0xff), FrameError::Length(_)));
         assert!(encode(Kind::Request, 0, &vec![0; MESSAGE_BYTES_MAX + 1], 0).is_err());
