@@ -1,11 +1,15 @@
 //! Describes the groups of a plan for the user: their data, the pause that their move takes, and their members.
 
+use shoal_api::types::HealthConfig;
 use shoal_console::table::aligned;
 use shoal_syntax::human::{byte_size, counted};
 
 use crate::groups::Group;
 use crate::inventory::Inventory;
-use crate::limits::{HANDOVER_SECONDS, STOP_GRACE_SECONDS};
+use crate::limits::{HANDOVER_SECONDS, HEALTH_INTERVAL_SECONDS, STOP_GRACE_SECONDS};
+
+/// The delay of a container that Docker never kills.
+const UNLIMITED: i64 = i64::MAX;
 
 /// Returns a table with a row for each group, or nothing if there is no group.
 pub(crate) fn describe(inventory: &Inventory, groups: &[&Group]) -> String {
@@ -58,6 +62,7 @@ fn members(group: &Group) -> String {
 /// takes, and at worst that time plus the delay of the slowest member.
 fn pause(inventory: &Inventory, group: &Group) -> String {
     match longest_delay(inventory, group) {
+        Some(UNLIMITED) => format!("{HANDOVER_SECONDS} s or more"),
         Some(delay) => format!("{HANDOVER_SECONDS} to {} s", delay.saturating_add(HANDOVER_SECONDS)),
         None => "none".to_owned(),
     }
@@ -66,24 +71,60 @@ fn pause(inventory: &Inventory, group: &Group) -> String {
 /// Returns the most seconds that a member may take to stop and, for a service, until its first health check. Returns
 /// `None` if no member runs.
 fn longest_delay(inventory: &Inventory, group: &Group) -> Option<i64> {
-    let seconds = |nanoseconds: i64| nanoseconds / 1_000_000_000;
     let mut delays = Vec::new();
     for member in group.services.iter().filter(|member| !member.is_completed) {
         if let Some(docker) = inventory.service(&member.id)
             && let Some(container) = &docker.service.spec.task_template.container_spec
         {
             let grace_period = container.stop_grace_period.map_or(STOP_GRACE_SECONDS, seconds);
-            let health_interval = container
-                .healthcheck
-                .as_ref()
-                .map_or(0, |check| seconds(check.interval));
+            let health_interval = container.healthcheck.as_ref().map_or(0, health_delay);
             delays.push(grace_period + health_interval);
         }
     }
     for member in group.containers.iter().filter(|member| member.is_running) {
         if let Some((_, container)) = inventory.container(&member.host, &member.id) {
-            delays.push(container.config.stop_timeout.unwrap_or(STOP_GRACE_SECONDS).max(0));
+            delays.push(stop_delay(container.config.stop_timeout));
         }
     }
     delays.into_iter().max()
+}
+
+/// Returns the seconds until the first health check. An interval that only the image sets is not known here.
+fn health_delay(check: &HealthConfig) -> i64 {
+    let is_disabled = check.test.first().is_some_and(|kind| kind == "NONE");
+    if is_disabled {
+        0
+    } else if check.interval == 0 {
+        HEALTH_INTERVAL_SECONDS
+    } else {
+        seconds(check.interval)
+    }
+}
+
+/// Returns the most seconds that a container with this stop timeout may take to stop.
+fn stop_delay(timeout: Option<i64>) -> i64 {
+    let timeout = timeout.unwrap_or(STOP_GRACE_SECONDS);
+    if timeout < 0 { UNLIMITED } else { timeout }
+}
+
+fn seconds(nanoseconds: i64) -> i64 {
+    nanoseconds / 1_000_000_000
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unset_and_unlimited_delays_do_not_count_as_zero() {
+        let check = |kind: &str, interval| HealthConfig {
+            test: vec![kind.to_owned()],
+            interval,
+            ..HealthConfig::default()
+        };
+        assert_eq!(health_delay(&check("CMD", 0)), 30);
+        assert_eq!(health_delay(&check("CMD", 5_000_000_000)), 5);
+        assert_eq!(health_delay(&check("NONE", 0)), 0);
+        assert_eq!([None, Some(0), Some(-1)].map(stop_delay), [10, 0, UNLIMITED]);
+    }
 }

@@ -22,3 +22,5 @@ pub(crate) const SHORT_COPY: Duration = Duration::from_millis(500);
 pub(crate) const HANDOVER_SECONDS: i64 = 3;
 /// Docker's default time between SIGTERM and SIGKILL, for the same estimate.
 pub(crate) const STOP_GRACE_SECONDS: i64 = 10;
+/// Docker's default time between health checks, for the same estimate.
+pub(crate) const HEALTH_INTERVAL_SECONDS: i64 = 30;
