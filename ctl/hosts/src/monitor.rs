@@ -52,6 +52,7 @@ pub(crate) struct Monitor {
 struct Exit {
     service: String,
     host: String,
+    node_id: String,
 }
 
 impl Monitor {
@@ -87,13 +88,22 @@ impl Monitor {
         host: &FinishedHost<'_>,
         restart: Restart,
     ) -> Result<(), Error> {
-        let script = script::render(FIND_DAEMON, &[]) + "echo \"$DAEMON\"\n";
-        match host.connection.run("find the daemon", &script).await {
+        match host
+            .connection
+            .run("find the daemon", &find_daemon_script(restart))
+            .await
+        {
+            // A reboot does not need the unit shoald.service. Without it, only the node's state is checked.
+            Ok(process) if process.is_empty() => {}
             Ok(process) => {
                 self.daemons.insert(host.node.id.clone(), process.trim().to_owned());
             }
-            // A reboot does not need the unit shoald.service. Without it, only the node's state is checked.
-            Err(_) if restart == Restart::Host => {}
+            Err(error) if restart == Restart::Host => {
+                let name = &host.node.description.hostname;
+                note(&format!(
+                    "WARNING: the daemon on {name} is not monitored for restarts: {error}"
+                ));
+            }
             Err(error) => return Err(error),
         }
         let tasks = task_history(manager, host.node).await?;
@@ -120,7 +130,7 @@ impl Monitor {
             return Ok(());
         }
         let exits = self.poll(manager, hosts).await?;
-        for Exit { service, host } in &exits {
+        for Exit { service, host, .. } in &exits {
             note(&format!(
                 "WARNING: a task of service {service} has exited on {host} since that host's turn"
             ));
@@ -172,6 +182,7 @@ impl Monitor {
                     exits.push(Exit {
                         service: service.spec.name.clone(),
                         host: host.node.description.hostname.clone(),
+                        node_id: host.node.id.clone(),
                     });
                 }
             }
@@ -197,7 +208,7 @@ impl Monitor {
 
 impl Exit {
     fn error(&self) -> Error {
-        let Self { service, host } = self;
+        let Self { service, host, .. } = self;
         Error::Task {
             message: format!("service {service} has not kept running on {host} since that host's turn"),
             hint: format!(
@@ -208,12 +219,22 @@ impl Exit {
     }
 }
 
+/// Returns a script that prints the daemon's directory in /proc. If systemd runs no daemon, the script fails in an
+/// upgrade, and prints nothing in a reboot.
+fn find_daemon_script(restart: Restart) -> String {
+    let script = script::render(FIND_DAEMON, &[]) + "echo \"$DAEMON\"\n";
+    match restart {
+        Restart::Daemon => script,
+        Restart::Host => format!("({script}) || true\n"),
+    }
+}
+
 /// Fails if a task that has exited is still not replaced.
 async fn check_recovered(manager: &Client, hosts: &[FinishedHost<'_>], exits: &[Exit]) -> Result<(), Error> {
     let services = list_services(manager).await?;
     for exit in exits {
         let service = services.iter().find(|service| service.spec.name == exit.service);
-        let host = hosts.iter().find(|host| host.node.description.hostname == exit.host);
+        let host = hosts.iter().find(|host| host.node.id == exit.node_id);
         if let (Some(service), Some(host)) = (service, host)
             && fails_on_node(service, &task_history(manager, host.node).await?)
         {
@@ -244,5 +265,18 @@ mod tests {
         );
         let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), "1\nyes\n2\n3\n");
+    }
+
+    #[test]
+    fn a_missing_unit_is_a_failure_only_in_an_upgrade() {
+        for restart in [Restart::Daemon, Restart::Host] {
+            let script = format!("grep() {{ false; }}\n{}", find_daemon_script(restart));
+            let output = std::process::Command::new("sh")
+                .args(["-ec", &script])
+                .output()
+                .unwrap();
+            assert_eq!(output.status.success(), restart == Restart::Host);
+            assert!(output.stdout.is_empty());
+        }
     }
 }
