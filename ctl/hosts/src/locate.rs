@@ -9,13 +9,16 @@ use crate::connection::Connection;
 use crate::ssh::Ssh;
 
 /// What OpenSSH prints if a server has answered, but the login has failed. Its exit code is the same for a dead host.
-const SSH_REFUSALS: [&str; 5] = [
+const SSH_REFUSALS: [&str; 4] = [
     "Permission denied (",
     "Too many authentication failures",
     "Host key verification failed",
-    "REMOTE HOST IDENTIFICATION HAS CHANGED",
     "Unable to negotiate",
 ];
+
+/// What OpenSSH prints, before one of [`SSH_REFUSALS`], if the host key differs from the known one. Another machine then
+/// has the address. A key that is merely unknown does not show that.
+const SSH_KEY_CHANGED: &str = "REMOTE HOST IDENTIFICATION HAS CHANGED";
 
 /// Says how ssh reaches the nodes. By default, that is a node's label `shoal.ssh` or its address.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +42,7 @@ pub(crate) enum HostSearch {
     Found(Box<Connection>),
     /// A machine answers, but runs no command as root, so it may be the host.
     Refused,
-    /// Nothing answers, or only machines with other names do.
+    /// Nothing answers, or only machines with other names or host keys do.
     Gone,
 }
 
@@ -167,6 +170,7 @@ async fn host_name(connection: &Connection) -> Result<String, Error> {
 /// Returns whether a failure of [`Locator::search`] comes from a running machine that could not be identified.
 fn is_refusal(error: &Error) -> bool {
     match error {
+        Error::Handshake { reason, .. } if reason.contains(SSH_KEY_CHANGED) => false,
         Error::Handshake { reason, .. } => SSH_REFUSALS.iter().any(|phrase| reason.contains(*phrase)),
         Error::Several(failures) => failures.iter().any(is_refusal),
         Error::NotFound { .. } | Error::SshProgram { .. } => false,
@@ -224,5 +228,14 @@ mod tests {
         assert!(!is_refusal(&dead));
         let denied = failed_login("ann@web1: Permission denied (publickey).");
         assert!(is_refusal(&Error::Several(vec![dead, denied])));
+    }
+
+    #[test]
+    fn a_different_host_key_means_another_machine() {
+        let changed = |end: &str| failed_login(&format!("@ WARNING: REMOTE HOST IDENTIFICATION HAS CHANGED! @\n{end}"));
+        let denied = "ann@web1: Permission denied (publickey).";
+        assert!(!is_refusal(&changed("Host key verification failed.")));
+        assert!(!is_refusal(&changed(denied)));
+        assert!(is_refusal(&Error::Several(vec![changed(denied), failed_login(denied)])));
     }
 }
