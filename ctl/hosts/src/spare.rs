@@ -13,6 +13,7 @@ use shoal_console::error::Error;
 use shoal_console::order::natural;
 use shoal_syntax::human::counted;
 use shoal_syntax::label::{HOME, MAINTENANCE};
+use shoal_values::constraints;
 
 /// Whether the whole host restarts, or only its daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,13 +191,16 @@ impl Snapshot {
         }
     }
 
-    /// Returns whether the service has placement constraints, or the swarm has no other active node. The user has then
-    /// presumably accepted that it runs only here, so its downtime is announced instead of refused.
+    /// Returns whether the service's task can run only on this node: the service is global, or no other active node
+    /// matches its constraints. Its downtime is then announced instead of refused. The leader applies the same rule to
+    /// its grant, and also judges the constraints that the client cannot evaluate.
     fn is_confined(&self, service: &Service, node: &Node) -> bool {
-        let placement = service.spec.task_template.placement.as_ref();
-        let has_constraints = placement.is_some_and(|placement| !placement.constraints.is_empty());
-        let is_alternative = |other: &Node| other.id != node.id && other.spec.availability == NodeAvailability::Active;
-        has_constraints || !self.nodes.iter().any(is_alternative)
+        let has_alternative = self
+            .nodes
+            .iter()
+            .filter(|other| other.id != node.id && other.spec.availability == NodeAvailability::Active)
+            .any(|other| constraints::certainly_allow(&service.spec, other));
+        service.spec.mode.global.is_some() || !has_alternative
     }
 
     /// Describes a node that was healthy in this snapshot, and is not healthy in `nodes`. A removed node does not
@@ -501,6 +505,18 @@ mod tests {
         assert!(verdict(&nodes[..], &free, Some(1)).starts_with("app keeps 1 of 2 tasks"));
         assert!(verdict(&nodes[..1], &free, Some(0)).starts_with("app keeps 0 of 1 task"));
         assert!(verdict(&nodes[..], &pinned, Some(0)).starts_with("app keeps 0 of 1 task"));
+    }
+
+    #[test]
+    fn a_constraint_is_no_excuse_if_another_node_is_known_to_match() {
+        let nodes = [worker("a"), worker("b")];
+        let verdict = |constraint: &str| {
+            let app = service(1, 1, json!({"Placement": {"Constraints": [constraint]}}));
+            judge(&nodes, &app, &survival(3, false, Some(0)), Restart::Host)
+        };
+        assert!(verdict("node.hostname!=c").starts_with("refused: without a"));
+        assert!(verdict("node.hostname!=b").starts_with("app keeps 0 of 1 task"));
+        assert!(verdict("node.platform.arch==aarch64").starts_with("app keeps 0 of 1 task"));
     }
 
     #[test]
