@@ -146,6 +146,12 @@ impl<'a> Retirement<'a> {
         lines
     }
 
+    /// Returns the plan's warning if the managers are too old to keep other clients out.
+    #[must_use]
+    pub fn lock_warning(&self) -> Option<String> {
+        self.maintenance.lock_warning()
+    }
+
     /// Returns whether the host could be reached. Only then is it searched for data, and told to leave the swarm.
     #[must_use]
     pub fn has_checked_host(&self) -> bool {

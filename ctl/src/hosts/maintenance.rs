@@ -137,6 +137,9 @@ pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Erro
     for line in retirement.plan() {
         print_line(&line).map_err(unfinished)?;
     }
+    if let Some(warning) = retirement.lock_warning() {
+        note(&format!("WARNING: {warning}"));
+    }
     if !args.confirm.proceed()? {
         return Ok(EXIT_SUCCESS);
     }
