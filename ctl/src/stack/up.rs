@@ -111,6 +111,7 @@ pub(crate) async fn up(args: UpArgs, client: &Client) -> Result<u8, Error> {
             "add --wait",
         ));
     }
+    args.project.check_link_target(client, &selection.stack).await?;
     deploy.awaits_unchanged = args.wait;
     deploy.wait_timeout = args.wait_timeout;
     deploy.run(client, &selection.stack, ReleaseKind::Atomic).await

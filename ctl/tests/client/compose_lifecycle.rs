@@ -490,6 +490,12 @@ fn a_new_target_of_a_symlink_does_not_start_without_the_earlier_volumes() {
             "{stderr}"
         );
         assert_eq!(stderr.contains("target of the symlink"), name.is_empty(), "{stderr}");
+        if is_refused {
+            let mut command = fake.client(Path::new(SHOAL));
+            command.current_dir(&link).env("PWD", &link).arg("up");
+            let stderr = text(&command.output().unwrap().stderr);
+            assert!(stderr.contains("without the volumes of stack 41"), "{stderr}");
+        }
         std::fs::remove_file(&link).unwrap();
     }
 }
