@@ -11,6 +11,7 @@ use super::deployed_mounts::{copied_path, is_claimed_here, is_declared, is_of_co
 use super::{Deployment, is_down, is_sent_image, sent_paths};
 use crate::directory::{Directory, normalize};
 use crate::facts::Input;
+use crate::select;
 use crate::sent_label::{checkout, is_from_this_checkout, read_label};
 use crate::spec::{is_bind, mounts, source_path, target_path};
 
@@ -54,8 +55,8 @@ impl Deployment {
                 if is_left_out {
                     warnings.push(format!(
                         "WARNING: {} may lack your edits at {}, because the given Compose files do not mount that path; \
-                         name those of `up` with --file",
-                        spec.name, mount.target
+                         to send them, run `shoal compose --file FILE restart {}` with a --file for each file that `up` had",
+                        spec.name, mount.target, select::key(&input.stack.name, &spec.name)
                     ));
                 }
             }

@@ -72,7 +72,13 @@ fn a_copied_path_that_the_files_lack_causes_a_warning() {
     intend_start(&mut world);
     for (services, count) in [(WRITER, 0), ("app: {}", 1)] {
         let stack = world.read(services);
-        assert_eq!(Deployment::warn_of_undeclared(input(&world, &stack)).len(), count);
+        let warnings = Deployment::warn_of_undeclared(input(&world, &stack));
+        assert_eq!(warnings.len(), count);
+        assert!(
+            warnings
+                .iter()
+                .all(|warning| warning.contains("--file FILE restart app`"))
+        );
     }
 }
 
