@@ -16,6 +16,7 @@ use crate::facts::Input;
 use crate::intent::Meaning;
 use crate::origins::origin_below;
 use crate::sent_record::{MountedPath, SentRecord};
+use crate::transfers::CopyUpdate;
 use crate::uses::{PathUse, Uses};
 
 /// The record of another stack's copy.
@@ -24,6 +25,30 @@ pub struct OtherCopy {
     pub stack: String,
     pub volume: String,
     pub record: SentRecord,
+}
+
+impl OtherCopy {
+    /// Returns the record, with its files under the paths that they have in the update's volume. Two volumes for one
+    /// local path can differ in root and layout: `./data/db` is `db` in an old one, and `files/data/db` in a new one.
+    #[must_use]
+    pub fn record_for(&self, directory: &Directory, update: &CopyUpdate) -> SentRecord {
+        let under_other_name = Directory {
+            stack: self.stack.clone(),
+            path: directory.path.clone(),
+        };
+        let roots = update.paths.keys().flat_map(|path| path.ancestors());
+        let mut record = self.record.clone();
+        let Some(earlier) = CopyVolume::with_name(&under_other_name, &self.volume, roots) else {
+            return record;
+        };
+        for (inner, file) in std::mem::take(&mut record.files) {
+            let local = earlier.local_path(&inner);
+            if local.starts_with(&update.volume.root) {
+                record.files.insert(update.volume.key(&local), file);
+            }
+        }
+        record
+    }
 }
 
 /// Another stack's copy whose record cannot be read, because its node is down.

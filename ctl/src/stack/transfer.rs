@@ -215,7 +215,8 @@ impl<'a> Sender<'a> {
         // The record is the one that sending all files to an empty volume would leave.
         let mut record = comparison.send(&RemoteFiles::new())?.record;
         for other in self.other_copies {
-            record.keep_fetched(&other.record, &other.stack, &update.checkout);
+            let earlier = other.record_for(&self.disk.directory, update);
+            record.keep_fetched(&earlier, &other.stack, &update.checkout);
         }
         let record_json = encode(&record)?;
         let mut trees = Vec::new();

@@ -834,3 +834,30 @@ fn a_replacement_keeps_the_mount_points_of_nested_mounts() {
     copy.replace(&files("a=1"));
     assert_eq!(copy.files, files("a=1 nested="));
 }
+
+#[test]
+fn a_file_that_was_fetched_from_another_layout_is_not_deleted_after_a_rename() {
+    let mut old = Copy::filled_with("conf=1");
+    old.files = files("conf=1 db=rows");
+    old.fetch(&mut files("conf=1"));
+    old.directory.stack = "old".to_owned();
+    let [of_file, _, _] = CopyVolume::named_after(&old.directory, "/p/shop/data/db".as_ref());
+    let [_, of_directory, own] = CopyVolume::named_after(&old.directory, "/p/shop/data".as_ref());
+    for (volume, key) in [(of_file, "files"), (of_directory, "db"), (own, "files/db")] {
+        let mut renamed = Copy::filled_with("conf=1 db=rows");
+        let mut update = renamed.update.clone();
+        update.paths.insert(volume.root, MountedPath::default());
+        let other = OtherCopy {
+            stack: "old".to_owned(),
+            volume: volume.name,
+            record: SentRecord {
+                files: BTreeMap::from([(key.to_owned(), old.record.files["files/data/db"].clone())]),
+                ..SentRecord::default()
+            },
+        };
+        let earlier = other.record_for(&renamed.directory, &update);
+        renamed.record.keep_fetched(&earlier, "old", "first");
+        renamed.up(&files("conf=1")).unwrap();
+        assert_eq!(renamed.files, files("conf=1 db=rows"), "{key}");
+    }
+}
