@@ -28,10 +28,26 @@ pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Ar
 /// Adds to a job everything that its nodes need to perform it.
 fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobAssignment {
     let slot = BackedUpSlot::new(tables, record);
-    let allowed_tasks = slot.tasks_for_commands(job.node);
-    let confinement = slot.confinement();
     // A group may have gained volumes since the backup was made, so its restore accepts a backup that lacks some.
     let allows_missing = slot.slots.is_group() && matches!(job.work, DataWork::Restore { .. });
+    // The first node performs the job. Only a job that sends a copy has a second.
+    let receiver = job.nodes().nth(1).and_then(|node| tables.node(node));
+    DataJobAssignment {
+        job: job.clone(),
+        confinement: slot.confinement(),
+        identities: expected_identities(tables, record, job),
+        allows_missing,
+        subject: record.subject(),
+        snapshot: snapshot_options(slot, job),
+        repository: job_repository(tables, record, job),
+        address: receiver
+            .and_then(|node| node.description.peer_address.clone())
+            .unwrap_or_default(),
+    }
+}
+
+fn snapshot_options(slot: BackedUpSlot<'_>, job: &DataJob) -> SnapshotOptions {
+    let allowed_tasks = slot.tasks_for_commands(job.node);
     let settings = slot.settings;
     // The backup's command runs only for a backup, and the snapshot's command for every kind of snapshot.
     let mut commands = Vec::new();
@@ -42,40 +58,30 @@ fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> DataJobA
     if let Some(command) = settings.command {
         commands.push(command);
     }
-    let interval = settings.standby.map(|standby| standby.interval).unwrap_or_default();
+    SnapshotOptions {
+        commands,
+        allowed_tasks,
+        max_freeze: settings.max_freeze,
+        interval: settings.standby.map(|standby| standby.interval).unwrap_or_default(),
+        skipped: settings.skipped,
+    }
+}
+
+/// Returns the repository with its credentials, if the job needs it.
+fn job_repository(tables: &Tables, record: &BackupRecord, job: &DataJob) -> Option<Repository> {
     let uses_repository = job.work.locks_repository() || matches!(job.work, DataWork::Restore { .. });
-    // The first node performs the job. Only a job that sends a copy has a second.
-    let receiver = job.nodes().nth(1).and_then(|node| tables.node(node));
-    let mut repository = if uses_repository {
-        repository(tables, record).ok()
-    } else {
-        None
-    };
+    if !uses_repository {
+        return None;
+    }
+    let mut repository = repository(tables, record).ok()?;
     // An older node would also apply retention to manual backups and to those of other swarms, so it gets no rules.
     let is_old = tables
         .node(job.node)
         .is_some_and(|node| node.description.format_version < FormatVersion::V12);
-    if is_old && let Some(repository) = &mut repository {
+    if is_old {
         repository.keep.clear();
     }
-    DataJobAssignment {
-        job: job.clone(),
-        confinement,
-        identities: expected_identities(tables, record, job),
-        allows_missing,
-        subject: record.subject(),
-        snapshot: SnapshotOptions {
-            commands,
-            allowed_tasks,
-            max_freeze: settings.max_freeze,
-            interval,
-            skipped: settings.skipped,
-        },
-        repository,
-        address: receiver
-            .and_then(|node| node.description.peer_address.clone())
-            .unwrap_or_default(),
-    }
+    Some(repository)
 }
 
 /// Returns the identity that each tree (a volume or a host directory) must have on the job's node. An identity tells
@@ -99,6 +105,7 @@ fn expected_identities(tables: &Tables, record: &BackupRecord, job: &DataJob) ->
             let directories = || job.trees.iter().filter(|tree| matches!(tree, Tree::Directory { .. }));
             expected.retain(|name, _| directories().any(|tree| tree.name() == name));
         }
+        // This backup may begin a new series, so its directories need not match those of the last backup.
         DataWork::Backup { .. } => {}
         DataWork::Check
         | DataWork::Verify
@@ -109,6 +116,7 @@ fn expected_identities(tables: &Tables, record: &BackupRecord, job: &DataJob) ->
         | DataWork::Discard { .. }
         | DataWork::Release { .. } => return expected,
     }
+    // The volume records supply the identities that are still missing.
     for name in job.trees.iter().map(Tree::name) {
         if let Some(identity) = required_identity(tables, job.node, name) {
             expected.entry(name.to_owned()).or_insert(identity);

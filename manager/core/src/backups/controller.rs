@@ -117,12 +117,7 @@ impl Controller {
             let Some(mut draft) = Draft::new(pending, random, id) else {
                 continue;
             };
-            schedule::follow_labels(&mut draft);
-            end_jobs(&mut draft, &self.reports, wall);
-            switch::decide(&mut draft);
-            standby::decide(&mut draft);
-            schedule::decide(&mut draft, wall);
-            issue_jobs(&mut draft);
+            advance_record(&mut draft, &self.reports, wall);
             // The service is down during these stages, so examine the record again at once, not at the next poll.
             let stage = draft.record.switch.as_ref().map(|switch| switch.stage);
             if matches!(stage, Some(SwitchStage::LastSync | SwitchStage::Stopping)) {
@@ -136,6 +131,19 @@ impl Controller {
             execute_all(pending, random, steps);
         }
     }
+}
+
+/// Makes all decisions about one record.
+fn advance_record(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timestamp) {
+    // This withdraws the jobs for a repository that the labels no longer name, before their results can count.
+    schedule::follow_labels(draft);
+    end_jobs(draft, reports, wall);
+    // The switch comes first, because no regular snapshot or backup begins while one is in progress.
+    switch::decide(draft);
+    standby::decide(draft);
+    schedule::decide(draft, wall);
+    // The decisions above only queue jobs. A node is sent a job once it is issued.
+    issue_jobs(draft);
 }
 
 fn shorten(text: &mut String) {

@@ -45,7 +45,13 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
 
 /// Queues the check, the backup and the verification that are due by the wall clock.
 pub(super) fn decide(draft: &mut Draft<'_>, wall: Timestamp) {
-    schedule_backup(draft, wall);
+    update_scheduled_until(draft, wall);
+    if draft.record.repository.is_some()
+        && let Ok(node) = draft.snapshot_node()
+    {
+        schedule_check(draft, node);
+        schedule_backup(draft, node, wall);
+    }
     // Without a node, the next poll tries again.
     if is_verification_due(draft, wall) {
         let _no_node = begin_verification(draft);
@@ -98,31 +104,30 @@ fn schedule_check(draft: &mut Draft<'_>, node: NodeId) {
     }
 }
 
-/// Queues the check of the repository and the backup, if they are due.
-fn schedule_backup(draft: &mut Draft<'_>, wall: Timestamp) {
-    let schedule = draft
-        .slot
-        .settings
-        .backup
-        .as_ref()
-        .and_then(|backup| backup.schedule.as_ref());
-    // The next backup is due at the first scheduled time after `scheduled_until`. That stays at the default timestamp
-    // until the slot has both a schedule and data. It then starts at the current time, as it does again if the clock
-    // has been set back.
+/// Starts or stops the backup schedule. The next backup is due at the first scheduled time after `scheduled_until`.
+///
+/// That field stays at the default timestamp until the slot has both a schedule and data. It then starts at the current
+/// time, as it does again if the clock has been set back.
+fn update_scheduled_until(draft: &mut Draft<'_>, wall: Timestamp) {
+    let settings = draft.slot.settings.backup.as_ref();
+    let has_schedule = settings.is_some_and(|backup| backup.schedule.is_some());
     let until = &mut draft.record.scheduled_until;
-    if schedule.is_none() || draft.record.home.is_none() {
+    if !has_schedule || draft.record.home.is_none() {
         *until = Timestamp::default();
     } else if *until == Timestamp::default() || *until > wall {
         *until = wall;
     }
-    let is_due = schedule
-        .and_then(|schedule| schedule.after(*until))
-        .is_some_and(|due| due <= wall);
-    if draft.record.repository.is_none() {
+}
+
+/// Queues a backup on `node` if one is due.
+fn schedule_backup(draft: &mut Draft<'_>, node: NodeId, wall: Timestamp) {
+    let settings = draft.slot.settings.backup.as_ref();
+    let Some(schedule) = settings.and_then(|backup| backup.schedule.as_ref()) else {
         return;
-    }
-    let Ok(node) = draft.snapshot_node() else { return };
-    schedule_check(draft, node);
+    };
+    let is_due = schedule
+        .after(draft.record.scheduled_until)
+        .is_some_and(|due| due <= wall);
     // The pause lets a client see that the previous backup has ended.
     let has_paused = draft
         .record

@@ -13,7 +13,7 @@ use shoal_syntax::label::STANDBY;
 use super::assignments::repository;
 use super::risk::age;
 use super::{standby, switch, warnings};
-use crate::labels::backups::{BackupSettings, late_after};
+use crate::labels::backups::{BackupSettings, StandbySettings, late_after};
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
 use crate::names::{node_name, utc};
 use crate::store::Tables;
@@ -167,22 +167,43 @@ fn check_can_sync(
 fn standby_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestamp) -> Option<String> {
     let home = record.home?;
     let Some(settings) = slot.settings.standby else {
-        // Without the label, there is a problem only if a copy remains because the home is unusable.
-        let remaining_copy = record.standby.as_ref()?;
-        let age = age(now, remaining_copy.point.at);
-        let reason = check_node(slot.tables, home).err()?;
-        return Some(format!(
-            "the label {STANDBY} was removed, but the copy is kept because {reason}; it is {age} old"
-        ));
+        return leftover_copy_problem(slot, record, home, now);
     };
-    if let Some(lost_at) = switch::failover_wanted_since(slot, record, now) {
-        if let Err(reason) = switch::plan_automatic(slot, record, lost_at) {
-            return Some(format!("no automatic failover: {reason}"));
-        }
-        if let Some(text) = failure(record, Activity::Failover, "the last failover failed") {
-            return Some(text);
-        }
+    failover_problem(slot, record, now).or_else(|| snapshot_problem(slot, record, home, settings, now))
+}
+
+/// Describes a copy that remains after the removal of its label, because the home is unusable.
+fn leftover_copy_problem(
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
+    home: NodeId,
+    now: Timestamp,
+) -> Option<String> {
+    let remaining_copy = record.standby.as_ref()?;
+    let age = age(now, remaining_copy.point.at);
+    let reason = check_node(slot.tables, home).err()?;
+    Some(format!(
+        "the label {STANDBY} was removed, but the copy is kept because {reason}; it is {age} old"
+    ))
+}
+
+/// Describes an automatic failover that is needed, but is not possible or has failed.
+fn failover_problem(slot: &BackedUpSlot<'_>, record: &BackupRecord, now: Timestamp) -> Option<String> {
+    let lost_at = switch::failover_wanted_since(slot, record, now)?;
+    if let Err(reason) = switch::plan_automatic(slot, record, lost_at) {
+        return Some(format!("no automatic failover: {reason}"));
     }
+    failure(record, Activity::Failover, "the last failover failed")
+}
+
+/// Describes why the standby copy is missing, outdated or incomplete.
+fn snapshot_problem(
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
+    home: NodeId,
+    settings: StandbySettings,
+    now: Timestamp,
+) -> Option<String> {
     let failed = failure(
         record,
         Activity::Standby,
