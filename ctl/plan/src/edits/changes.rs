@@ -54,6 +54,15 @@ impl<'a> Comparison<'a> {
         has_comparable_stamp && base.stamp != file.stamp
     }
 
+    /// Returns whether a file's modification time differs from its base's. `chown`, `chmod` and a new hard link change
+    /// only its stamp.
+    pub(super) fn has_new_mtime(&self, path: &str) -> bool {
+        let (Some(file), Some(base)) = (self.local.get(path), self.base(path)) else {
+            return false;
+        };
+        file.state.modified != base.state.modified
+    }
+
     /// Returns whether any checkout has fetched the file in this state.
     fn equals_fetched_version(&self, path: &str, file: &LocalFile) -> bool {
         let Some(record) = self.record.files.get(path) else {

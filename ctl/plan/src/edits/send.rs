@@ -83,9 +83,9 @@ impl Comparison<'_> {
             match self.change(path) {
                 Change::None if self.is_overridden(path) => outcome.overridden.push(path.clone()),
                 Change::None if self.is_reset(path, found) => match self.update.meaning {
-                    Meaning::Compose => conflicts.push(path.clone()),
-                    // A script that generates the file before each `shoal up` must keep working.
-                    Meaning::Swarm => outcome.overridden.push(path.clone()),
+                    Meaning::Compose if self.has_new_mtime(path) => conflicts.push(path.clone()),
+                    // A script that generates the file before each `shoal up`, or only sets its owner, must keep working.
+                    Meaning::Compose | Meaning::Swarm => outcome.overridden.push(path.clone()),
                 },
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),

@@ -809,7 +809,10 @@ fn a_sent_file_that_is_written_again_conflicts_with_a_change_by_a_service() {
         copy.files = files(by_service);
         copy.send(&stamped("job=new", "first")).unwrap();
 
-        let again = stamped("job=new", "second");
+        copy.send(&stamped("job=new", "after chown")).unwrap();
+
+        let mut again = stamped("job=new", "second");
+        again.get_mut("files/data/job").unwrap().state.modified += 1;
         let remote = states(&copy.files);
         assert!(
             copy.send(&again)
