@@ -1,4 +1,8 @@
 //! Simulates the loss of each failure domain in turn, each time starting from the current state.
+//!
+//! A *failure domain* is a set of nodes that fail together, such as a rack. The real reconcilers replace its tasks in a
+//! [`Sandbox`], which is a copy of the store. The result lists the tasks that find no node, the data that is lost, and
+//! whether the managers keep their quorum.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -90,7 +94,7 @@ impl FailureAnalysis {
             let Some(domain) = self.remaining.pop_front() else {
                 break;
             };
-            let result = self.lose(domain, cache, members, budget);
+            let result = self.simulate_loss(domain, cache, members, budget);
             self.results.push(result);
             self.sandbox.reset(&self.cursor);
         }
@@ -115,7 +119,7 @@ impl FailureAnalysis {
     }
 
     /// Simulates the loss of one domain, and describes the tasks and the data that would be missing.
-    fn lose(
+    fn simulate_loss(
         &mut self,
         domain: FailureDomain,
         cache: &LeaderCache,
@@ -130,8 +134,10 @@ impl FailureAnalysis {
             .filter(|task| is_live(task) && occupies(task))
             .map(|task| task.service)
             .collect();
-        let expected_tasks: BTreeMap<ServiceId, u64> =
-            affected.iter().map(|id| (*id, expected(tables, *id, &lost))).collect();
+        let expected_tasks: BTreeMap<ServiceId, u64> = affected
+            .iter()
+            .map(|id| (*id, expected_task_count(tables, *id, &lost)))
+            .collect();
         let volumes = local_volumes_on(tables, &lost);
         let recoverable = recoverable_volumes(tables, &lost);
         for node in lost.iter() {
@@ -141,7 +147,7 @@ impl FailureAnalysis {
         self.sandbox.replace_lost(cache, budget);
         let mut losses: Vec<ServiceLoss> = expected_tasks
             .into_iter()
-            .filter_map(|(id, before)| self.loss(id, before))
+            .filter_map(|(id, before)| self.task_shortfall(id, before))
             .collect();
         losses.sort_by(|left, right| (&left.name, left.service).cmp(&(&right.name, right.service)));
         let omitted = losses.len().saturating_sub(LOSSES_MAX) as u64;
@@ -160,8 +166,8 @@ impl FailureAnalysis {
         }
     }
 
-    /// Returns a service's loss of tasks, or `None` if it lost none.
-    fn loss(&self, id: ServiceId, before: u64) -> Option<ServiceLoss> {
+    /// Describes why fewer than `before` tasks of a service have a node. Returns `None` if it has enough.
+    fn task_shortfall(&self, id: ServiceId, before: u64) -> Option<ServiceLoss> {
         let tables = self.sandbox.tables();
         let service = tables.service(id)?;
         let after = assigned_tasks(tables, id).count() as u64;
@@ -193,7 +199,7 @@ impl FailureAnalysis {
 
 /// Returns how many of a service's tasks should still have a node after these nodes are lost. A global service has one
 /// per node, so it loses none unless that was its last node.
-fn expected(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
+fn expected_task_count(tables: &Tables, id: ServiceId, lost: &BTreeSet<NodeId>) -> u64 {
     let Some(service) = tables.service(id).filter(|service| !service.spec.is_stopped()) else {
         return 0;
     };

@@ -198,8 +198,28 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     }
     let service = tables.service(task.service)?;
     let hold = start_hold(tables, service, task, now)?;
-    let awaits_delay = hold.stopping.is_empty();
-    let is_backing_off = awaits_delay && task.spec.restart.delay.is_none() && task.failures > 1;
+    let mut diagnosis = if hold.stopping.is_empty() {
+        awaiting_restart_delay(tables, service, task)
+    } else {
+        let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
+        let reason = format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "));
+        Diagnosis::new(Stage::Held, reason)
+    };
+    // For a held at-most-one task, the error field only repeats what it is waiting for.
+    let error_repeats_hold = task.is_at_most_one() && !hold.stopping.is_empty();
+    if !task.status.error.is_empty() && !error_repeats_hold {
+        diagnosis.reason = format!(
+            "{}; meanwhile its preparation failed: {}",
+            diagnosis.reason, task.status.error
+        );
+    }
+    diagnosis.until = Some(hold.until);
+    Some(diagnosis)
+}
+
+/// Explains a task that waits for its restart delay, or for the backoff that applies if its spec sets no delay.
+fn awaiting_restart_delay(tables: &Tables, service: &Service, task: &Task) -> Diagnosis {
+    let is_backing_off = task.spec.restart.delay.is_none() && task.failures > 1;
     let previous = tables
         .slot_tasks((service.id, Slot::of(task)))
         .into_iter()
@@ -210,23 +230,16 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         format!("backing off after {} failed attempts", task.failures)
     } else if is_backing_off {
         format!("backing off: the previous {} tasks exited too soon", task.failures)
-    } else if awaits_delay {
-        "waiting for the restart delay".to_owned()
     } else {
-        let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
-        format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "))
+        "waiting for the restart delay".to_owned()
     };
-    let previous_failure = match previous {
-        Some(previous) if awaits_delay => failure(previous, NO_PLACE),
-        Some(_) | None => None,
-    };
+    let previous_failure = previous.and_then(|previous| failure(previous, NO_PLACE));
     if let Some(failure) = &previous_failure {
         reason = format!("{reason}; the previous task {failure}");
     }
-    // For a held at-most-one task, the error field only repeats what it is waiting for.
-    let error_repeats_hold = task.is_at_most_one() && !awaits_delay;
-    if !task.status.error.is_empty() && !error_repeats_hold {
-        reason = format!("{reason}; meanwhile its preparation failed: {}", task.status.error);
+    let diagnosis = Diagnosis::new(Stage::Held, reason);
+    if !is_backing_off && previous_failure.is_none() {
+        return diagnosis;
     }
     let name = &service.spec.name;
     let first_step = if previous_was_rejected {
@@ -235,14 +248,7 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
         format!("check why they exited (service logs {name})")
     };
     let remedy = format!("{first_step}; to start at once: service update --force {name}");
-    let mut diagnosis = Diagnosis::new(Stage::Held, reason);
-    if is_backing_off || previous_failure.is_some() {
-        diagnosis = diagnosis.with_remedy(remedy);
-    }
-    Some(Diagnosis {
-        until: Some(hold.until),
-        ..diagnosis
-    })
+    diagnosis.with_remedy(remedy)
 }
 
 /// Explains a task that has a node and may start, but does not run yet.
