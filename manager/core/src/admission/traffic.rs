@@ -31,7 +31,7 @@ pub(crate) fn canary_problem(spec: &ServiceSpec) -> Option<String> {
     if spec.mode.replicas().is_none() {
         return Some(format!("label {CANARY} applies only to replicated services: remove it"));
     }
-    if let Some(reason) = runs_alone(spec) {
+    if let Some(reason) = why_no_second_version(spec) {
         return Some(format!("label {CANARY}: the service {reason}: remove the label"));
     }
     if !spec.labels.contains_key(ROUTE) {
@@ -64,7 +64,7 @@ fn deadline_problem(spec: &ServiceSpec) -> Option<String> {
 }
 
 /// Returns why no second version can run beside this one.
-fn runs_alone(spec: &ServiceSpec) -> Option<&'static str> {
+fn why_no_second_version(spec: &ServiceSpec) -> Option<&'static str> {
     // `shoal up` turns the anonymous volumes of an image into named ones without being asked. Those mounts are ignored,
     // so that they do not keep a service from getting its first canary.
     let mut task = spec.task.clone();
@@ -132,7 +132,7 @@ pub(crate) fn check_beside_stable(stable: &ServiceSpec, spec: &ServiceSpec) -> R
             "label {CANARY}: the running version {reason}: release this change without the label"
         ))
     };
-    if let Some(reason) = runs_alone(stable) {
+    if let Some(reason) = why_no_second_version(stable) {
         refuse(reason.to_owned());
     }
     let stable_routes = effective_routes(stable);

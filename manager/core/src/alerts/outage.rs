@@ -85,29 +85,16 @@ impl Outage {
 }
 
 /// Stores a reported outage as ended. `told` lists the channels that have heard of its start.
-///
-/// Several managers may report the same outage. Overlapping reports share one record, so that the end is announced
-/// once. But if a channel in `told` has already heard of that end, the report gets a new record: the reporter's message
-/// about the start may have arrived last, and must be followed by another end.
 pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem, told: &[AlertChannelId]) {
     let tables = pending.tables();
     let now = pending.now();
-    // If a leader noticed that a node was missing, the swarm had its quorum, and has announced the loss of that node.
-    let had_leader = tables.problem_records().any(|record| {
-        matches!(record.problem.rule, Rule::NodeDown | Rule::ManagerUnreachable)
-            && record.meta.created_at > problem.since + OUTAGE_DELAY_MIN
-    });
+    let had_leader = had_leader_during(tables, &problem);
     // Only the reporting manager was cut off, and it told nobody, so there is nothing to announce.
     if had_leader && told.is_empty() {
         return;
     }
     let start = Announced::Start(problem.severity);
-    let can_share = |record: &&Arc<ProblemRecord>| {
-        let overlaps = record.end.is_some_and(|end| end.at >= problem.since);
-        let has_heard_end = |channel| record.announced.get(channel) == Some(&Announced::End);
-        overlaps && !told.iter().any(has_heard_end)
-    };
-    let shared = tables.newest_problem_record(&problem.key()).filter(can_share);
+    let shared = record_to_share(tables, &problem, told);
     let mut record = match tables.problem_record(id).or(shared) {
         Some(record) => ProblemRecord::clone(record),
         None => {
@@ -138,4 +125,31 @@ pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem
     }
     skip_unheard(tables, &mut record, now);
     pending.put(record);
+}
+
+/// Returns whether a leader noticed a missing node during the outage. If so, the swarm had its quorum, and has
+/// announced the loss of that node.
+fn had_leader_during(tables: &Tables, outage: &Problem) -> bool {
+    tables.problem_records().any(|record| {
+        matches!(record.problem.rule, Rule::NodeDown | Rule::ManagerUnreachable)
+            && record.meta.created_at > outage.since + OUTAGE_DELAY_MIN
+    })
+}
+
+/// Returns the record of an earlier report of the same outage, if this report can share it.
+///
+/// Several managers may report the same outage. Overlapping reports share one record, so that the end is announced
+/// once. But if a channel in `told` has already heard of that end, the report gets a new record: the reporter's message
+/// about the start may have arrived last, and must be followed by another end.
+fn record_to_share<'a>(
+    tables: &'a Tables,
+    outage: &Problem,
+    told: &[AlertChannelId],
+) -> Option<&'a Arc<ProblemRecord>> {
+    let record = tables.newest_problem_record(&outage.key())?;
+    let overlaps = record.end.is_some_and(|end| end.at >= outage.since);
+    let has_heard_end = told
+        .iter()
+        .any(|channel| record.announced.get(channel) == Some(&Announced::End));
+    (overlaps && !has_heard_end).then_some(record)
 }

@@ -1,5 +1,5 @@
 //! Lists and forgets volume records. A *copy* is a named local volume on one node, and it has a record for each slot
-//! that uses it. The record is *current* if the copy has that slot's latest data.
+//! that uses it. That slot is the record's *user*, and the record is *current* if the copy has the slot's latest data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -101,6 +101,7 @@ pub(super) fn forget(
             Err(reason) => refusal = Some(reason),
         }
     }
+    // The request fails only if every record must stay. Otherwise a refusal becomes a note in the reply.
     if dropped.is_empty()
         && let Some(reason) = &refusal
     {
@@ -132,16 +133,11 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
     } else {
         changes::for_removal(tables, record)
     };
-    let has_fault = tables
-        .copy_records(record.node, &record.name)
-        .any(|other| other.fault.is_some());
-    let node = tables.node(record.node);
-    let is_serving =
-        node.is_some_and(|node| node.status.state == NodeState::Ready && node.spec.availability != Availability::Drain);
+    let could_reuse_copy = next_task_could_reuse_copy(tables, record);
     let tasks = records::tasks_on_copy(tables, record).filter(|task| is_live(task) && records::is_user(record, task));
     for task in tasks {
         // Refuse if the replacement could be assigned to the same node, which would record the copy again.
-        if is_serving && !has_fault && changes::earlier_copy(tables, record).is_none() {
+        if could_reuse_copy {
             return Err(format!(
                 "task {} uses it: scale the service down, or drain the node",
                 task.name()
@@ -150,6 +146,19 @@ fn plan_forget(tables: &Tables, record: &VolumeRecord) -> Result<Vec<Step>, Stri
         steps.extend(changes::replace(tables, task));
     }
     Ok(steps)
+}
+
+/// Returns whether the slot's next task could get this copy even after its record is dropped.
+fn next_task_could_reuse_copy(tables: &Tables, record: &VolumeRecord) -> bool {
+    let has_fault = tables
+        .copy_records(record.node, &record.name)
+        .any(|other| other.fault.is_some());
+    let node = tables.node(record.node);
+    let is_serving =
+        node.is_some_and(|node| node.status.state == NodeState::Ready && node.spec.availability != Availability::Drain);
+    // A copy that the slot has left behind becomes current in place of this one.
+    let has_earlier_copy = changes::earlier_copy(tables, record).is_some();
+    is_serving && !has_fault && !has_earlier_copy
 }
 
 /// Returns whether the record is current, and its node is ready and has reported other data under the volume's name.
