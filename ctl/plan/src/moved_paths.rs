@@ -14,6 +14,8 @@ use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
 use crate::disk::Found;
 use crate::facts::Input;
+use crate::life_cycle::keeps_definition;
+use crate::spec::mounts;
 use crate::transfers::CopyUpdate;
 use crate::uses::Uses;
 
@@ -43,6 +45,41 @@ pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], n
              files to the new one; then, or if the two are unrelated, add --use-checkout",
         ),
     })
+}
+
+/// Looks for separate volumes below the mounts that [`check`] does not cover, because they are read-only or not new.
+///
+/// Refuses if a deployed service would lose its mount of such a volume. Otherwise it returns warnings, because nothing
+/// records whether the user has already given up the volume with `--use-checkout`.
+pub(crate) fn check_hidden(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume]) -> Result<Vec<String>, Refusal> {
+    let mut warnings = Vec::new();
+    if input.intent.uses_checkout {
+        return Ok(warnings);
+    }
+    let directory = Directory::of(input.stack);
+    for used in uses.deployed_by_command() {
+        let Some(spec) = used.spec else { continue };
+        // A service that only gets edits keeps its volumes.
+        if !input.is_selected(&spec.name) || keeps_definition(input, &spec.name) {
+            continue;
+        }
+        for (copy, old) in own_volumes::find_hidden(input, uses, volumes, &used.path) {
+            let mut deployed_mounts = input.swarm.deployed(&spec.name).into_iter().flat_map(mounts);
+            if deployed_mounts.any(|mount| mount.source == copy.name && copy.mounted_path(mount) == old) {
+                return Err(refuse_widened(&directory, &old, &copy.name, &used.path));
+            }
+            warnings.push(format!(
+                "WARNING: {} does not show the data that the volume {} has for {}; if you still need that data, mount \
+                 that path too",
+                directory.relative(&used.path).display(),
+                copy.name,
+                directory.relative(&old).display()
+            ));
+        }
+    }
+    warnings.sort();
+    warnings.dedup();
+    Ok(warnings)
 }
 
 fn refuse_widened(directory: &Directory, old: &Path, volume: &str, new: &Path) -> Refusal {

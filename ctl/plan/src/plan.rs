@@ -50,6 +50,8 @@ pub struct Plan<'a> {
     /// The services that mount a host path which no node has.
     lacking_host_path: Names,
     socket_group: SocketGroup,
+    /// Warnings of volumes whose data a mount of a directory above them does not show.
+    hidden_data: Vec<String>,
 }
 
 impl<'a> Plan<'a> {
@@ -72,7 +74,7 @@ impl<'a> Plan<'a> {
         let transfers = Transfers::new(input, &uses, &decisions);
 
         let socket_group = SocketGroup::new(input);
-        let plan = Self {
+        let mut plan = Self {
             transfers,
             input,
             refreshed,
@@ -82,9 +84,15 @@ impl<'a> Plan<'a> {
             host_paths,
             lacking_host_path,
             socket_group,
+            hidden_data: Vec::new(),
         };
         let refusals = plan.check();
-        if refusals.is_empty() { Ok(plan) } else { Err(refusals) }
+        if !refusals.is_empty() {
+            return Err(refusals);
+        }
+        let copies = existing_copies(input, &plan.uses);
+        plan.hidden_data = moved_paths::check_hidden(input, &plan.uses, &copies).map_err(|refusal| vec![refusal])?;
+        Ok(plan)
     }
 
     /// Returns a refusal for each way in which the release could start a service without its data.

@@ -60,6 +60,27 @@ pub(super) fn find_missed(input: Input<'_>, uses: &Uses<'_>, asked: &[CopyVolume
     None
 }
 
+/// Returns the copies whose data a mount of `outer` would not show, each with the path of that data.
+pub(super) fn find_hidden(
+    input: Input<'_>,
+    uses: &Uses<'_>,
+    asked: &[CopyVolume],
+    outer: &Path,
+) -> Vec<(CopyVolume, PathBuf)> {
+    let directory = Directory::of(input.stack);
+    let mut hidden = Vec::new();
+    for name in written_volumes(input) {
+        let known = asked.iter().find(|copy| copy.name == name);
+        if let Some(copy) = known.cloned().or_else(|| identify(input, &directory, name, outer))
+            && let Some(old) = hidden_part(input, uses, &copy, outer)
+            && claims_of(input, &directory).namesake(&copy.root).is_none()
+        {
+            hidden.push((copy, old));
+        }
+    }
+    hidden
+}
+
 /// Returns the names of the stack's copies that a task has mounted writable.
 fn written_volumes(input: Input<'_>) -> BTreeSet<&str> {
     let mut names = BTreeSet::new();

@@ -34,6 +34,7 @@ impl Plan<'_> {
             images,
         };
         let mut notes = self.warn_of_unshared_writes();
+        notes.extend_from_slice(&self.hidden_data);
         self.adapt_selected(request, &mounter, &mut notes);
         notes.extend(life_cycle::restart_dependents(request, input));
         notes.extend(life_cycle::skip_unhealthy_dependencies(request, input));

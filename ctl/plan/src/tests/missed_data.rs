@@ -178,3 +178,20 @@ fn the_only_possible_node_must_have_a_host_path_that_the_client_has() {
         assert_eq!(world.up(&services), "/seed");
     }
 }
+
+#[test]
+fn a_read_only_or_known_parent_does_not_hide_an_old_volume_silently() {
+    for (before, after) in [
+        ("db: {volumes: [./pg/data:/d]}", "db: {volumes: [./pg:/p:ro]}"),
+        ("db: {volumes: [./pg/data:/d, ./pg:/p]}", "db: {volumes: [./pg:/p]}"),
+    ] {
+        let mut world = with_old_volume("./pg/data");
+        world.up(before);
+        assert!(!world.says("does not show"));
+        let outcome = world.up(after);
+        assert!(outcome.starts_with("the swarm has data for ./pg/data"), "{outcome}");
+        world.down();
+        world.up(after);
+        assert!(world.says("./pg does not show the data"), "{after}");
+    }
+}
