@@ -3,7 +3,8 @@
 //!
 //! It owns the worker sessions and the record of what each was sent. It makes no decisions. A committed change only
 //! marks assignments as *stale*. A *flush* then rebuilds those, and sends the ones that differ. A task is *drained*
-//! once no node sends it new connections, and its worker may then stop it.
+//! once no node sends it new connections, and its worker may then stop it. A *backend* is a task that receives its
+//! service's connections.
 
 mod assignments;
 mod discovery;
@@ -285,6 +286,16 @@ impl Dispatcher {
         // Flush the node's session in any case, because its labels decide whether it serves routes.
         self.pending_nodes.extend(node.id(|node| node.id));
         self.on_reachability_change(node, tables);
+        self.on_peer_change(node, tables);
+        if node.after.is_some() {
+            return None;
+        }
+        let removed = node.id(|node| node.id)?;
+        self.close(removed, CloseReason::UnknownNode)
+    }
+
+    /// Handles a change of the addresses or tunnel settings with which other nodes reach this one.
+    fn on_peer_change(&mut self, node: &Difference<Node>, tables: &Tables) {
         let peer_info = |node: &Node| {
             let tunnel = (node.description.tunnel_keys.clone(), keeps_tunnel(node));
             (node.data_path_address.clone(), node.ingress_address, tunnel)
@@ -292,9 +303,9 @@ impl Dispatcher {
         if let (Some(before), Some(after)) = (&node.before, &node.after)
             && peer_info(before) == peer_info(after)
         {
-            return None;
+            return;
         }
-        let id = node.id(|node| node.id)?;
+        let Some(id) = node.id(|node| node.id) else { return };
         let mut networks = assignments::networks_needed(tables, id);
         networks.extend(tables.ingress().map(|network| network.id));
         self.discovery
@@ -302,11 +313,6 @@ impl Dispatcher {
             .peers
             .extend(networks.iter().map(|network| (*network, id)));
         self.mark_stale(id, |stale| stale.networks = true);
-        if node.after.is_none() {
-            self.close(id, CloseReason::UnknownNode)
-        } else {
-            None
-        }
     }
 
     /// Updates the backends when a node goes away or returns, because lost tasks get no traffic.
@@ -398,6 +404,11 @@ impl Dispatcher {
                 self.mark_stale(node, |stale| stale.tasks.insert(task.id));
             }
         }
+        self.mark_task_discovery(before, after);
+    }
+
+    /// Marks what other nodes know of a changed task: its addresses, its DNS names, and whether it is a backend.
+    fn mark_task_discovery(&mut self, before: Option<&Task>, after: Option<&Task>) {
         let addresses = |task: &Task| assignments::task_addresses(task).collect::<Vec<_>>();
         let old_addresses = before.map(addresses).unwrap_or_default();
         let new_addresses = after.map(addresses).unwrap_or_default();
@@ -495,6 +506,7 @@ impl Dispatcher {
             routes,
             ..
         } = self;
+        // The routes come first, because they read the stale marks that `discovery.update` clears.
         routes.update(tables, suspects, &discovery.stale.services);
         let changes = discovery.update(tables, suspects);
         let pending_nodes = std::mem::take(&mut self.pending_nodes);
@@ -521,6 +533,7 @@ impl Dispatcher {
             }
         }
         let sent_changes = std::mem::take(&mut flush.changes);
+        // Until now, the sessions needed the records of a removed network to retract them from their workers.
         if sent_changes.networks {
             discovery.forget_networks(tables);
         }

@@ -116,6 +116,7 @@ impl Distribution {
         };
         let is_first = !record.has_reported;
         record.has_reported = true;
+        // The held images come first, because they tell `set_requests` whether an ended request has succeeded.
         if let Some(held) = report.held {
             self.set_held(node, held);
         }
@@ -432,16 +433,12 @@ impl Distribution {
             let mut source = reported.source.clone();
             let mut state = RequestState::Open;
             let previous_answer = known.and_then(|known| known.source);
-            // A repeated request keeps its answer. A new attempt shows that the source of the previous answer has
-            // failed.
             if is_same_attempt {
+                // A repeated request keeps its answer.
                 source = source.or(previous_answer);
-            } else if let Some(ImageSource::Peer(peer)) = &previous_answer {
-                if reported.failed_peers.get(&peer.node) == Some(&PeerFault::Unreachable) {
-                    self.reachability.failed(peer.node, now);
-                }
-            } else if previous_answer == Some(ImageSource::Registry) && reported.skips_registry {
-                state = RequestState::RegistryFailed;
+            } else if let Some(failed_source) = &previous_answer {
+                // A new attempt shows that the source of the previous answer has failed.
+                state = note_failed_source(&mut self.reachability, failed_source, &reported, now);
             }
             changes.push((digest, state));
             record.requests.insert(
@@ -453,6 +450,7 @@ impl Distribution {
                 },
             );
         }
+        // The remaining requests are missing from the report, so they have ended.
         for (digest, ended) in previous_requests {
             let has_arrived = record.held.contains_key(&digest);
             if has_arrived && let Some(ImageSource::Peer(peer)) = ended.source {
@@ -513,6 +511,25 @@ impl Distribution {
         for digest in held.into_keys().chain(keep.into_keys()).chain(granted) {
             self.change_image(digest, |image| image.forget(node));
         }
+    }
+}
+
+/// Records a peer that a download could not reach. Returns the state of `retry`, the request that follows the failure.
+fn note_failed_source(
+    reachability: &mut Reachability,
+    source: &ImageSource,
+    retry: &ImageRequest,
+    now: Timestamp,
+) -> RequestState {
+    if let ImageSource::Peer(peer) = source
+        && retry.failed_peers.get(&peer.node) == Some(&PeerFault::Unreachable)
+    {
+        reachability.failed(peer.node, now);
+    }
+    if *source == ImageSource::Registry && retry.skips_registry {
+        RequestState::RegistryFailed
+    } else {
+        RequestState::Open
     }
 }
 

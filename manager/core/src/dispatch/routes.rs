@@ -1,6 +1,7 @@
 //! Builds the route table for the proxies: their settings, and a record for each routed service and each host name.
 //!
 //! All sessions share one table. It is sent only to the nodes that serve routes, because it holds private keys.
+//! `suspects` are the nodes that their peers cannot reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -303,7 +304,21 @@ fn service_record(tables: &Tables, suspects: &BTreeSet<NodeId>, id: ServiceId) -
 /// Returns a host's certificate, and what the proxy needs to answer an ACME challenge for it.
 fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
     let source = certificate_source(tables, host)?;
-    let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
+    let mut record = HostRecord {
+        pem: certificate_pem(tables, host, source)?.into_bytes().into(),
+        ..HostRecord::default()
+    };
+    if let CertificateSource::Acme(Some(acme)) = source
+        && expects_http_challenge(tables, host)
+    {
+        record.thumbprint = acme.account(tables).map(|account| account.public.clone());
+    }
+    Some(record)
+}
+
+/// Returns the host's certificate and key, which a user has *supplied* in a secret or a CA has *issued*. The text is
+/// empty if there is no certificate yet. Returns `None` if a route names a secret that does not exist.
+fn certificate_pem(tables: &Tables, host: &str, source: CertificateSource<'_>) -> Option<String> {
     let issued = served_certificate(tables, host);
     let mut supplied = None;
     if let CertificateSource::Secret(secret) = source {
@@ -320,17 +335,14 @@ fn host_record(tables: &Tables, host: &str) -> Option<HostRecord> {
         (None, Some(issued)) => format!("{}\n{}", issued.public, issued.private.0),
         (None, None) => String::new(),
     };
-    let mut record = HostRecord {
-        pem: pem.into_bytes().into(),
-        ..HostRecord::default()
-    };
-    let may_be_challenged =
+    Some(pem)
+}
+
+/// Returns whether the ACME CA may send an HTTP-01 challenge for the host.
+fn expects_http_challenge(tables: &Tables, host: &str) -> bool {
+    let stored = tables.certificate_of(&CertificateSubject::Host(host.to_owned()));
+    let awaits_certificate =
         stored.is_none_or(|stored| stored.issued.is_none() || stored.order.is_some() || stored.refusals > 0);
-    if let CertificateSource::Acme(Some(acme)) = source
-        && !has_provider(tables, host)
-        && may_be_challenged
-    {
-        record.thumbprint = acme.account(tables).map(|account| account.public.clone());
-    }
-    Some(record)
+    let uses_dns_challenge = has_provider(tables, host);
+    awaits_certificate && !uses_dns_challenge
 }
