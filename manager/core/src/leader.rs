@@ -3,6 +3,9 @@
 //! A [`LeaderState`] owns the pending state that runs ahead of the committed store, the worker sessions, the requests
 //! that wait for a quorum, and the leader's caches. None of it outlives the term: the next leader builds its own from
 //! the store.
+//!
+//! There are three times. *Manager time* comes with each input. *Swarm time* is the leader's `now`, which [`clock`]
+//! derives from manager time. Schedules follow the *wall clock*.
 
 mod barrier;
 mod clock;
@@ -62,7 +65,7 @@ pub(crate) struct LeaderState {
     term: u64,
     now: Timestamp,
     clock: SwarmClock,
-    /// How far the wall clock is ahead of the time that this manager passes with its inputs, in nanoseconds.
+    /// How far the wall clock is ahead of manager time, in nanoseconds. `clock.ahead()` is the offset of swarm time.
     clock_ahead: i64,
     /// The committed store plus all writes that have not been committed yet.
     pending_state: PendingState,

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Cidr, Cluster, ControlError, ControlErrorKind, Id, ManagerStatus, Meta, Network, NetworkDriver, NetworkSpec, Node,
-    NodeState, Role,
+    Cidr, Cluster, ClusterSpec, ControlError, ControlErrorKind, ManagerStatus, Meta, Network, NetworkDriver,
+    NetworkSpec, Node, NodeState, Role,
 };
 
 use super::{ControlPlane, resynced};
@@ -51,7 +51,11 @@ impl ControlPlane {
             });
         }
         pending_state.prepare();
-        let tables = pending_state.tables().clone();
+        self.start_raft(pending_state.tables().clone())
+    }
+
+    /// Starts a Raft group whose only member is this manager, and whose first snapshot holds `tables`.
+    fn start_raft(&mut self, tables: Tables) -> Result<(), ControlError> {
         let internal = |_| ControlError::new(ControlErrorKind::Internal, "failed to encode the swarm's initial state");
         let bytes = StoreSnapshot::new(&tables, vec![self.config.raft_id], Vec::new())
             .encode()
@@ -105,12 +109,17 @@ impl ControlPlane {
             address: swarm.manager_address,
         });
         pending_state.put(node);
+        // The networks come last, because the choice of subnets depends on the swarm's pools and the node's routes.
+        self.write_predefined_networks(pending_state, &swarm.spec, meta);
+    }
+
+    fn write_predefined_networks(&mut self, pending_state: &mut PendingState, cluster: &ClusterSpec, meta: Meta) {
         let (address, prefix) = INGRESS_SUBNET;
         let mesh_subnet = ingress_subnet(pending_state.tables()).unwrap_or(Cidr {
             address: IpAddr::V4(address),
             prefix,
         });
-        // The predefined networks. Only the ingress network has a subnet.
+        // Only the ingress network has a subnet.
         let networks = [
             ("ingress", NetworkDriver::Overlay, Some(mesh_subnet)),
             ("host", NetworkDriver::Host, None),
@@ -124,9 +133,9 @@ impl ControlPlane {
                 ingress,
                 ..NetworkSpec::default()
             };
-            apply_default_encryption(&mut spec, &swarm.spec);
+            apply_default_encryption(&mut spec, cluster);
             let vni = ingress.then_some(INGRESS_VNI);
-            let id = self.random_id();
+            let id = self.random.id();
             let extra_subnets = if ingress {
                 Vec::from_iter(free_ipv6_subnet(pending_state.tables()))
             } else {
@@ -141,9 +150,5 @@ impl ControlPlane {
                 vni,
             });
         }
-    }
-
-    fn random_id<T: Id>(&mut self) -> T {
-        self.random.id()
     }
 }

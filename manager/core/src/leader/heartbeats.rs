@@ -36,8 +36,8 @@ pub(super) struct Heartbeats {
 #[derive(Debug, Clone, Copy)]
 struct Deadline {
     at: Duration,
-    /// The heartbeat timeout for the period that the node was last sent.
-    grace: Duration,
+    /// The timeout that goes with the heartbeat period that the node was last told to use.
+    timeout: Duration,
 }
 
 impl Heartbeats {
@@ -53,50 +53,50 @@ impl Heartbeats {
         self.listened += time.min(LISTENING_GAP_MAX);
     }
 
-    /// Starts waiting for a node to connect. `grace` is the heartbeat timeout.
-    pub(super) fn expect(&mut self, node: NodeId, grace: Duration) {
+    /// Starts waiting for a node to connect. It gets `NEW_LEADER_GRACE` times the heartbeat `timeout`.
+    pub(super) fn expect(&mut self, node: NodeId, timeout: Duration) {
         self.deadlines.insert(
             node,
             Deadline {
-                at: self.listened + grace * NEW_LEADER_GRACE,
-                grace,
+                at: self.listened + timeout * NEW_LEADER_GRACE,
+                timeout,
             },
         );
         self.awaited.insert(node);
     }
 
     /// Records that a node has connected and is receiving its assignments.
-    pub(super) fn on_connect(&mut self, node: NodeId, grace: Duration) {
-        self.expect(node, grace);
+    pub(super) fn on_connect(&mut self, node: NodeId, timeout: Duration) {
+        self.expect(node, timeout);
         self.connected.insert(node);
         if self.unconnected_leader == Some(node) {
             self.unconnected_leader = None;
         }
         self.daemon_away.remove(&node);
-        self.wait_for_others(grace);
+        self.wait_for_others(timeout);
     }
 
     /// Records a heartbeat. The longer of the old and new timeouts applies, because the node may have scheduled its
     /// next heartbeat before it learns the new period.
-    pub(super) fn on_heartbeat(&mut self, node: NodeId, grace: Duration) {
-        let previous_grace = self.deadlines.get(&node).map_or(grace, |deadline| deadline.grace);
+    pub(super) fn on_heartbeat(&mut self, node: NodeId, timeout: Duration) {
+        let previous_timeout = self.deadlines.get(&node).map_or(timeout, |deadline| deadline.timeout);
         self.deadlines.insert(
             node,
             Deadline {
-                at: self.listened + grace.max(previous_grace),
-                grace,
+                at: self.listened + timeout.max(previous_timeout),
+                timeout,
             },
         );
         self.daemon_away.remove(&node);
         if self.awaited.remove(&node) {
-            self.wait_for_others(grace);
+            self.wait_for_others(timeout);
         }
     }
 
     /// Gives the nodes that are still connecting one more heartbeat timeout, but no more than `NEW_LEADER_GRACE_MAX`
     /// timeouts from the start of the term.
-    fn wait_for_others(&mut self, grace: Duration) {
-        self.arriving_until = (self.listened + grace).min(grace * NEW_LEADER_GRACE_MAX);
+    fn wait_for_others(&mut self, timeout: Duration) {
+        self.arriving_until = (self.listened + timeout).min(timeout * NEW_LEADER_GRACE_MAX);
     }
 
     /// Drops a removed node.
@@ -139,7 +139,7 @@ impl Heartbeats {
             return false;
         };
         let arriving_until = match self.unconnected_leader {
-            Some(_) => deadline.grace * NEW_LEADER_GRACE_MAX,
+            Some(_) => deadline.timeout * NEW_LEADER_GRACE_MAX,
             None => self.arriving_until,
         };
         let may_still_arrive = self.listened < arriving_until && self.awaited.contains(&node);

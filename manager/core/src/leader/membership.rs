@@ -1,6 +1,7 @@
 //! Adds and removes Raft members one at a time, each in the same entry as the change to the node's record.
-
-use std::collections::VecDeque;
+//!
+//! Each change first calls `propose` to send all earlier writes to the log. It then changes the node's record and calls
+//! `propose_membership`, so that the entry holds nothing else.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{ControlError, ControlErrorKind, ManagerStatus, NodeId, Role};
@@ -135,6 +136,7 @@ impl LeaderState {
             return Ok(Err(error));
         }
         if let Some(manager) = stored.manager.clone() {
+            // The node is a member already, so only its address can change.
             let raft_id = manager.raft_id;
             self.pending_state
                 .change(node, |node| node.manager = Some(ManagerStatus { address, ..manager }));
@@ -181,7 +183,8 @@ impl LeaderState {
             return Ok(Err(ControlError::new(ControlErrorKind::FailedPrecondition, text)));
         }
         if manager.raft_id == members.own {
-            // The leader cannot remove itself. Transfer leadership, and let the caller retry at the next leader.
+            // The leader cannot remove itself, so it transfers leadership. The request goes back into the queue, where
+            // `LeaderState::end` finds it and tells the caller to retry at the next leader.
             self.conf_changes.push_front(PendingConfChange {
                 id,
                 node,
@@ -233,7 +236,7 @@ impl LeaderState {
 
     /// Returns a random Raft ID, so that none is reused even after its node has been removed.
     fn fresh_raft_id(&mut self) -> u64 {
-        let taken: VecDeque<u64> = self
+        let taken: Vec<u64> = self
             .pending_state
             .tables()
             .members()
