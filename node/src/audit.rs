@@ -51,7 +51,7 @@ pub(crate) struct AuditFiles {
     /// Why the last entry was not written.
     pub(crate) failure: Option<String>,
     /// When each caller's token bucket is full again. Each request moves that time one interval ahead.
-    rested_at: HashMap<String, Instant>,
+    bucket_full_at: HashMap<String, Instant>,
 }
 
 impl AuditFiles {
@@ -60,7 +60,7 @@ impl AuditFiles {
             directory,
             open: Default::default(),
             failure: None,
-            rested_at: HashMap::new(),
+            bucket_full_at: HashMap::new(),
         }
     }
 
@@ -74,20 +74,20 @@ impl AuditFiles {
         };
         // A full bucket needs no entry. If dropping those frees no room, anonymous callers are refused to bound the
         // table.
-        if self.rested_at.len() >= PACED_CALLERS_MAX {
-            self.rested_at.retain(|_, at| *at > now);
+        if self.bucket_full_at.len() >= PACED_CALLERS_MAX {
+            self.bucket_full_at.retain(|_, at| *at > now);
         }
-        if self.rested_at.len() >= PACED_CALLERS_MAX && caller.is_anonymous() {
+        if self.bucket_full_at.len() >= PACED_CALLERS_MAX && caller.is_anonymous() {
             return None;
         }
-        let rested_at = self.rested_at.entry(key).or_insert(now);
-        let next_rested_at = now.max(*rested_at) + interval;
-        // The first `burst` requests after a rest need not wait.
-        let wait = (next_rested_at - now).saturating_sub(interval * burst);
+        let full_at = self.bucket_full_at.entry(key).or_insert(now);
+        let next_full_at = now.max(*full_at) + interval;
+        // A full bucket has `burst` tokens, so the first `burst` requests need not wait.
+        let wait = (next_full_at - now).saturating_sub(interval * burst);
         if wait > PACE_WAIT_MAX {
             return None;
         }
-        *rested_at = next_rested_at;
+        *full_at = next_full_at;
         Some(wait)
     }
 
@@ -95,10 +95,10 @@ impl AuditFiles {
     pub(crate) fn append(&mut self, caller: &Caller, mut entry: AuditEntry) -> Option<EntryCopy> {
         shorten(&mut entry);
         // A long entry takes further tokens from the caller's bucket, so that the limit also bounds the bytes.
-        if let Some(rested_at) = self.rested_at.get_mut(&caller.name) {
+        if let Some(full_at) = self.bucket_full_at.get_mut(&caller.name) {
             let length = serde_json::to_vec(&entry).map_or(0, |line| line.len());
             let extra_tokens = (length / AUDIT_ENTRY_BYTES) as u32;
-            *rested_at += AUDIT_PACE.interval * extra_tokens;
+            *full_at += AUDIT_PACE.interval * extra_tokens;
         }
         let file = file_for(caller, &entry);
         self.failure = self.write(file, &entry).err().map(|error| error.to_string());

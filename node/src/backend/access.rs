@@ -1,4 +1,7 @@
 //! API backend that identifies the client of a connection, and admits users to the containers of tasks.
+//!
+//! Only managers store the users. To *admit* a user, a manager checks the user's right for the task, and replaces the
+//! caller with one whose rights are limited to that container. The request continues as that caller on the task's node.
 
 use std::fs;
 use std::path::Path;
@@ -88,27 +91,8 @@ impl AccessBackend for Access {
             ));
         }
         let stack = task.service_labels.get(STACK_LABEL).cloned().unwrap_or_default();
-        let user = if let CallerKind::User { id, serial } = caller.kind {
-            Some((id, serial))
-        } else {
-            None
-        };
-        Ok(Caller {
-            name: caller.name.clone(),
-            address: caller.address.clone(),
-            // The caller keeps only their role in the task's stack. It is stored under the empty name, so that it
-            // cannot become a role for the whole swarm, whatever the task's stack label says.
-            rights: caller
-                .rights
-                .role(Some(&stack))
-                .map(|role| Rights::of(role, ""))
-                .unwrap_or_default(),
-            kind: CallerKind::Admitted {
-                stack,
-                volumes: confinement.unwrap_or_default().allowed_volumes,
-                user,
-            },
-        })
+        let allowed_volumes = confinement.unwrap_or_default().allowed_volumes;
+        Ok(admitted_caller(&caller, stack, allowed_volumes))
     }
 
     fn check_volumes(&self, reference: &str, stack: &str, allowed: &[String]) -> Result<(), ApiError> {
@@ -155,6 +139,30 @@ impl AccessBackend for Access {
             peers: self.nodes.peers.clone(),
             addresses: view.managers.clone(),
         }))
+    }
+}
+
+/// Returns the caller that `caller` becomes when it is admitted to a container of `stack`.
+fn admitted_caller(caller: &Caller, stack: String, allowed_volumes: Vec<String>) -> Caller {
+    let user = if let CallerKind::User { id, serial } = caller.kind {
+        Some((id, serial))
+    } else {
+        None
+    };
+    // The caller keeps only their role in the task's stack. That role gets an empty scope instead of the stack's name,
+    // so that it cannot become a role for the whole swarm, whatever the task's stack label says.
+    let empty_scope = "";
+    let role = caller.rights.role(Some(&stack));
+    let rights = role.map(|role| Rights::of(role, empty_scope)).unwrap_or_default();
+    Caller {
+        name: caller.name.clone(),
+        address: caller.address.clone(),
+        rights,
+        kind: CallerKind::Admitted {
+            stack,
+            volumes: allowed_volumes,
+            user,
+        },
     }
 }
 

@@ -96,7 +96,7 @@ impl Session {
     }
 
     /// Kills the session's processes. The next check finds any process that is forked meanwhile.
-    async fn end(&self, engine: &Engine) {
+    async fn kill_processes(&self, engine: &Engine) {
         let processes = engine.execs().session_processes(&self.container, self.leader).await;
         for pid in processes.unwrap_or_default() {
             tracing::info!(container = self.container, pid, "killing a process of a revoked user");
@@ -136,6 +136,24 @@ impl UserExecs {
         }
     }
 
+    /// Forgets the sessions that have ended, and returns the others.
+    async fn retain_running(&self, engine: &Engine) -> Vec<Session> {
+        let known = self.sessions.borrow().clone();
+        let mut running = Vec::new();
+        let mut ended = Vec::new();
+        for session in known {
+            if session.has_ended(engine).await {
+                ended.push(session);
+            } else {
+                running.push(session);
+            }
+        }
+        if !ended.is_empty() {
+            self.change(|sessions| sessions.retain(|session| !ended.contains(session)));
+        }
+        running
+    }
+
     /// Changes the list of sessions, and saves it.
     fn change(&self, change: impl FnOnce(&mut Vec<Session>)) {
         self.sessions.send_modify(|sessions| {
@@ -157,53 +175,40 @@ fn read_sessions(path: &Path) -> io::Result<Vec<Session>> {
     }
 }
 
-/// Checks the running sessions at intervals and kills those of revoked users, until cancelled.
+/// Checks the running sessions at intervals and kills those of revoked users, until cancelled. Also registers the
+/// peer service through which other nodes have their permits checked.
 pub(super) async fn end_revoked_execs(access: &Access) {
-    let permits = Permits {
+    let checker = PermitChecker {
         view: access.nodes.swarm.watch(),
         is_current: access.is_current.subscribe(),
     };
-    access.nodes.peers.serve(SERVICE, Arc::new(permits.clone()));
+    access.nodes.peers.serve(SERVICE, Arc::new(checker.clone()));
     let engine = access.worker.containers();
     let mut sessions = access.execs.sessions.subscribe();
     while sessions.wait_for(|sessions| !sessions.is_empty()).await.is_ok() {
         tokio::time::sleep(USER_EXEC_CHECK_INTERVAL).await;
-        let known = sessions.borrow().clone();
-        let mut running = Vec::new();
-        let mut ended = Vec::new();
-        for session in known {
-            if session.has_ended(engine).await {
-                ended.push(session);
-            } else {
-                running.push(session);
-            }
-        }
-        if !ended.is_empty() {
-            access
-                .execs
-                .change(|sessions| sessions.retain(|session| !ended.contains(session)));
-        }
+        let running = access.execs.retain_running(engine).await;
         if running.is_empty() {
             continue;
         }
-        let held: Vec<Permit> = running.iter().map(|session| session.permit.clone()).collect();
-        let revoked = match permits.revoked(&held).await {
+        let permits: Vec<Permit> = running.iter().map(|session| session.permit.clone()).collect();
+        let revoked = match checker.revoked(&permits).await {
             Some(revoked) => revoked,
-            None => ask_managers(access, &held).await,
+            None => ask_managers(access, &permits).await,
         };
         for session in running.iter().filter(|session| revoked.contains(&session.permit)) {
-            session.end(engine).await;
+            session.kill_processes(engine).await;
         }
     }
 }
 
 /// Returns the revoked permits according to the first manager that answers. If none answers, it returns no permit, so
 /// nothing is ended before the next check.
-async fn ask_managers(access: &Access, held: &[Permit]) -> Vec<Permit> {
+async fn ask_managers(access: &Access, permits: &[Permit]) -> Vec<Permit> {
     for address in access.nodes.swarm.view().managers.clone() {
         let exchange = async {
             let mut stream = access.nodes.peers.connect_to_manager(&address, SERVICE).await?;
-            stream.send(held).await?;
+            stream.send(permits).await?;
             stream.receive().await
         };
         if let Ok(Ok(revoked)) = timeout(AUTHORIZATION_TIMEOUT, exchange).await {
@@ -215,36 +220,37 @@ async fn ask_managers(access: &Access, held: &[Permit]) -> Vec<Permit> {
 
 /// Checks permits against this node's store.
 #[derive(Clone)]
-struct Permits {
+struct PermitChecker {
     view: watch::Receiver<Arc<SwarmView>>,
+    /// Whether this manager's store is recent enough to show that a user was revoked.
     is_current: watch::Receiver<bool>,
 }
 
-impl Permits {
-    /// Returns those of `held` that are no longer valid, or `None` unless this is a manager that has a leader.
-    async fn revoked(&self, held: &[Permit]) -> Option<Vec<Permit>> {
+impl PermitChecker {
+    /// Returns those of `permits` that are no longer valid, or `None` unless this is a manager that has a leader.
+    async fn revoked(&self, permits: &[Permit]) -> Option<Vec<Permit>> {
         let manager = self.view.borrow().manager.clone()?;
         if !*self.is_current.borrow() {
             return None;
         }
         let mut tables = manager.tables().await?;
-        if held.iter().any(|permit| !permit.is_valid(&tables)) {
+        if permits.iter().any(|permit| !permit.is_valid(&tables)) {
             // This manager may have yet to apply a new user or role, so it catches up with the leader before it calls a
             // permit revoked.
             tables = manager.snapshot(AUTHORIZATION_TIMEOUT).await.ok()?.into_tables();
         }
-        let revoked = held.iter().filter(|permit| !permit.is_valid(&tables));
+        let revoked = permits.iter().filter(|permit| !permit.is_valid(&tables));
         Some(revoked.cloned().collect())
     }
 }
 
 /// Any node may ask, because it learns only about the users who have run a command on it.
 #[shoal_boxed_async::boxed_async]
-impl Handler for Permits {
+impl Handler for PermitChecker {
     async fn handle(&self, _: shoal_peer::Caller, mut stream: Stream) {
         let exchange = async {
-            let held: Vec<Permit> = stream.receive().await?;
-            let revoked = self.revoked(&held).await.ok_or("this node cannot check users")?;
+            let permits: Vec<Permit> = stream.receive().await?;
+            let revoked = self.revoked(&permits).await.ok_or("this node cannot check users")?;
             Ok::<_, Box<dyn Error + Send + Sync>>(stream.send(&revoked).await?)
         };
         let _asks_again = timeout(AUTHORIZATION_TIMEOUT, exchange).await;

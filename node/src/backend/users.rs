@@ -2,6 +2,9 @@
 //!
 //! A user connects with a client certificate to a TCP port that the managers open for users (`--user-port`). A stack's
 //! allowances are the exceptions, such as host access, that an administrator has granted to it.
+//!
+//! A certificate carries a [`UserKey`], which is not a cryptographic key but the user's ID and a serial number. It is
+//! valid only while the stored user has the same serial, so a renewal revokes all earlier certificates.
 
 use std::time::Duration;
 
@@ -91,7 +94,7 @@ impl Users {
         }
     }
 
-    async fn tables(&self) -> Result<Tables, ApiError> {
+    async fn current_tables(&self) -> Result<Tables, ApiError> {
         current_tables(self.swarm.control()?.manager()).await
     }
 
@@ -106,7 +109,7 @@ impl Users {
         // Wait until this manager has applied the change, because the user's next connection may come here. A caller
         // who renews their own certificate cannot wait, because that change revokes their connection.
         if !ends_connection {
-            let _applied_later = self.tables().await;
+            let _applied_later = self.current_tables().await;
         }
         Ok(())
     }
@@ -124,7 +127,7 @@ impl Users {
                 "invalid lifetime {lifetime:?}: use between a second and ten years"
             )));
         }
-        let tables = self.tables().await?;
+        let tables = self.current_tables().await?;
         let UserPort { port, names } = port_settings(&tables).ok_or_else(|| {
             ApiError::conflict("the managers do not serve users yet: run shoal swarm update --user-port 2376")
         })?;
@@ -152,7 +155,7 @@ impl Users {
 
 /// Returns the credentials to hand out. A user with OIDC gets no certificate or key here, and signs in for short-lived
 /// ones instead.
-fn for_user(credentials: UserCredentials, has_oidc: bool) -> UserCredentials {
+fn withhold_certificate_if_oidc(credentials: UserCredentials, has_oidc: bool) -> UserCredentials {
     if has_oidc {
         UserCredentials {
             certificate: String::new(),
@@ -181,7 +184,12 @@ impl UserBackend for Users {
                 expires: user.expires.map(convert::timestamp),
             }
         };
-        Ok(self.tables().await?.users().map(|user| describe(user)).collect())
+        Ok(self
+            .current_tables()
+            .await?
+            .users()
+            .map(|user| describe(user))
+            .collect())
     }
 
     async fn create_user(&self, user: types::User, lifetime: Option<Duration>) -> Result<UserCredentials, ApiError> {
@@ -212,12 +220,12 @@ impl UserBackend for Users {
             oidc,
         }))
         .await?;
-        Ok(for_user(credentials, has_oidc))
+        Ok(withhold_certificate_if_oidc(credentials, has_oidc))
     }
 
     async fn renew_user(&self, name: String, lifetime: Option<Duration>) -> Result<UserCredentials, ApiError> {
         let user = self
-            .tables()
+            .current_tables()
             .await?
             .user_named(&name)
             .cloned()
@@ -225,7 +233,7 @@ impl UserBackend for Users {
         let serial = rand::random();
         let (credentials, expires) = self.issue(&name, UserKey { id: user.id, serial }, lifetime).await?;
         self.execute(AccessRequest::Renew { name, serial, expires }).await?;
-        Ok(for_user(credentials, user.oidc.is_some()))
+        Ok(withhold_certificate_if_oidc(credentials, user.oidc.is_some()))
     }
 
     async fn change_user(&self, name: String, change: UserChange) -> Result<(), ApiError> {
@@ -274,7 +282,7 @@ impl UserBackend for Users {
             caller.require(Right::View, &format!("stack {stack:?}"))?;
         }
         Ok(self
-            .tables()
+            .current_tables()
             .await?
             .policy_of(stack)
             .map(|policy| policy.allowed.clone())
