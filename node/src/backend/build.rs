@@ -58,44 +58,19 @@ impl BuildBackend for Builds {
         }
         let step_template = self.step_template(&query.host_config).await?;
         let request = build_request(&query, step_template)?;
-        let session = match query.client {
-            BuildClient::BuildKit if !query.session.is_empty() => {
-                let BuildQuery {
-                    id,
-                    session,
-                    remote,
-                    outputs,
-                    quiet,
-                    ..
-                } = query;
-                let build = PostedBuild {
-                    id,
-                    session_id: session,
-                    request,
-                    remote,
-                    tags,
-                    outputs,
-                };
-                let reports = self
-                    .buildkit
-                    .posted()
-                    .start(build, archive)
-                    .await
-                    .map_err(build_error)?;
-                return Ok(reports
-                    .flat_map(move |report| stream::iter(report_messages(report, quiet)))
-                    .boxed());
-            }
-            BuildClient::Shoal if !query.session.is_empty() => {
-                Some(self.buildkit.session(&query.session).await.map_err(build_error)?)
-            }
-            BuildClient::Classic | BuildClient::BuildKit | BuildClient::Shoal => None,
+        if wants_traces(&query) {
+            return self.build_with_traces(query, request, tags, archive).await;
+        }
+        let session = if query.client == BuildClient::Shoal && !query.session.is_empty() {
+            Some(self.buildkit.session(&query.session).await.map_err(build_error)?)
+        } else {
+            None
         };
         let output = Output::new(query.quiet);
         let (request, session) = read_sources(&self.builder, request, query, archive, session)
             .await
             .map_err(build_error)?;
-        Ok(run(self.builder.clone(), request, session, tags, output))
+        Ok(build_with_text(self.builder.clone(), request, session, tags, output))
     }
 
     fn cancel_build(&self, id: &str) {
@@ -103,7 +78,40 @@ impl BuildBackend for Builds {
     }
 }
 
+/// Returns whether the client gets BuildKit's traces instead of text progress.
+fn wants_traces(query: &BuildQuery) -> bool {
+    query.client == BuildClient::BuildKit && !query.session.is_empty()
+}
+
 impl Builds {
+    /// Starts the build of a BuildKit client, and returns its traces and its result.
+    async fn build_with_traces(
+        &self,
+        query: BuildQuery,
+        request: BuildRequest,
+        tags: Vec<Reference>,
+        archive: BoxStream<'static, io::Result<Bytes>>,
+    ) -> Result<BoxStream<'static, ProgressMessage>, ApiError> {
+        let quiet = query.quiet;
+        let build = PostedBuild {
+            id: query.id,
+            session_id: query.session,
+            request,
+            remote: query.remote,
+            tags,
+            outputs: query.outputs,
+        };
+        let reports = self
+            .buildkit
+            .posted()
+            .start(build, archive)
+            .await
+            .map_err(build_error)?;
+        Ok(reports
+            .flat_map(move |report| stream::iter(report_messages(report, quiet)))
+            .boxed())
+    }
+
     /// Converts the settings for `RUN` steps.
     async fn step_template(&self, host: &HostConfig) -> Result<ContainerSpec, ApiError> {
         let invalid = |error: convert::ValidationError| ApiError::invalid_parameter(error.to_string());
@@ -139,7 +147,7 @@ fn build_request(query: &BuildQuery, container: ContainerSpec) -> Result<BuildRe
         Some(image) => NamedContext::Image(image.to_owned()),
         None => NamedContext::Session(source.clone()),
     };
-    let is_buildkit = query.client == BuildClient::BuildKit && !query.session.is_empty();
+    let is_buildkit = wants_traces(query);
     // As in Docker's classic builder, `cache_from` replaces the local cache. For BuildKit it adds to that cache.
     let cache = if query.no_cache {
         CacheMode::Ignore
@@ -191,7 +199,8 @@ async fn read_sources(
                 .await?
         }
     };
-    request.dockerfile = context.take_dockerfile(&query.dockerfile)?;
+    let dockerfile_path = &query.dockerfile;
+    request.dockerfile = context.take_dockerfile(dockerfile_path)?;
     // `shoal build` has added the Dockerfile to the context under another name, and appended a `.dockerignore` that
     // lists it.
     if !query.dockerfile_name.is_empty() {
@@ -231,7 +240,7 @@ fn report_messages(report: Report, quiet: bool) -> Vec<ProgressMessage> {
 }
 
 /// Returns the text progress of a build, which runs for as long as the stream is polled.
-fn run(
+fn build_with_text(
     builder: Builder,
     request: BuildRequest,
     session: RequestSession,

@@ -106,6 +106,7 @@ async fn logs_of_removed(
     Err(error)
 }
 
+/// Streams the target's lines from all nodes, without those that miss the pattern or that the caller may not read.
 async fn collect_logs(
     control: &ControlClient,
     target: LogTarget,
@@ -122,33 +123,30 @@ async fn collect_logs(
     let caller = Caller::current();
     // Archived lines may be those of another stack, so they are checked against the store unless the caller may read
     // all logs.
-    let is_limited = options.archive.is_some() && !caller.rights.has(Right::Logs, None);
-    let tables = if is_limited {
+    let must_authorize_lines = options.archive.is_some() && !caller.rights.has(Right::Logs, None);
+    let authorization_tables = if must_authorize_lines {
         Some(control.tables().await?)
     } else {
         None
     };
-    let has_tail = options.tail.is_some_and(|lines| lines > 0);
-    let pattern = log_pattern(options.grep.as_deref())?;
-    let filter = pattern.map(|pattern| GrepFallback {
-        pattern,
-        has_tail,
-        warned: BTreeSet::new(),
-    });
+    let filter = GrepFallback::for_request(&options)?;
     let lines = control.logs(target, service, options).await?;
     let batches = unfold((lines, filter), |(mut lines, filter)| async move {
-        match (lines.recv().await?, filter) {
+        let received = lines.recv().await?;
+        let (filtered, filter) = match (received, filter) {
             (Ok(batch), Some(mut filter)) => {
                 // Matching is too slow for an async thread. The filter moves to the blocking task and back.
                 let (batch, filter) = spawn_blocking(move || (filter.apply(batch), filter)).await.ok()?;
-                Some((Ok(batch), (lines, Some(filter))))
+                (Ok(batch), Some(filter))
             }
-            (batch, filter) => Some((batch, (lines, filter))),
-        }
+            unchanged => unchanged,
+        };
+        let next_state = (lines, filter);
+        Some((filtered, next_state))
     });
     let records = batches
         .map_ok(move |mut batch| {
-            if let Some(tables) = &tables {
+            if let Some(tables) = &authorization_tables {
                 batch.retain(|line| may_read(tables, &caller.rights, line));
             }
             stream::iter(batch.into_iter().map(|line| Ok(record(line))))
@@ -177,6 +175,16 @@ struct GrepFallback {
 }
 
 impl GrepFallback {
+    /// Returns `None` if the request has no pattern.
+    fn for_request(options: &LogOptions) -> Result<Option<Self>, ApiError> {
+        let pattern = log_pattern(options.grep.as_deref())?;
+        Ok(pattern.map(|pattern| Self {
+            pattern,
+            has_tail: options.tail.is_some_and(|lines| lines > 0),
+            warned: BTreeSet::new(),
+        }))
+    }
+
     fn apply(&mut self, lines: Vec<LogLine>) -> Vec<LogLine> {
         let mut kept = Vec::new();
         for line in lines {

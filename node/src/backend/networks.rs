@@ -33,32 +33,20 @@ pub(super) struct Networks {
 impl NetworkBackend for Networks {
     async fn list_networks(&self, filters: Filters) -> Result<Vec<NetworkResource>, ApiError> {
         check_filters(&filters)?;
-        // The default bridge gets its subnet only when it is created, so it is created if the list will show it. If
-        // that fails, the networks are still listed.
-        let is_listed_bridge =
-            |(name, driver)| name == "bridge" && matches_filters(&predefined_summary(name, driver), &filters);
-        if self.predefined().any(is_listed_bridge)
-            && let Err(error) = self.worker.networks().ensure_bridge().await
-        {
-            tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                "failed to create the default bridge"
-            );
-        }
-        let with_containers = false;
-        let mut networks: Vec<NetworkResource> = self
-            .predefined()
-            .map(|(name, driver)| self.predefined_network(name, driver, with_containers))
-            .collect();
+        self.create_bridge_if_listed(&filters).await;
         let dangling = filters
             .values("dangling")
             .next()
             .map(|value| matches!(value, "true" | "1"));
-        networks.extend(self.list_swarm_networks(dangling).await?);
-        // This drops the predefined networks, which are never dangling.
-        if dangling == Some(true) {
-            networks.retain(|network| network.scope == "swarm");
+        let with_containers = false;
+        let mut networks: Vec<NetworkResource> = Vec::new();
+        // The predefined networks are never dangling.
+        if dangling != Some(true) {
+            for (name, driver) in self.predefined() {
+                networks.push(self.predefined_network(name, driver, with_containers));
+            }
         }
+        networks.extend(self.list_swarm_networks(dangling).await?);
         let local_networks = self.worker.networks().list().into_iter();
         let local_networks =
             local_networks.filter(|view| dangling.is_none_or(|dangling| view.members.is_empty() == dangling));
@@ -189,9 +177,9 @@ impl NetworkBackend for Networks {
                 networks_deleted: Some(deleted),
             });
         };
-        let overlays = overlays(&control).await?;
-        let unused = self.unused(&control, &overlays).await?;
-        for network in overlays.into_iter().filter(|network| unused.contains(&network.id)) {
+        let networks = swarm_networks(&control).await?;
+        let unused = self.unused_ids(&control, &networks).await?;
+        for network in networks.into_iter().filter(|network| unused.contains(&network.id)) {
             let resource = convert::network_resource(network);
             if !matches_prune_query(&resource, &query) {
                 continue;
@@ -213,6 +201,20 @@ impl NetworkBackend for Networks {
 }
 
 impl Networks {
+    /// Creates the default bridge if a list with these filters shows it, because it has no subnet until then. A failure
+    /// is only logged, so that the networks are still listed.
+    async fn create_bridge_if_listed(&self, filters: &Filters) {
+        let is_listed = self
+            .predefined()
+            .any(|(name, driver)| name == "bridge" && matches_filters(&predefined_summary(name, driver), filters));
+        if is_listed && let Err(error) = self.worker.networks().ensure_bridge().await {
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to create the default bridge"
+            );
+        }
+    }
+
     /// Lists the swarm networks that this node knows. `dangling` selects only the unused or only the used ones.
     async fn list_swarm_networks(&self, dangling: Option<bool>) -> Result<Vec<NetworkResource>, ApiError> {
         let Ok(control) = self.swarm.control() else {
@@ -226,9 +228,9 @@ impl Networks {
                 .map(|(id, network)| convert::assigned_network(*id, network))
                 .collect());
         };
-        let mut networks = overlays(&control).await?;
+        let mut networks = swarm_networks(&control).await?;
         if let Some(wants_unused) = dangling {
-            let unused = self.unused(&control, &networks).await?;
+            let unused = self.unused_ids(&control, &networks).await?;
             networks.retain(|network| unused.contains(&network.id) == wants_unused);
         }
         Ok(networks.into_iter().map(convert::network_resource).collect())
@@ -317,9 +319,9 @@ impl Networks {
             self.worker.assignments().networks.values().map(|network| &network.name),
         )?;
         if let Ok(control) = self.swarm.control() {
-            let overlays = overlays(&control).await?;
-            check_name_unused(&spec.name, overlays.iter().map(|network| &network.spec.name))?;
-            swarm_subnets.extend(overlays.iter().flat_map(Network::subnets));
+            let networks = swarm_networks(&control).await?;
+            check_name_unused(&spec.name, networks.iter().map(|network| &network.spec.name))?;
+            swarm_subnets.extend(networks.iter().flat_map(Network::subnets));
         }
         let ignored = shoal_network::ignored_options(&spec);
         let warning = if ignored.is_empty() {
@@ -416,7 +418,7 @@ impl Networks {
     }
 
     /// Returns the networks that are not in use, excluding the ingress network.
-    async fn unused(&self, control: &ControlClient, networks: &[Network]) -> Result<Vec<NetworkId>, ApiError> {
+    async fn unused_ids(&self, control: &ControlClient, networks: &[Network]) -> Result<Vec<NetworkId>, ApiError> {
         let services = control.services().await?;
         let nodes = control.nodes().await?;
         let tasks = control.tasks(TaskFilter::default()).await?;
@@ -445,13 +447,13 @@ impl Networks {
         }
         match self.worker.networks().find(reference) {
             Ok(view) => Ok(AttachmentNetwork::Local(view.record.id)),
-            Err(HostNetworkError::NotFound(name)) => self.attachable(&name).await,
+            Err(HostNetworkError::NotFound(name)) => self.attachable_swarm_network(&name).await,
             Err(error) => Err(network_error(&error)),
         }
     }
 
     /// Resolves a name or ID to an attachable swarm network.
-    async fn attachable(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
+    async fn attachable_swarm_network(&self, reference: &str) -> Result<AttachmentNetwork, ApiError> {
         // Clients match on "Could not attach to network" and on "not manually attachable".
         let not_attachable = || {
             ApiError::forbidden(format!(
@@ -487,7 +489,7 @@ impl Networks {
 }
 
 /// Returns the swarm's user-defined networks, whatever their driver, and its ingress network.
-async fn overlays(control: &ControlClient) -> Result<Vec<Network>, ApiError> {
+async fn swarm_networks(control: &ControlClient) -> Result<Vec<Network>, ApiError> {
     let networks = control.networks().await?.into_values();
     Ok(networks
         .filter(|network| network.is_user_defined() || network.spec.ingress)

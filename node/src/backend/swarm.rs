@@ -41,17 +41,7 @@ impl SwarmBackend for SwarmAdmin {
 
     async fn init_swarm(&self, mut request: InitRequest) -> Result<String, ApiError> {
         let is_recovery = request.force_new_cluster && self.swarm.view().membership != Membership::Inactive;
-
-        // A changed `ForceRotate` counter requests a new root certificate. Here the request's value is only stored, so
-        // it counts as the current one.
-        let ca_config = &request.spec.ca_config;
-        let current_counter = ca_config.force_rotate;
-        let requested_root = convert::rotation_target(ca_config, current_counter).map_err(bad_request)?;
-        if requested_root.is_some() {
-            let text =
-                "a new swarm generates its own root certificate: replace it afterwards with 'docker swarm ca --rotate'";
-            return Err(ApiError::invalid_parameter(text));
-        }
+        refuse_custom_root(&request.spec)?;
         request.spec.encryption_config.auto_lock_managers |= request.auto_lock_managers;
         let parameters = InitParameters {
             addresses: AddressFlags {
@@ -71,7 +61,7 @@ impl SwarmBackend for SwarmAdmin {
             self.swarm.init(parameters).await
         };
         let node = result.map_err(membership_error)?;
-        if is_recovery && let Err(mut error) = self.amend_settings(request.spec).await {
+        if is_recovery && let Err(mut error) = self.apply_recovery_settings(request.spec).await {
             error.message.insert_str(
                 0,
                 "the swarm was recovered, but its settings were not changed (see 'docker swarm update'): ",
@@ -254,7 +244,7 @@ impl SwarmAdmin {
     }
 
     /// Applies the settings given with `--force-new-cluster` to the recovered swarm.
-    async fn amend_settings(&self, mut spec: SwarmSpec) -> Result<(), ApiError> {
+    async fn apply_recovery_settings(&self, mut spec: SwarmSpec) -> Result<(), ApiError> {
         let current = self.swarm.control()?.cluster().await?;
         // Zero means that the request leaves the counter unset. A changed counter would rotate the root CA.
         if spec.ca_config.force_rotate == 0 {
@@ -295,6 +285,20 @@ impl SwarmAdmin {
         }
         Ok(())
     }
+}
+
+/// Fails if the settings of `swarm init` supply a root CA.
+fn refuse_custom_root(spec: &SwarmSpec) -> Result<(), ApiError> {
+    // A changed `ForceRotate` counter would also request a new root. Compare the counter with itself, so that any value
+    // is accepted here.
+    let unchanged_counter = spec.ca_config.force_rotate;
+    let requested_root = convert::rotation_target(&spec.ca_config, unchanged_counter).map_err(bad_request)?;
+    if requested_root.is_some() {
+        return Err(ApiError::invalid_parameter(
+            "a new swarm generates its own root certificate: replace it afterwards with 'docker swarm ca --rotate'",
+        ));
+    }
+    Ok(())
 }
 
 fn matches(view: &NodeView, filters: &Filters) -> bool {
