@@ -1,5 +1,7 @@
 //! Converts a standalone container's mounts, which a request spreads over `Binds`, `Mounts`, `Tmpfs` and `Volumes`.
 //!
+//! Despite its name, `Binds` (`docker run -v`) holds volumes as well as bind mounts.
+//!
 //! The engine makes the checks that depend on the host, such as whether a bind mount's source exists.
 
 use shoal_api::types::{self, ContainerConfig, HostConfig, MountType};
@@ -13,7 +15,7 @@ use super::validation::{ValidationError, non_empty};
 pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<Mount>, ValidationError> {
     let mut all = Vec::new();
     for text in host.binds.iter().flatten() {
-        all.push(with_clean_paths(bind(text)?));
+        all.push(with_clean_paths(parse_binds_entry(text)?));
     }
     for requested in &host.mounts {
         check_with_docker_messages(requested)?;
@@ -33,7 +35,7 @@ pub(super) fn mounts(config: &ContainerConfig, host: &HostConfig) -> Result<Vec<
     let mut taken: Vec<String> = explicit_targets.map(|target| clean_path(target)).collect();
     for target in config.volumes.iter().flatten().map(|(target, _)| clean_path(target)) {
         if !taken.contains(&target) {
-            let anonymous_volume = bind_kind("");
+            let anonymous_volume = kind_of_source("");
             all.push(Mount::new(anonymous_volume, &target));
             taken.push(target);
         }
@@ -161,7 +163,7 @@ fn check_with_docker_messages(mount: &types::Mount) -> Result<(), ValidationErro
     if kind == MountType::Bind && !source.starts_with('/') {
         return Err(invalid(not_absolute(source)));
     }
-    if kind == MountType::Bind && !propagation_name.is_empty() && propagation(propagation_name).is_none() {
+    if kind == MountType::Bind && !propagation_name.is_empty() && parse_propagation(propagation_name).is_none() {
         return Err(invalid(format!(
             "invalid propagation mode: {}: use rprivate, private, rshared, shared, rslave or slave",
             propagation_name.escape_debug()
@@ -209,7 +211,7 @@ fn not_absolute(path: &str) -> String {
 
 /// Parses `SOURCE:TARGET[:OPTIONS]`, where the source is a host path or a volume name. A target alone is an anonymous
 /// volume.
-fn bind(text: &str) -> Result<Mount, ValidationError> {
+fn parse_binds_entry(text: &str) -> Result<Mount, ValidationError> {
     let invalid = |problem: &str| {
         ValidationError::text(format!(
             "invalid volume specification: '{}': {problem}",
@@ -219,15 +221,15 @@ fn bind(text: &str) -> Result<Mount, ValidationError> {
     let (source, target, mode) = bind_parts(text).ok_or_else(|| invalid("expected SOURCE:TARGET[:OPTIONS]"))?;
     let kind = if source.starts_with('/') { "bind" } else { "volume" };
     check_target(target).map_err(|problem| invalid(&format!("invalid mount config for type {kind:?}: {problem}")))?;
-    let mut mount = Mount::new(bind_kind(source), target);
+    let mut mount = Mount::new(kind_of_source(source), target);
     for option in mode.split(',').filter(|option| !option.is_empty()) {
         match (option, &mut mount.kind) {
             ("ro", _) => mount.read_only = true,
             // Shoal does not relabel for SELinux, and the consistency options matter only on macOS.
             ("rw" | "z" | "Z" | "cached" | "delegated" | "consistent", _) => {}
             ("nocopy", MountKind::Volume { options, .. }) => options.no_copy = true,
-            (word, MountKind::Bind { options, .. }) if propagation(word).is_some() => {
-                options.propagation = propagation(word).unwrap_or_default();
+            (word, MountKind::Bind { options, .. }) if parse_propagation(word).is_some() => {
+                options.propagation = parse_propagation(word).unwrap_or_default();
             }
             _ => {
                 let mode = mode.escape_debug();
@@ -252,7 +254,7 @@ pub(super) fn bind_parts(text: &str) -> Option<(&str, &str, &str)> {
 
 /// Returns the kind of mount for a source in `Binds`. An absolute path is a bind mount, whose source is created if it
 /// is missing. Anything else is a volume's name, which is empty for an anonymous volume.
-fn bind_kind(source: &str) -> MountKind {
+fn kind_of_source(source: &str) -> MountKind {
     if source.starts_with('/') {
         let options = BindOptions {
             create_source: true,
@@ -269,7 +271,7 @@ fn bind_kind(source: &str) -> MountKind {
     }
 }
 
-fn propagation(name: &str) -> Option<MountPropagation> {
+fn parse_propagation(name: &str) -> Option<MountPropagation> {
     Some(match name {
         "rprivate" => MountPropagation::RPrivate,
         "private" => MountPropagation::Private,
@@ -300,7 +302,7 @@ fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
     const FIELD: &str = "HostConfig.Tmpfs";
     const FLAGS: &str = "ro rw suid nosuid dev nodev atime noatime diratime nodiratime relatime norelatime strictatime \
                          nostrictatime sync async dirsync nomand noswap unbindable runbindable defaults";
-    let is_mount_flag = |word: &str| propagation(word).is_some() || FLAGS.split(' ').any(|flag| flag == word);
+    let is_mount_flag = |word: &str| parse_propagation(word).is_some() || FLAGS.split(' ').any(|flag| flag == word);
     let is_percentage = |size: &str| size.strip_suffix('%').is_some_and(|share| share.parse::<u16>().is_ok());
     let mut options = TmpfsOptions::default();
     for option in text.split(',') {

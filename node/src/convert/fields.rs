@@ -54,7 +54,7 @@ fn create_with_defaults(document: &Value) -> Result<(ContainerSpec, Vec<String>)
 }
 
 /// Returns the spec without its copy of the request, so that only the fields that take effect are compared.
-fn container(document: &Value) -> Result<ContainerSpec, String> {
+fn effective_spec(document: &Value) -> Result<ContainerSpec, String> {
     create_with_defaults(document).map(|(spec, _)| ContainerSpec {
         inspect_only: Value::Null,
         ..spec
@@ -67,7 +67,7 @@ fn inspect(spec: &ContainerSpec) -> ContainerInspect {
     inspect
 }
 
-fn service(document: &Value) -> Result<ServiceSpec, String> {
+fn convert_service(document: &Value) -> Result<ServiceSpec, String> {
     let spec = types::decode(document.to_string().as_bytes()).map_err(|error| error.to_string())?;
     service_spec(spec).map_err(|error| error.to_string())
 }
@@ -119,18 +119,18 @@ fn rows(schema: Schema) -> Vec<(String, Handling)> {
 }
 
 /// Removes every occurrence of the field at `path`.
-fn remove(document: &mut Value, path: &str) {
+fn remove_field(document: &mut Value, path: &str) {
     match (document, path.split_once('.')) {
         (Value::Array(elements), _) => {
             for element in elements {
-                remove(element, path);
+                remove_field(element, path);
             }
         }
         (Value::Object(members), None) => drop(members.remove(path)),
         (Value::Object(members), Some((name, rest))) => {
             let matching = members.iter_mut().filter(|(key, _)| name == "*" || *key == name);
             for (_, member) in matching {
-                remove(member, rest);
+                remove_field(member, rest);
             }
         }
         _ => {}
@@ -147,7 +147,7 @@ fn request_with(path: &str, value: &Value) -> Value {
 
 /// Builds two requests for each value, one of them with the value inside an array, because the table does not say which
 /// fields are lists.
-fn requests(path: &str, values: &[Value]) -> Vec<Value> {
+fn scalar_and_list_requests(path: &str, values: &[Value]) -> Vec<Value> {
     values
         .iter()
         .flat_map(|value| [request_with(path, value), request_with(path, &json!([value]))])
@@ -167,13 +167,13 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
     for (path, handling) in rows(schema) {
         let is_refused = |values: &[Value]| {
             let names_field = |message: String| message.contains(&format!("for {path}: Shoal "));
-            requests(&path, values)
+            scalar_and_list_requests(&path, values)
                 .iter()
                 .any(|request| convert(request).err().is_some_and(names_field))
         };
         let changes_the_model = |example: &Value| {
             let mut without = example.clone();
-            remove(&mut without, &path);
+            remove_field(&mut without, &path);
             convert(&without) != convert(example)
         };
         if matches!(handling, Handling::Applied | Handling::AppliedOnly(_)) {
@@ -199,20 +199,20 @@ fn check_rows<T: PartialEq>(schema: Schema, examples: &[Value], convert: fn(&Val
 
 #[test]
 fn every_container_field_is_applied_or_refused() {
-    check_rows(CONTAINER_CREATE, &container_examples(), container);
+    check_rows(CONTAINER_CREATE, &container_examples(), effective_spec);
 }
 
 #[test]
 fn every_service_field_is_applied_or_refused() {
-    check_rows(SERVICE_SPEC, &service_examples(), service);
+    check_rows(SERVICE_SPEC, &service_examples(), convert_service);
 }
 
 #[test]
 fn an_inspected_task_template_is_accepted_unchanged() {
     let mut example = service_examples().remove(0);
-    let spec = service(&example).unwrap();
+    let spec = convert_service(&example).unwrap();
     example["TaskTemplate"] = serde_json::to_value(api_task_spec(spec.task.clone())).unwrap();
-    assert_eq!(service(&example), Ok(spec));
+    assert_eq!(convert_service(&example), Ok(spec));
 }
 
 #[test]
@@ -228,16 +228,16 @@ fn values_that_clients_send_by_default_are_accepted() {
         "NetworkingConfig": { "EndpointsConfig": { "default": { "Links": null, "GwPriority": 0, "IPAMConfig": null } } },
     });
     assert_eq!(
-        container(&request).map(|spec| ContainerSpec {
+        effective_spec(&request).map(|spec| ContainerSpec {
             networks: Vec::new(),
             ..spec
         }),
-        container(&json!({}))
+        effective_spec(&json!({}))
     );
     let privileges = json!({ "CredentialSpec": {}, "SELinuxContext": { "Disable": null, "User": null } });
     assert_eq!(
-        service(&json!({ "TaskTemplate": { "ContainerSpec": { "Privileges": privileges } } })),
-        service(&json!({}))
+        convert_service(&json!({ "TaskTemplate": { "ContainerSpec": { "Privileges": privileges } } })),
+        convert_service(&json!({}))
     );
 }
 
@@ -285,7 +285,7 @@ fn invalid_and_conflicting_container_values_are_refused_by_name() {
             "NetworkingConfig.EndpointsConfig",
         ),
     ] {
-        let message = container(&request).unwrap_err();
+        let message = effective_spec(&request).unwrap_err();
         assert!(
             message.contains(&format!("for {field}: ")) && !message.contains(char::is_control),
             "{message}"
@@ -393,7 +393,7 @@ fn errors_start_with_dockers_text() {
             "invalid Annotations: the empty string",
         ),
     ] {
-        let message = container(&request).unwrap_err();
+        let message = effective_spec(&request).unwrap_err();
         assert!(message.starts_with(expected), "{request}: {message}");
     }
 }
@@ -505,14 +505,14 @@ fn inspect_repeats_the_request() {
 
 #[test]
 fn links_are_accepted_as_inspect_shows_them() {
-    let spec = container(&json!({ "HostConfig": { "Links": ["db", "db:store", "/db:/web/store"] } })).unwrap();
+    let spec = effective_spec(&json!({ "HostConfig": { "Links": ["db", "db:store", "/db:/web/store"] } })).unwrap();
     assert_eq!(spec.links, ["db:db", "db:store", "db:store"]);
 }
 
 #[test]
 fn the_last_apparmor_option_wins() {
     let profile = |options: &[&str]| {
-        let spec = container(&json!({ "HostConfig": { "SecurityOpt": options } })).unwrap();
+        let spec = effective_spec(&json!({ "HostConfig": { "SecurityOpt": options } })).unwrap();
         (spec.apparmor_profile, spec.privileges.apparmor_unconfined)
     };
     assert_eq!(
@@ -539,28 +539,29 @@ fn service_fields_that_would_have_no_effect_are_refused() {
             "Seccomp.Profile",
         ),
     ] {
-        assert!(service(&spec).unwrap_err().contains(field), "{spec}");
+        assert!(convert_service(&spec).unwrap_err().contains(field), "{spec}");
     }
 }
 
 #[test]
 fn a_generated_mac_address_from_inspect_is_not_reused() {
     let settings = json!({ "IPAddress": "10.0.0.7", "MacAddress": "02:42:0a:00:00:07" });
-    let spec = container(&json!({ "NetworkingConfig": { "EndpointsConfig": { "net": settings } } })).unwrap();
+    let spec = effective_spec(&json!({ "NetworkingConfig": { "EndpointsConfig": { "net": settings } } })).unwrap();
     assert_eq!(spec.networks[0].mac, None);
 }
 
 #[test]
 fn inspect_shows_the_mounts_of_a_container_from_format_version_1() {
     let spec =
-        container(&json!({ "HostConfig": { "Binds": ["/a:/b:ro"], "Tmpfs": { "/c": "size=1m,noatime" } } })).unwrap();
+        effective_spec(&json!({ "HostConfig": { "Binds": ["/a:/b:ro"], "Tmpfs": { "/c": "size=1m,noatime" } } }))
+            .unwrap();
     // Version 1 stored only `mounts`.
     let stored = ContainerSpec {
         binds: Vec::new(),
         tmpfs: Default::default(),
         ..spec.clone()
     };
-    let recreated = container(&json!({ "HostConfig": inspect(&stored).host_config })).unwrap();
+    let recreated = effective_spec(&json!({ "HostConfig": inspect(&stored).host_config })).unwrap();
     assert_eq!(recreated.mounts, spec.mounts);
 }
 
