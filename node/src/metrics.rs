@@ -80,8 +80,8 @@ pub(crate) async fn serve(
         containers: ContainerMetrics::default(),
         history: history.clone(),
         image_checks,
-        snapshot: Recent::new(),
-        stored: Recent::new(),
+        recent_leader_snapshot: Recent::new(),
+        recent_store_series: Recent::new(),
         node_loss: Mutex::default(),
     };
     tokio::join!(server::serve(listener, sources), history.follow(&swarm));
@@ -94,10 +94,13 @@ struct Sources {
     certificates: CertificateFiles,
     data_root: PathBuf,
     containers: ContainerMetrics,
+    /// Counts restarts and remembers the results of jobs, which the store does not keep.
     history: History,
     image_checks: ImageChecks,
-    snapshot: Recent<LeaderSnapshot>,
-    stored: Recent<StoredSeries>,
+    /// This and the next field are reused for a moment, so that frequent scrapes add no load on the manager.
+    recent_leader_snapshot: Recent<LeaderSnapshot>,
+    recent_store_series: Recent<StoreSeries>,
+    /// The last result of simulating the failure of each node.
     node_loss: Mutex<NodeLossCache>,
 }
 
@@ -110,7 +113,8 @@ struct LeaderSeries {
 
 /// The series that come from a manager's store. Only the leader serves them.
 #[derive(Clone)]
-struct StoredSeries {
+struct StoreSeries {
+    /// The volumes whose replica was started without them.
     left_behind: LeftBehindSeries,
     routes: RouteSeries,
     backups: BackupSeries,
@@ -119,10 +123,10 @@ struct StoredSeries {
 #[boxed_async]
 impl server::Source for Sources {
     async fn read(&self) -> Registry {
-        let (leader, stored, proxy, ports, disks, containers) = tokio::join!(
-            self.leader(),
-            self.stored(),
-            self.proxy(),
+        let (leader, store, proxy, ports, disks, containers) = tokio::join!(
+            self.leader_series(),
+            self.store_series(),
+            self.proxy_series(),
             self.ports(),
             self.disks(),
             self.containers.collect(self.worker.containers())
@@ -134,10 +138,10 @@ impl server::Source for Sources {
             registry.register_collector(Box::new(leader.problems));
             registry.register_collector(Box::new(leader.services));
             registry.register_collector(Box::new(leader.nodes));
-            if let Some(stored) = stored.map(Arc::unwrap_or_clone) {
-                registry.register_collector(Box::new(stored.left_behind));
-                registry.register_collector(Box::new(stored.routes));
-                registry.register_collector(Box::new(stored.backups));
+            if let Some(store) = store.map(Arc::unwrap_or_clone) {
+                registry.register_collector(Box::new(store.left_behind));
+                registry.register_collector(Box::new(store.routes));
+                registry.register_collector(Box::new(store.backups));
             }
         }
         if let Some(proxy) = proxy {
@@ -150,12 +154,15 @@ impl server::Source for Sources {
 
 impl Sources {
     /// Returns the swarm-wide series if this node is the leader.
-    async fn leader(&self) -> Option<LeaderSeries> {
+    async fn leader_series(&self) -> Option<LeaderSeries> {
         let manager = self.swarm.view().manager.clone();
         let take_snapshot = async { manager.as_ref()?.leader_snapshot().await };
-        let snapshot = timeout(SOURCE_TIMEOUT, self.snapshot.get(Instant::now(), take_snapshot))
-            .await
-            .ok()?;
+        let snapshot = timeout(
+            SOURCE_TIMEOUT,
+            self.recent_leader_snapshot.get(Instant::now(), take_snapshot),
+        )
+        .await
+        .ok()?;
         let mut cache = self.node_loss.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(snapshot) = snapshot else {
             cache.clear();
@@ -180,7 +187,7 @@ impl Sources {
     }
 
     /// Returns the proxy's series, or `None` if this node should serve no routes.
-    async fn proxy(&self) -> Option<ProxySeries> {
+    async fn proxy_series(&self) -> Option<ProxySeries> {
         let proxy = self.worker.proxy();
         if !proxy.is_wanted() {
             return None;
@@ -190,20 +197,20 @@ impl Sources {
     }
 
     /// Returns the series from the store if this node runs a manager.
-    async fn stored(&self) -> Option<Arc<StoredSeries>> {
+    async fn store_series(&self) -> Option<Arc<StoreSeries>> {
         let manager = self.swarm.view().manager.clone()?;
-        let take_snapshot = async {
+        let read_store = async {
             let tables = manager.tables().await?;
             let sees_all = Rights::of(UserRole::Viewer, WHOLE_SWARM);
             let any_host = "";
             let any_path = "";
-            Some(StoredSeries {
+            Some(StoreSeries {
                 left_behind: LeftBehindSeries::new(tables.volume_records().map(|record| &**record)),
                 routes: RouteSeries(convert::route_list(&tables, &sees_all, any_host, any_path).routes),
                 backups: BackupSeries::new(&tables, crate::swarm::now()),
             })
         };
-        timeout(SOURCE_TIMEOUT, self.stored.get(Instant::now(), take_snapshot))
+        timeout(SOURCE_TIMEOUT, self.recent_store_series.get(Instant::now(), read_store))
             .await
             .ok()?
     }

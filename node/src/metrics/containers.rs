@@ -49,7 +49,7 @@ impl ContainerMetrics {
             samples,
             services,
             host,
-            read: sampled_at,
+            sampled_at,
         }
     }
 }
@@ -84,8 +84,7 @@ pub(super) struct ContainerSeries {
     samples: Vec<ContainerUsage>,
     services: Vec<ServiceTotals>,
     host: Option<HostSample>,
-    /// When the containers were sampled.
-    read: Timestamp,
+    sampled_at: Timestamp,
 }
 
 impl Collector for ContainerSeries {
@@ -95,30 +94,43 @@ impl Collector for ContainerSeries {
             .iter()
             .map(|sample| ContainerLabels::new(&sample.record))
             .collect();
-        // `containers` yields each container's labels and sample. `values` yields the labels and the value of one
-        // series, for each container that has it.
+        self.encode_usage(&labels, &mut out)?;
+        self.encode_interfaces(&labels, &mut out)?;
+        CPU_CORES.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.cpus)))?;
+        MEMORY.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.memory)))?;
+        self.encode_service_traffic(&mut out)
+    }
+}
+
+impl ContainerSeries {
+    /// Writes the families that have at most one series per container. `labels` has an entry for each sample.
+    fn encode_usage(&self, labels: &[ContainerLabels<'_>], out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        // A container's labels are rendered once, and are passed to the encoder as if they were a single label.
         let containers = || labels.iter().map(ContainerLabels::as_one_label).zip(&self.samples);
-        let values =
-            |value: ReadValue| containers().filter_map(move |(labels, sample)| Some(([labels], value(sample)?)));
-        for (family, value) in TIMES {
-            let seconds = values(value).map(|(labels, nanos)| (labels, nanos as f64 / 1e9));
-            family.counter(&mut out, seconds)?;
+        let series_of =
+            |read: ReadValue| containers().filter_map(move |(labels, sample)| Some(([labels], read(sample)?)));
+        for (family, read) in TIMES {
+            let seconds = series_of(read).map(|(labels, nanos)| (labels, nanos as f64 / 1e9));
+            family.counter(out, seconds)?;
         }
-        for (family, value) in COUNTERS {
-            family.counter(&mut out, values(value))?;
+        for (family, read) in COUNTERS {
+            family.counter(out, series_of(read))?;
         }
-        for (family, value) in GAUGES {
-            family.gauge(&mut out, values(value))?;
+        for (family, read) in GAUGES {
+            family.gauge(out, series_of(read))?;
         }
         LAST_SEEN.gauge(
-            &mut out,
-            containers().map(|(labels, _)| ([labels], unix_seconds(self.read))),
+            out,
+            containers().map(|(labels, _)| ([labels], unix_seconds(self.sampled_at))),
         )?;
         let frozen_threads = |sample: &ContainerUsage| if sample.paused { sample.cgroup.pids } else { 0 };
-        STATE.gauge(
-            &mut out,
-            containers().map(|(labels, sample)| ([labels, ("state", "stopped")], frozen_threads(sample))),
-        )?;
+        let states = containers().map(|(labels, sample)| ([labels, ("state", "stopped")], frozen_threads(sample)));
+        STATE.gauge(out, states)
+    }
+
+    /// Writes the byte counters of each network interface of the containers and of the host.
+    fn encode_interfaces(&self, labels: &[ContainerLabels<'_>], out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let containers = || labels.iter().map(ContainerLabels::as_one_label).zip(&self.samples);
         for (family, bytes) in NETWORK {
             let of_containers = containers().flat_map(|(labels, sample)| {
                 let interfaces = sample.network.iter().flat_map(|network| &network.interfaces);
@@ -130,16 +142,18 @@ impl Collector for ContainerSeries {
                 .iter()
                 .flat_map(|host| &host.interfaces)
                 .map(|(name, counters)| ([("id", "/"), ("interface", name.as_str())], bytes(counters)));
-            family.counter(&mut out, of_containers.chain(of_host))?;
+            family.counter(out, of_containers.chain(of_host))?;
         }
-        CPU_CORES.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.cpus)))?;
-        MEMORY.gauge(&mut out, self.host.iter().map(|host| (NO_LABELS, host.memory)))?;
+        Ok(())
+    }
+
+    fn encode_service_traffic(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         for (index, family) in SERVICE_TRAFFIC.iter().enumerate() {
             let totals = self.services.iter().map(|totals| {
                 let labels = [("service", &totals.service), ("stack", &totals.stack)];
                 (labels, totals.traffic[index])
             });
-            family.counter(&mut out, totals)?;
+            family.counter(out, totals)?;
         }
         Ok(())
     }
@@ -305,8 +319,8 @@ mod tests {
     use crate::metrics::family::text;
 
     fn encode(samples: Vec<ContainerUsage>) -> String {
-        let read = Timestamp(9_000_000_000);
-        let services = ServiceTraffic::new(Timestamp(0)).update(&samples, read);
+        let sampled_at = Timestamp(9_000_000_000);
+        let services = ServiceTraffic::new(Timestamp(0)).update(&samples, sampled_at);
         let interfaces = [("ens3".to_owned(), InterfaceCounters::default())].into();
         text(ContainerSeries {
             samples,
@@ -316,7 +330,7 @@ mod tests {
                 memory: 4096,
                 interfaces,
             }),
-            read,
+            sampled_at,
         })
     }
 
