@@ -1,4 +1,7 @@
 //! The daemon's lifecycle: start the components, serve until signalled, then drain with a deadline.
+//!
+//! There are two Tokio runtimes. The worker and the swarm actor run on the main runtime, where a panic aborts the
+//! daemon. The servers run on the request runtime, where a panic fails only its own task (see `panics`).
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -142,8 +145,8 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     // Select the crypto provider explicitly. With two compiled in, rustls would panic on first use.
     drop(rustls::crypto::ring::default_provider().install_default());
     panics::abort_outside_requests();
-    let runtime = panics::main_runtime().map_err(failed("start the async runtime's threads"))?;
-    let requests = panics::request_runtime().map_err(failed("start the async runtime's threads"))?;
+    let main_runtime = panics::main_runtime().map_err(failed("start the async runtime's threads"))?;
+    let request_runtime = panics::request_runtime().map_err(failed("start the async runtime's threads"))?;
 
     // Listen first, so that a conflict with another daemon stops this one before it opens a store or starts a keeper
     // (the container supervisor), and so that the socket paths exist before a container that mounts one starts.
@@ -152,21 +155,23 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
         listeners,
         mountable,
         own: own_addresses,
-    } = requests.block_on(activation.listen(&settings, &access))?;
+    } = request_runtime.block_on(activation.listen(&settings, &access))?;
+    // These two steps wait until every check has passed. They set space aside for a full disk, and record this
+    // release's format version and the owner of the exec root.
     roots.open_reserve();
     roots.claim()?;
 
     let api = Api {
         listeners,
         mountable,
-        runtime: requests.handle().clone(),
+        request_runtime: request_runtime.handle().clone(),
         notifier,
     };
     let reloader = Reloader { loaded, matches, level };
-    let outcome = runtime.block_on(serve(Arc::clone(&settings), roots.engine_id(), api, reloader));
+    let outcome = main_runtime.block_on(serve(Arc::clone(&settings), roots.engine_id(), api, reloader));
 
     let deadline = Instant::now() + DRAIN_TIMEOUT;
-    for runtime in [runtime, requests] {
+    for runtime in [main_runtime, request_runtime] {
         runtime.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
     }
     listeners::remove_socket_files(&settings, &own_addresses);
@@ -178,7 +183,7 @@ struct Api {
     listeners: Vec<Listener>,
     /// Duplicates of the Unix listeners with their paths, for containers that mount them.
     mountable: Vec<(PathBuf, OwnedFd)>,
-    runtime: tokio::runtime::Handle,
+    request_runtime: tokio::runtime::Handle,
     notifier: Notifier,
 }
 
@@ -187,22 +192,16 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
     let Api {
         listeners,
         mountable,
-        runtime: requests,
+        request_runtime,
         notifier,
     } = api;
     let mut signals = Signals::new()?;
-    let facts = HostFacts::gather();
-    let generic = settings.generic.clone();
-    let bridge_capacity = Some(gateway_bridge_capacity(&settings.exec_root, &settings.bridges));
-    let description = NodeDescription {
-        generic,
-        bridge_capacity,
-        routes: host_routes(),
-        ..facts.description(&settings.labels)
-    };
+    let description = describe_node(&settings);
 
     let worker_config = worker_config(&settings, description.clone());
     let peers = worker_config.peers.clone();
+    // The plugins are registered before the worker starts, so that a container that needs one waits for it. They can
+    // only be started afterwards, because they run under the worker's keeper.
     let plugins = LoadedPlugins::open(&settings.data_root, &settings.exec_root, worker_config.plugins.clone())?;
     let (runner, worker, worker_events) = Worker::start(worker_config).await?;
     let managed_plugins = plugins.start(worker.containers().keeper().clone());
@@ -246,18 +245,22 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         notifier.clone(),
         stopping.clone(),
     );
-    let api_task = requests.spawn(boxed(clients));
-    requests.spawn(boxed(serve_nodes(Arc::clone(&backend), stopping.clone())));
-    spawn_until_stopping(&requests, &stopping, serve_users(Arc::clone(&backend)));
-    spawn_until_stopping(&requests, &stopping, routes::maintain_certificates(swarm.clone()));
-    spawn_until_stopping(&requests, &stopping, send_notifications(swarm.clone()));
+    let api_task = request_runtime.spawn(boxed(clients));
+    request_runtime.spawn(boxed(serve_nodes(Arc::clone(&backend), stopping.clone())));
+    spawn_until_stopping(&request_runtime, &stopping, serve_users(Arc::clone(&backend)));
+    spawn_until_stopping(
+        &request_runtime,
+        &stopping,
+        routes::maintain_certificates(swarm.clone()),
+    );
+    spawn_until_stopping(&request_runtime, &stopping, send_notifications(swarm.clone()));
     let metrics = metrics::serve(
         Arc::clone(&settings),
         swarm.clone(),
         worker.clone(),
         backend.image_checks(),
     );
-    spawn_until_stopping(&requests, &stopping, metrics);
+    spawn_until_stopping(&request_runtime, &stopping, metrics);
 
     tracing::info!(version = env!("CARGO_PKG_VERSION"), "shoald started");
     while let SignalAction::Reload = signals.next().await {
@@ -276,10 +279,13 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         swarm.stop().await;
         drop(node_task.await);
         drop(swarm);
+        // The event publisher ends with the swarm actor. The next three tasks end because `stopping` is cancelled.
         drop(events_task.await);
         drop(images_task.await);
         drop(volumes_task.await);
         drop(api_task.await);
+        // The worker comes last, because it runs until all of its handles are dropped, including those of the backend
+        // and of the swarm actor.
         drop(worker);
         drop(worker_task.await);
     };
@@ -287,6 +293,17 @@ async fn serve(settings: Arc<Settings>, engine_id: &str, api: Api, reloader: Rel
         tracing::warn!("some components did not stop before the shutdown deadline");
     }
     Ok(())
+}
+
+/// Returns what this node reports about itself to the managers.
+fn describe_node(settings: &Settings) -> NodeDescription {
+    let facts = HostFacts::gather();
+    NodeDescription {
+        generic: settings.generic.clone(),
+        bridge_capacity: Some(gateway_bridge_capacity(&settings.exec_root, &settings.bridges)),
+        routes: host_routes(),
+        ..facts.description(&settings.labels)
+    }
 }
 
 /// Runs `work` in the background until `stopping` is cancelled.

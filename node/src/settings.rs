@@ -137,7 +137,8 @@ impl Settings {
         } else {
             parse_log_level(values.text("log-level").unwrap_or("info"))?
         };
-        let mut warnings = warnings(values)?;
+        check_storage_driver(values)?;
+        let mut warnings = ignored_flag_warnings(values);
         Ok(Self {
             data_root: path("data-root", "/var/lib/shoal"),
             exec_root: path("exec-root", DEFAULT_EXEC_ROOT),
@@ -171,8 +172,8 @@ impl Settings {
     }
 }
 
-/// Returns warnings about the flags that have no effect. An unsupported storage driver is an error.
-fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
+/// Returns warnings about the flags that have no effect.
+fn ignored_flag_warnings(values: &Values) -> Vec<String> {
     let mut warnings = Vec::new();
     // `--feature` is ignored as a whole, except for `cdi=`, so that value alone causes no warning.
     let has_only_supported_features = values.all("feature").iter().all(|feature| feature.starts_with("cdi="));
@@ -199,18 +200,18 @@ fn warnings(values: &Values) -> Result<Vec<String>, SettingsError> {
             "unknown --log-format '{format}': expected text or json; using text"
         ));
     }
+    warnings
+}
+
+fn check_storage_driver(values: &Values) -> Result<(), SettingsError> {
     match values.last("storage-driver") {
-        None | Some("" | "overlay2" | "overlayfs") => {}
-        Some(other) => {
-            let remedy = "Shoal supports only overlayfs: omit the flag or set it to overlay2".to_owned();
-            return Err(SettingsError::Value {
-                name: "--storage-driver".to_owned(),
-                value: other.to_owned(),
-                remedy,
-            });
-        }
+        None | Some("" | "overlay2" | "overlayfs") => Ok(()),
+        Some(other) => Err(SettingsError::Value {
+            name: "--storage-driver".to_owned(),
+            value: other.to_owned(),
+            remedy: "Shoal supports only overlayfs: omit the flag or set it to overlay2".to_owned(),
+        }),
     }
-    Ok(warnings)
 }
 
 fn parse_log_level(level: &str) -> Result<String, SettingsError> {

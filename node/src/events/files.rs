@@ -79,8 +79,8 @@ pub(super) struct EventFiles {
 impl EventFiles {
     /// Opens a member's history, and moves it to the place that `has_autolock` calls for.
     pub(super) fn open(roots: &Roots, member: u64, has_autolock: bool) -> Self {
-        let mut durable = Self::new(&roots.durable, member, EVENT_FILE_BYTES);
-        let mut volatile = Self::new(&roots.volatile, member, EVENT_FILE_BYTES_VOLATILE);
+        let mut durable = Self::claim_root(&roots.durable, member, EVENT_FILE_BYTES);
+        let mut volatile = Self::claim_root(&roots.volatile, member, EVENT_FILE_BYTES_VOLATILE);
         if has_autolock {
             // The durable files must go even if they could not be copied.
             volatile.replace_with(&durable);
@@ -100,7 +100,7 @@ impl EventFiles {
 
     /// Uses the directory of `member` under `root`. If it does not exist, this deletes `root`: any history there is
     /// that of an earlier membership, which belongs to another swarm or has other log indexes.
-    fn new(root: &Path, member: u64, file_bytes: [u64; 3]) -> Self {
+    fn claim_root(root: &Path, member: u64, file_bytes: [u64; 3]) -> Self {
         let directory = root.join(member.to_string());
         if !directory.exists() {
             remove(root);
@@ -153,7 +153,7 @@ impl EventFiles {
     pub(super) fn append(&mut self, index: u64, events: &[EventMessage]) -> io::Result<()> {
         let mut batches: [Vec<Record>; 3] = Default::default();
         for event in events {
-            let kind = self.count(event);
+            let kind = self.count_and_classify(event);
             batches[kind as usize].push(Record {
                 index,
                 event: event.clone(),
@@ -168,7 +168,7 @@ impl EventFiles {
     }
 
     /// Counts an event against its service's share, and returns the file that it belongs in.
-    fn count(&mut self, event: &EventMessage) -> FileKind {
+    fn count_and_classify(&mut self, event: &EventMessage) -> FileKind {
         if event.kind != TASK_EVENT {
             return FileKind::Objects;
         }

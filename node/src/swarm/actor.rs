@@ -128,12 +128,13 @@ impl SwarmNode {
         } else {
             self.until_renewal_check()
         };
-        let mut renewal = Box::pin(tokio::time::sleep(first_check));
-        let watch = AddressWatch::open();
-        if let Err(error) = &watch {
+        // This timer drives both the renewal of the certificate and the restart of a failed manager.
+        let mut timer = Box::pin(tokio::time::sleep(first_check));
+        let address_watch = AddressWatch::open();
+        if let Err(error) = &address_watch {
             tracing::warn!(%error, "cannot watch host addresses; changes will not be noticed until the next start");
         }
-        let mut watch = watch.ok();
+        let mut address_watch = address_watch.ok();
         self.update_addresses().await;
         loop {
             tokio::select! {
@@ -152,21 +153,22 @@ impl SwarmNode {
                     ManagerEvent::Exited(exit) => self.handle_manager_exit(exit),
                     ManagerEvent::Lock(key) => self.relock(key).await,
                 },
-                () = &mut renewal => self.on_timer().await,
-                changed = address_changed(&watch) => match changed {
+                () = &mut timer => self.on_timer().await,
+                changed = address_changed(&address_watch) => match changed {
                     Ok(()) => self.update_addresses().await,
                     Err(error) => {
                         tracing::warn!(%error, "stopped watching host addresses; changes will no longer be noticed");
-                        watch = None;
+                        address_watch = None;
                     }
                 },
                 Some(found) = self.discovery_task.join_next() => self.use_discovered(found.unwrap_or_default()).await,
             }
+            // The event may have changed this node's role, addresses or certificate, so refresh what depends on them.
             if let Some(member) = &mut self.member {
                 let has_manager_failed = !self.manager_failure.is_empty();
                 member.update_peer_port(has_manager_failed).await;
             }
-            renewal
+            timer
                 .as_mut()
                 .reset(tokio::time::Instant::now() + self.until_renewal_check());
             self.publish_view();
