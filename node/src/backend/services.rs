@@ -107,52 +107,21 @@ impl ServiceBackend for Services {
     async fn update_service(
         &self,
         id: &str,
-        mut spec: ServiceSpec,
+        spec: ServiceSpec,
         query: ServiceUpdateQuery,
     ) -> Result<ServiceUpdateResponse, ApiError> {
         let control = self.swarm.control()?;
         let current = control.service(id).await?.service;
-        let may_deploy = Caller::current().rights.has(Right::Deploy, current.spec.stack());
-        let rollback_warnings = current
-            .previous_spec
-            .as_deref()
-            .map(labels::service_warnings)
-            .unwrap_or_default();
+        let mut spec = self.convert_updated_spec(&control, &current, spec, &query).await?;
+        let pin_warnings = self.pin_update(&mut spec.task, &current.spec, &query).await;
 
-        convert::keep_bindings(&mut spec, &current.spec.endpoint);
-        // Convert a rollback's spec leniently, because an older Shoal version may have accepted values that this one
-        // rejects.
-        let mut spec = if query.rollback {
-            let (spec, _problems) = convert::service_spec_lenient(spec);
-            spec
-        } else {
-            let spec = self.convert_service_spec(spec).await?;
-            check_log_plugin(
-                &control,
-                &self.worker,
-                spec.task.log_driver.as_ref(),
-                current.spec.task.log_driver.as_ref(),
-            )
-            .await?;
-            spec
-        };
-        spec.task.container.pull_credentials = updated_credentials(&current, &spec, &query);
-        if may_deploy {
-            self.pin_updated_image(&mut spec.task, &current.spec.task, &query).await;
-        }
         let mut spec_warnings = if query.rollback {
-            rollback_warnings
+            let previous = current.previous_spec.as_deref();
+            previous.map(labels::service_warnings).unwrap_or_default()
         } else {
             labels::service_warnings(&spec)
         };
-        if may_deploy && !query.rollback && spec.task.container.mounts != current.spec.task.container.mounts {
-            let current_container = Some(&current.spec.task.container);
-            spec_warnings.extend(
-                self.images
-                    .pin_mounts(&mut spec.task.container, current_container)
-                    .await,
-            );
-        }
+        spec_warnings.extend(pin_warnings);
         spec_warnings.extend(manual_scaling_warning(&current, &spec, Version(query.version)));
         // A rollback applies the stored previous spec, whatever spec the request has.
         let resulting_spec = match current.previous_spec.as_deref() {
@@ -181,18 +150,8 @@ impl ServiceBackend for Services {
         };
         let mut warnings = control.update_service(request).await?;
         warnings.extend(spec_warnings);
-        let may_affect_secrets = query.rollback || !current.spec.task.container.secrets_and_configs.is_empty();
-        if may_affect_secrets
-            && let Ok(updated) = control.service(id).await
-            && let Ok(tables) = control.tables().await
-        {
-            warnings.extend(rotation::update_warning(
-                &tables,
-                &current,
-                &updated.service.spec,
-                rollback,
-            ));
-        }
+        let secret_warning = secret_rotation_warning(&control, id, &current, rollback).await;
+        warnings.extend(secret_warning);
         Ok(ServiceUpdateResponse { warnings })
     }
 
@@ -292,6 +251,53 @@ impl Services {
         }
     }
 
+    /// Converts the spec of an update or a rollback. The ports' host addresses and the registry credentials come from
+    /// the stored service if the request has none.
+    async fn convert_updated_spec(
+        &self,
+        control: &ControlClient,
+        current: &model::Service,
+        mut requested: ServiceSpec,
+        query: &ServiceUpdateQuery,
+    ) -> Result<model::ServiceSpec, ApiError> {
+        convert::keep_bindings(&mut requested, &current.spec.endpoint);
+        // Convert a rollback's spec leniently, because an older Shoal version may have accepted values that this one
+        // rejects.
+        let mut spec = if query.rollback {
+            let (spec, _problems) = convert::service_spec_lenient(requested);
+            spec
+        } else {
+            let spec = self.convert_service_spec(requested).await?;
+            let current_driver = current.spec.task.log_driver.as_ref();
+            check_log_plugin(control, &self.worker, spec.task.log_driver.as_ref(), current_driver).await?;
+            spec
+        };
+        spec.task.container.pull_credentials = updated_credentials(current, &spec, query);
+        Ok(spec)
+    }
+
+    /// Pins the task's image and its mounted images where an update calls for it. Returns a warning for each mounted
+    /// image that could not be pinned.
+    async fn pin_update(
+        &self,
+        task: &mut model::TaskSpec,
+        current: &model::ServiceSpec,
+        query: &ServiceUpdateQuery,
+    ) -> Vec<String> {
+        // Any other caller may at most scale or restart the service, so the leader would refuse a new digest.
+        let may_deploy = Caller::current().rights.has(Right::Deploy, current.stack());
+        if !may_deploy {
+            return Vec::new();
+        }
+        self.pin_updated_image(task, &current.task, query).await;
+        if query.rollback || task.container.mounts == current.task.container.mounts {
+            return Vec::new();
+        }
+        self.images
+            .pin_mounts(&mut task.container, Some(&current.task.container))
+            .await
+    }
+
     /// Pins the image of an update in two cases: an old client expects the daemon to do so, or the update is forced and
     /// the image is in no registry, so that the service picks up a local rebuild.
     async fn pin_updated_image(
@@ -327,6 +333,22 @@ impl Services {
             Err(error) => tracing::warn!(image = tag, %error, "failed to resolve the image digest"),
         }
     }
+}
+
+/// Returns the warning about secrets for an update that has been stored, such as a rollback that restores an old
+/// secret. A failed lookup only loses the warning, because the update has succeeded.
+async fn secret_rotation_warning(
+    control: &ControlClient,
+    reference: &str,
+    before: &model::Service,
+    rollback: Rollback,
+) -> Option<String> {
+    if rollback == Rollback::No && before.spec.task.container.secrets_and_configs.is_empty() {
+        return None;
+    }
+    let updated = control.service(reference).await.ok()?;
+    let tables = control.tables().await.ok()?;
+    rotation::update_warning(&tables, before, &updated.service.spec, rollback)
 }
 
 /// Warns a client that tries to set the replicas of an autoscaled service. A client that has `seen` an older version

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use shoal_api::types::AuthConfig;
 use shoal_image::{Digest, Distribution, ImageError, ImageRecord, Reference, RegistryAuth};
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{ContainerSpec, MountKind};
+use shoal_proto::model::{ContainerSpec, MountKind, NodeView, ServiceView};
 
 use super::{Images, registry_auth};
 
@@ -53,9 +53,31 @@ impl LocalDigests {
     }
 
     /// Returns whether the registry's digest is that of this image, which services still know only by its ID.
-    fn is_pinned_by_id(&self, found: &Digest, pinned: &BTreeSet<Digest>) -> bool {
-        self.in_registry.contains(found) && pinned.contains(&self.id) && !pinned.contains(found)
+    fn is_pinned_by_id(&self, registry_digest: &Digest, pinned: &BTreeSet<Digest>) -> bool {
+        self.in_registry.contains(registry_digest) && pinned.contains(&self.id) && !pinned.contains(registry_digest)
     }
+}
+
+/// Returns whether a node predates format version 5, since which nodes fetch images from each other.
+fn cannot_fetch_from_peers(view: &NodeView) -> bool {
+    let description = &view.node.description;
+    // A node without a hostname is still joining.
+    let has_reported_version = !description.hostname.is_empty();
+    has_reported_version && description.format_version < FormatVersion::V5
+}
+
+/// Returns the digests that services already use for the name and tag of `reference`.
+fn pinned_digests(services: &[ServiceView], reference: &Reference) -> BTreeSet<Digest> {
+    let mut pinned = BTreeSet::new();
+    for view in services {
+        for name in view.service.spec.task.container.images() {
+            let Ok(used) = Reference::parse(name) else { continue };
+            if used.name() == reference.name() && used.tag() == reference.tag() {
+                pinned.extend(used.digest().cloned());
+            }
+        }
+    }
+    pinned
 }
 
 impl Images {
@@ -72,46 +94,32 @@ impl Images {
         }
     }
 
-    /// Returns the local image's description if a service should use it instead of `found`, the registry's answer.
-    async fn local_pin(&self, reference: &Reference, found: Option<&Distribution>) -> Option<Distribution> {
+    /// Returns the local image's description if a service should use it instead of the registry's.
+    /// `from_registry` is `None` if the lookup there has failed.
+    async fn local_pin(&self, reference: &Reference, from_registry: Option<&Distribution>) -> Option<Distribution> {
         let image = self.worker.images().resolve_local(reference)?;
+        // An image that was pulled has a manifest.
         let is_built_here = image.manifest.is_none();
         let prefers_registry = !is_built_here || reference.digest().is_some();
-        if found.is_some() && prefers_registry {
+        if from_registry.is_some() && prefers_registry {
             return None;
         }
         let control = self.swarm.control().ok()?;
-        let local = LocalDigests::new(reference, &image);
-        // Nodes fetch images from each other only since format version 5. A node without a hostname is still joining
-        // and has not reported its version, so it does not count.
-        let mut nodes = control
-            .nodes()
-            .await
-            .ok()?
-            .into_iter()
-            .map(|view| view.node.description);
-        if nodes.any(|node| node.format_version < FormatVersion::V5 && !node.hostname.is_empty()) {
+        let nodes = control.nodes().await.ok()?;
+        if nodes.iter().any(cannot_fetch_from_peers) {
             return None;
         }
         let services = control.services().await.ok()?;
-        // The digests that services already use for this tag.
-        let mut pinned: BTreeSet<Digest> = BTreeSet::new();
-        for view in &services {
-            for name in view.service.spec.task.container.images() {
-                let Ok(used) = Reference::parse(name) else { continue };
-                if used.name() == reference.name() && used.tag() == reference.tag() {
-                    pinned.extend(used.digest().cloned());
-                }
-            }
-        }
-        let digest = match (found, reference.digest()) {
+        let pinned = pinned_digests(&services, reference);
+        let local = LocalDigests::new(reference, &image);
+        let digest = match (from_registry, reference.digest()) {
             // The image has been pushed since services were pinned to its ID. They keep that pin.
-            (Some(found), _) if local.is_pinned_by_id(&found.descriptor.digest, &pinned) => Some(&local.id),
-            (Some(_), _) => None,
-            (None, Some(digest)) => Some(digest),
-            (None, None) => local.fallback(&pinned),
+            (Some(pushed), _) if local.is_pinned_by_id(&pushed.descriptor.digest, &pinned) => &local.id,
+            (Some(_), _) => return None,
+            (None, Some(requested)) => requested,
+            (None, None) => local.fallback(&pinned)?,
         };
-        self.worker.images().local_distribution(digest?).await
+        self.worker.images().local_distribution(digest).await
     }
 
     /// Pins the images that a spec mounts, which clients leave as they are. If a lookup fails, the mount keeps the digest
@@ -159,6 +167,7 @@ impl Images {
             return false;
         };
         if let Some(id) = self.worker.images().find_by_digest(digest) {
+            // The pin is local if it is the image's ID rather than the digest of a manifest.
             return id.0 == *digest;
         }
         // This manager lacks the pinned image. That matters only if it has built another one under the tag.
