@@ -48,15 +48,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     }
     check.work += tables.service_task_count(id);
     let name = &service.spec.name;
-    let nodes: BTreeSet<NodeId> = tables.service_tasks(id).filter_map(|task| task.node).collect();
-    let mut reports = Vec::new();
-    for node in nodes {
-        // A missing report matters only if the node runs a task of the service now.
-        let affected_rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };
-        if let Some(report) = check.report(node, affected_rules) {
-            reports.push(report);
-        }
-    }
+    let reports = health_reports(check, id);
     let target = Target {
         workload: Workload::Service(id),
         name,
@@ -67,27 +59,51 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     } else {
         Slots::of(tables, service, check.now)
     };
-    let availability = Availability { service, name, slots };
+    let availability = AvailabilityRules { service, name, slots };
     let has_kills = availability.check_memory(check, &target, &reports);
     availability.run_rules(check);
-    if let Some(finding) = check.findings.first_mut()
-        && finding.cause.is_none()
-    {
-        let has_failures = has_kills || availability.slots.exits > 0;
-        if has_failures && let Some(suspicion) = releases::suspected_release(tables, service, check.now) {
-            finding.add_texts(&suspicion.cause, &suspicion.fix);
-        }
-        // An atomic release accepts early exits, and fails by itself if they go on. Until then they are expected.
-        if let Some(release) = tables.watching_release(&service.spec)
-            && release.state != RevisionState::Reverting
-        {
-            finding.expected_until = finding.expected_until.max(release.meta.created_at + STUCK_START);
-        }
-    }
+    let has_failures = has_kills || availability.slots.exits > 0;
+    relate_to_release(check, service, has_failures);
     // If the service has run out of memory, that also explains why it is near its memory limit.
     let oom_problem = has_kills.then_some(Key::new(Subject::Service(id), AVAILABILITY));
     target.check_limits(check, &reports, oom_problem);
     check_survival(check, service);
+}
+
+/// Returns the health reports of the nodes that run or have run the service's tasks.
+fn health_reports<'a>(check: &mut Check<'a>, id: ServiceId) -> Vec<&'a HealthReport> {
+    let tables = check.tables;
+    let nodes: BTreeSet<NodeId> = tables.service_tasks(id).filter_map(|task| task.node).collect();
+    let mut reports = Vec::new();
+    for node in nodes {
+        // A missing report matters only if the node runs a task of the service now.
+        let affected_rules: &[Rule] = if tables.active_on(id, node) > 0 { &REPORTED } else { &[] };
+        if let Some(report) = check.report(node, affected_rules) {
+            reports.push(report);
+        }
+    }
+    reports
+}
+
+/// Adjusts the finding about availability for a recent or running release, unless another problem explains it. Call
+/// this before any other rule runs, because it takes the first finding to be that one.
+fn relate_to_release(check: &mut Check<'_>, service: &Service, has_failures: bool) {
+    let tables = check.tables;
+    let Some(finding) = check.findings.first_mut() else {
+        return;
+    };
+    if finding.cause.is_some() {
+        return;
+    }
+    if has_failures && let Some(suspicion) = releases::suspected_release(tables, service, check.now) {
+        finding.add_texts(&suspicion.cause, &suspicion.fix);
+    }
+    // An atomic release accepts early exits, and fails by itself if they go on. Until then they are expected.
+    if let Some(release) = tables.watching_release(&service.spec)
+        && release.state != RevisionState::Reverting
+    {
+        finding.expected_until = finding.expected_until.max(release.meta.created_at + STUCK_START);
+    }
 }
 
 /// Reports a service that would lack tasks after the loss of one node.
@@ -105,13 +121,13 @@ fn check_survival(check: &mut Check<'_>, service: &Service) {
 }
 
 /// The rules about whether a service's tasks run and its releases succeed.
-struct Availability<'a> {
+struct AvailabilityRules<'a> {
     service: &'a Service,
     name: &'a str,
     slots: Slots<'a>,
 }
 
-impl Availability<'_> {
+impl AvailabilityRules<'_> {
     fn run_rules(&self, check: &mut Check<'_>) {
         if self.service.spec.mode.is_job() {
             self.check_job(check);
@@ -120,9 +136,9 @@ impl Availability<'_> {
             let cause = format!(
                 "There were {} in a short time. {}",
                 counted(self.slots.exits, "exit"),
-                self.failure()
+                self.describe_last_failure()
             );
-            let finding = check.add(Rule::CrashLoop, &title, &cause, &read_logs(self.name));
+            let finding = check.add(Rule::CrashLoop, &title, &cause, &logs_advice(self.name));
             finding.problem.since = self.slots.last_exit;
             finding.problem.severity = self.loop_severity();
         }
@@ -167,7 +183,7 @@ impl Availability<'_> {
     }
 
     /// Describes the last failed task, or returns an empty string if there is none.
-    fn failure(&self) -> String {
+    fn describe_last_failure(&self) -> String {
         self.slots.last_failed().map(describe_failure).unwrap_or_default()
     }
 
@@ -216,14 +232,18 @@ impl Availability<'_> {
         let is_retrying = |task: &Task| is_live(task) && !task.status.state.is_terminal() && task.failures > 1;
         let mut tasks = check.tables.service_tasks(service.id);
         let (title, cause) = match outcome {
-            Some(RunOutcome::Failed) => (format!("The last run of job {name} failed"), self.failure()),
+            Some(RunOutcome::Failed) => (
+                format!("The last run of job {name} failed"),
+                self.describe_last_failure(),
+            ),
             Some(RunOutcome::Replaced) => (
                 format!("The last run of job {name} did not finish"),
                 "The next run replaced it.".to_owned(),
             ),
-            _ if tasks.any(|task| is_retrying(task)) => {
-                (format!("The tasks of job {name} keep failing"), self.failure())
-            }
+            _ if tasks.any(|task| is_retrying(task)) => (
+                format!("The tasks of job {name} keep failing"),
+                self.describe_last_failure(),
+            ),
             // A run in progress does not hide the previous failure.
             None if service.active_iterations().next().is_some() => {
                 check.unknown.push(Rule::JobFailed);
@@ -233,7 +253,7 @@ impl Availability<'_> {
         };
         let fix = format!(
             "{} `shoal service update --force {name}` runs the job again.",
-            read_logs(name)
+            logs_advice(name)
         );
         let since = self.slots.last_failed().map_or(check.now, |task| task.status.timestamp);
         let finding = check.add(Rule::JobFailed, &title, &cause, &fix);
@@ -316,7 +336,7 @@ impl Availability<'_> {
             };
             (explanation.reason, fix)
         } else if explanation.stage != Stage::Placement && !self.slots.failed.is_empty() {
-            (self.failure(), read_logs(self.name))
+            (self.describe_last_failure(), logs_advice(self.name))
         } else {
             ("A task is waiting to start.".to_owned(), details)
         }
@@ -329,10 +349,10 @@ impl Availability<'_> {
             Some(UpdateState::RollbackPaused) => "rollback",
             _ => return,
         };
-        let cause = format!("New tasks failed. {}", self.failure());
+        let cause = format!("New tasks failed. {}", self.describe_last_failure());
         let fix = format!(
             "{} Then fix the service, or run `shoal service rollback {name}`.",
-            read_logs(name)
+            logs_advice(name)
         );
         check.add(
             Rule::UpdatePaused,
@@ -370,6 +390,6 @@ impl Availability<'_> {
     }
 }
 
-fn read_logs(name: &str) -> String {
+fn logs_advice(name: &str) -> String {
     format!("Run `shoal service ps --no-trunc {name}` and `shoal service logs {name}`.")
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    AlertChannelId, NodeId, Problem, ProblemSubject, Rule, RunState, Severity, SubjectKind, Timestamp,
+    AlertChannelId, FloatingStatus, NodeId, Problem, ProblemSubject, Rule, RunState, Severity, SubjectKind, Timestamp,
 };
 use shoal_syntax::human::counted;
 
@@ -129,6 +129,14 @@ fn check_floating(check: &mut Check<'_>) {
         finding.problem.severity = Severity::Warning;
         return;
     }
+    check_floating_addresses(check, status);
+    check_address_records(check, status);
+    check_floating_command(check, status);
+}
+
+/// Reports the addresses that are not served, and then one that may be unreachable. Both findings have the same rule,
+/// so only the first counts.
+fn check_floating_addresses(check: &mut Check<'_>, status: &FloatingStatus) {
     let faults = status
         .addresses
         .iter()
@@ -156,19 +164,25 @@ fn check_floating(check: &mut Check<'_>) {
         );
         finding.problem.severity = Severity::Warning;
     }
-    if let Some(records) = &status.records {
-        if let Some(error) = &records.error {
-            let fix = "Run `shoal swarm addresses`. The leader keeps retrying.";
-            check.add(
-                Rule::AddressRecordsStale,
-                "The address records in DNS are not being updated",
-                error,
-                fix,
-            );
-        } else if !records.is_current {
-            check.unknown.push(Rule::AddressRecordsStale);
-        }
+}
+
+/// Reports that the updates of DNS fail. While an update has no result yet, an open problem stays as it is.
+fn check_address_records(check: &mut Check<'_>, status: &FloatingStatus) {
+    let Some(records) = &status.records else { return };
+    if let Some(error) = &records.error {
+        let fix = "Run `shoal swarm addresses`. The leader keeps retrying.";
+        check.add(
+            Rule::AddressRecordsStale,
+            "The address records in DNS are not being updated",
+            error,
+            fix,
+        );
+    } else if !records.is_current {
+        check.unknown.push(Rule::AddressRecordsStale);
     }
+}
+
+fn check_floating_command(check: &mut Check<'_>, status: &FloatingStatus) {
     let Some(command) = &status.command else { return };
     if let Some(error) = &command.error {
         let cause = format!("Its last run {error}. The leader keeps retrying.");

@@ -161,18 +161,7 @@ impl Tracker {
         }
         finding.problem.since = finding.problem.since.min(now);
         let Some(mut entry) = self.entries.remove(&key) else {
-            // Count the delay from the reported start only if that is recent, or if this leader is new and may have
-            // missed it. An earlier start lies in a period in which the condition was excused.
-            let since = finding.problem.since;
-            let is_credible = now.since(since) <= PROBLEM_LISTED_AFTER || now.since(self.elected_at) < PROBLEM_TAKEOVER;
-            let counts_from = if is_credible { since } else { now };
-            let entry = Entry {
-                finding,
-                counts_from,
-                cleared: None,
-                written: None,
-            };
-            self.entries.insert(key, entry);
+            self.start_pending(key, finding, now);
             return;
         };
         if let Some(cleared) = entry.cleared.take() {
@@ -196,29 +185,47 @@ impl Tracker {
         self.entries.insert(key, entry);
     }
 
-    /// Begins, changes and ends the records for which the time has come.
+    fn start_pending(&mut self, key: Key, finding: Finding, now: Timestamp) {
+        // Count the delay from the reported start only if that is recent, or if this leader is new and may have missed
+        // it. An earlier start lies in a period in which the condition was excused.
+        let since = finding.problem.since;
+        let is_recent = now.since(since) <= PROBLEM_LISTED_AFTER;
+        let counts_from = if is_recent || self.is_new_leader(now) {
+            since
+        } else {
+            now
+        };
+        let entry = Entry {
+            finding,
+            counts_from,
+            cleared: None,
+            written: None,
+        };
+        self.entries.insert(key, entry);
+    }
+
+    /// Returns whether the election is so recent that nodes may still be reconnecting, which leaves evidence missing.
+    fn is_new_leader(&self, now: Timestamp) -> bool {
+        now.since(self.elected_at) < PROBLEM_TAKEOVER
+    }
+
+    /// Returns the steps that open, update and end the records that are due. Forgets the problems that have ended.
     pub(super) fn settle(&mut self, tables: &Tables, random: &mut Random, now: Timestamp) -> Vec<Step> {
         let mut steps = Vec::new();
-        // Until its takeover period is over, a new leader ends no problem, and writes only those that began under it.
-        let has_taken_over = now.since(self.elected_at) >= PROBLEM_TAKEOVER;
+        // A new leader ends no problem, and writes only those that began after its election.
+        let is_new_leader = self.is_new_leader(now);
         let lasting = self.entries.values().filter(|entry| entry.cleared.is_none());
         let active_causes: BTreeSet<Key> = lasting.filter_map(|entry| entry.finding.cause.clone()).collect();
         let mut open_count = self.entries.values().filter(|entry| entry.written.is_some()).count();
         // A cause sorts before its effects, so it is already back in the map when they look it up.
         for (key, mut entry) in std::mem::take(&mut self.entries) {
             let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
-            let may_write = has_taken_over || entry.finding.problem.since >= self.elected_at;
+            let may_write = !is_new_leader || entry.finding.problem.since >= self.elected_at;
             let fits = entry.written.is_some() || has_room(&key.subject, entry.finding.problem.severity, open_count);
             if let Some(end) = entry.cleared {
-                // `delay_cap` limits a period to the swarm's configured alert delay. A cause whose effects still hold
-                // gets the full quiet period.
-                let quiet = if active_causes.contains(&key) {
-                    PROBLEM_QUIET
-                } else {
-                    delay_cap(tables, PROBLEM_QUIET)
-                };
+                let quiet = quiet_period(tables, &key, &active_causes);
                 let is_over = now.since(end.at) >= quiet || entry.ends_early(tables, cause, now);
-                if has_taken_over && is_over {
+                if is_over && !is_new_leader {
                     if let Some(written) = entry.written {
                         let ended = record(tables, written.id, written.problem, Some(end), now);
                         steps.push(Step::SetProblemRecord(ended));
@@ -318,6 +325,16 @@ impl Entry {
             severity: found.severity.max(old.severity),
             ..found.clone()
         })
+    }
+}
+
+/// Returns how long a condition must stay clear before its problem ends. The swarm's configured alert delay can shorten
+/// that, except for the `active_causes`, whose effects still hold.
+fn quiet_period(tables: &Tables, key: &Key, active_causes: &BTreeSet<Key>) -> Duration {
+    if active_causes.contains(key) {
+        PROBLEM_QUIET
+    } else {
+        delay_cap(tables, PROBLEM_QUIET)
     }
 }
 
