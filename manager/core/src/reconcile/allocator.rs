@@ -11,7 +11,6 @@ mod attachments;
 mod pool;
 mod static_ips;
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -246,7 +245,7 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
     let mut plan = Plan::default();
     let mut pools = Pools::new(tables);
     // If allocation fails for one task, it fails for every task with the same spec.
-    let mut errors = BTreeMap::new();
+    let mut errors: BTreeMap<_, String> = BTreeMap::new();
     for task in tables.new_tasks().filter(|task| crate::predicates::is_live(task)) {
         if plan.is_full() {
             break;
@@ -261,28 +260,34 @@ pub fn decide_tasks(tables: &Tables, cursor: &mut AllocatorCursor) -> Plan {
             });
             continue;
         };
-        let error = match errors.entry((task.service, task.spec_version)) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => match attachments(tables, service, task, &mut pools, cursor) {
-                Ok(attachments) => {
-                    plan.push(Step::Admit {
-                        task: task.id,
-                        attachments,
-                    });
-                    continue;
-                }
-                Err(error) => unknown.insert(error),
-            },
-        };
-        if *error != task.status.error {
-            plan.push(Step::SetError {
+        let spec_key = (task.service, task.spec_version);
+        if let Some(error) = errors.get(&spec_key) {
+            set_address_error(task, error, &mut plan);
+            continue;
+        }
+        match attachments(tables, service, task, &mut pools, cursor) {
+            Ok(attachments) => plan.push(Step::Admit {
                 task: task.id,
-                reason: TaskReason::Address,
-                error: error.clone(),
-            });
+                attachments,
+            }),
+            Err(error) => {
+                set_address_error(task, &error, &mut plan);
+                errors.insert(spec_key, error);
+            }
         }
     }
     plan
+}
+
+/// Records why a task has no addresses, unless it has that error already.
+fn set_address_error(task: &Task, error: &str, plan: &mut Plan) {
+    if task.status.error != error {
+        plan.push(Step::SetError {
+            task: task.id,
+            reason: TaskReason::Address,
+            error: error.to_owned(),
+        });
+    }
 }
 
 /// Allocates an address on each of the task's networks. The error explains what is missing and how to fix it.

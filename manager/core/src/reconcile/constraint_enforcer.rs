@@ -1,8 +1,8 @@
 //! Evicts tasks from a node that no longer satisfies their constraints or reservations, because its labels changed or
 //! its resources shrank.
 //!
-//! A task that gets a replacement is asked to stop, so that the replacement can wait for its exit. Other tasks are marked
-//! as rejected at once.
+//! A task that gets a replacement is asked to stop, so that the replacement can wait for its exit. So is a task with a
+//! *lease*, which may run only while its node is in contact with the leader. Other tasks are marked as rejected at once.
 
 use shoal_proto::model::{
     Availability, GenericResources, Node, ResourceReservations, Service, Task, TaskReason, TaskState,
@@ -24,12 +24,16 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
     if node.spec.availability != Availability::Active {
         return plan;
     }
-    let mut tasks: Vec<_> = tables.node_tasks(node.id).filter(|task| is_bound(task)).collect();
+    let mut tasks: Vec<_> = tables
+        .node_tasks(node.id)
+        .filter(|task| holds_resources(task))
+        .collect();
+    // The oldest tasks get the node's resources first.
     tasks.sort_by_key(|task| (task.meta.created_at, task.id));
     let mut free = node.description.resources;
     let mut free_generic = node.description.generic.clone();
     for task in tasks {
-        let service = tables.service(task.service);
+        let service = tables.service(task.service).map(|service| &**service);
         let constraints = service.map_or(&task.spec.placement.constraints, |service| {
             &service.spec.task.placement.constraints
         });
@@ -45,43 +49,48 @@ pub fn decide(tables: &Tables, node: &Node) -> Plan {
                 continue;
             }
         }
-        // An at-most-one task gets no replacement here, because it must be known to have stopped first.
-        let gets_replacement =
-            !task.is_at_most_one() && service.is_some_and(|service| needs_replacement(tables, service, task));
-        if is_live(task) && task.is_leased() && !gets_replacement {
-            // A task with a lease is asked to stop instead of being marked as rejected. Only the worker's report or
-            // the expiry of the lease proves that it has stopped.
-            plan.push(Step::SetDesired {
-                task: task.id,
-                state: TaskState::Shutdown,
-            });
-        } else if gets_replacement {
-            plan.push(Step::SetError {
-                task: task.id,
-                reason: TaskReason::Evicted,
-                error: EVICTED.to_owned(),
-            });
-            plan.push(Step::SetDesired {
-                task: task.id,
-                state: TaskState::Shutdown,
-            });
-            let slot = Slot::of(task);
-            let run = task.job_iteration;
-            plan.push(Step::Create {
-                service: task.service,
-                slot,
-                run,
-                desired: TaskState::Ready,
-            });
-        } else if is_live(task) {
-            plan.push(Step::SetObserved {
-                task: task.id,
-                state: TaskState::Rejected,
-                message: EVICTED,
-            });
-        }
+        evict(tables, service, task, &mut plan);
     }
     plan
+}
+
+/// Evicts one task, unless it is already stopping. `service` is `None` if it has been removed.
+fn evict(tables: &Tables, service: Option<&Service>, task: &Task, plan: &mut Plan) {
+    if !is_live(task) {
+        return;
+    }
+    // An at-most-one task gets no replacement here, because it must be known to have stopped first.
+    let gets_replacement =
+        !task.is_at_most_one() && service.is_some_and(|service| needs_replacement(tables, service, task));
+    if gets_replacement {
+        plan.push(Step::SetError {
+            task: task.id,
+            reason: TaskReason::Evicted,
+            error: EVICTED.to_owned(),
+        });
+        plan.push(Step::SetDesired {
+            task: task.id,
+            state: TaskState::Shutdown,
+        });
+        plan.push(Step::Create {
+            service: task.service,
+            slot: Slot::of(task),
+            run: task.job_iteration,
+            desired: TaskState::Ready,
+        });
+    } else if task.is_leased() {
+        // A rejected task would count as stopped. Only the worker's report or the expiry of the lease proves that.
+        plan.push(Step::SetDesired {
+            task: task.id,
+            state: TaskState::Shutdown,
+        });
+    } else {
+        plan.push(Step::SetObserved {
+            task: task.id,
+            state: TaskState::Rejected,
+            message: EVICTED,
+        });
+    }
 }
 
 /// Subtracts the task's generic resources from `free`. Stops and returns false at the first kind that is lacking.
@@ -114,7 +123,7 @@ fn needs_replacement(tables: &Tables, service: &Service, task: &Task) -> bool {
 }
 
 /// Returns whether the task is assigned to its node and has not ended, so that it holds resources there.
-fn is_bound(task: &Task) -> bool {
+fn holds_resources(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && task.status.state < TaskState::Complete
 }
 

@@ -21,6 +21,7 @@ mod volume_affinity;
 mod volumes;
 
 use std::collections::BTreeSet;
+use std::iter::Peekable;
 use std::sync::Arc;
 
 use shoal_proto::model::{NodeId, Task, TaskReason, Timestamp};
@@ -74,29 +75,14 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     while !plan.is_full()
         && let Some(first) = waiting.next()
     {
-        // Collect a batch: the consecutive tasks with the same service and spec version.
         let service = first.service;
         let version = first.spec_version;
-        let mut tasks = vec![first];
-        while tasks.len() < PLAN_STEPS
-            && let Some(next) = waiting.next_if(|next| (next.service, next.spec_version) == (service, version))
-        {
-            tasks.push(next);
-        }
+        let mut tasks = take_batch(first, &mut waiting);
         tasks.retain(|task| !awaits_handover(&former_writers, task, &mut plan));
         node_set.select_service(tables, service, &cache.failures(service, version, now));
         if first.has_cluster_volumes() {
-            // `assigns_any` runs the closure, and returns whether that has added an assignment to the plan.
-            for task in tasks {
-                if volume_task_placed {
-                    break;
-                }
-                volume_task_placed = plan.assigns_any(|plan| {
-                    let is_handled = place_with_data(tables, task, &mut node_set, &mut taken_over, plan);
-                    if !is_handled {
-                        place_with_cluster_volumes(tables, task, &mut node_set, plan);
-                    }
-                });
+            if !volume_task_placed {
+                volume_task_placed = place_one_volume_task(tables, &tasks, &mut node_set, &mut taken_over, &mut plan);
             }
             continue;
         }
@@ -110,8 +96,45 @@ pub fn decide(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
     plan
 }
 
-/// Makes a task wait while a task of a service that it replaces still writes to the same data. Returns whether it
-/// waits.
+/// Returns `first` and the tasks that follow it with the same service and spec version, as many as fit in a plan.
+fn take_batch<'a>(
+    first: &'a Arc<Task>,
+    waiting: &mut Peekable<impl Iterator<Item = &'a Arc<Task>>>,
+) -> Vec<&'a Arc<Task>> {
+    let is_same_version = |next: &Task| next.service == first.service && next.spec_version == first.spec_version;
+    let mut tasks = vec![first];
+    while tasks.len() < PLAN_STEPS
+        && let Some(next) = waiting.next_if(|next| is_same_version(next))
+    {
+        tasks.push(next);
+    }
+    tasks
+}
+
+/// Tries tasks with cluster volumes in turn, and stops at the first that gets a node. Returns whether one did.
+fn place_one_volume_task<'a>(
+    tables: &'a Tables,
+    tasks: &[&'a Arc<Task>],
+    node_set: &mut NodeSet<'a>,
+    taken_over: &mut BTreeSet<String>,
+    plan: &mut Plan,
+) -> bool {
+    for &task in tasks {
+        let is_placed = plan.assigns_any(|plan| {
+            let is_handled = place_with_data(tables, task, node_set, taken_over, plan);
+            if !is_handled {
+                place_with_cluster_volumes(tables, task, node_set, plan);
+            }
+        });
+        if is_placed {
+            return true;
+        }
+    }
+    false
+}
+
+/// A service may replace another that uses the same data. This makes the new service's task wait until the old
+/// service's tasks have stopped writing. Returns whether it waits.
 fn awaits_handover(former_writers: &FormerWriters<'_>, task: &Task, plan: &mut Plan) -> bool {
     let Some(writer) = former_writers.blocking_task(task) else {
         return false;

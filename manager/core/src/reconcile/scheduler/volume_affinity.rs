@@ -175,39 +175,31 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// Finds the data of a slot that has neither a home nor a move. The first of these decides: its node in Docker, its
-    /// own volumes, its bind mounts and host paths, unused copies, its anonymous volumes, the volumes that it reads,
-    /// and its volumes that this spec does not mount.
+    /// Finds the data of a slot that has neither a home nor a move. The first of these that exists decides:
+    ///
+    /// 1. the node on which the slot ran before its migration from Docker;
+    /// 2. its own volumes;
+    /// 3. the bind mounts that its snapshots include;
+    /// 4. other host paths that it writes, on an earlier home or on a node in maintenance;
+    /// 5. unused copies that it can take over;
+    /// 6. its anonymous volumes;
+    /// 7. the volumes that it only reads;
+    /// 8. its volumes that this spec does not mount.
     fn find_data(&self) -> Found<'a> {
         let slot_copies = self.relevant_copies(records::needed_by(self.tables, self.task));
         if let Some(found) = self.node_of_migration(&slot_copies) {
             return Ok(Some(found));
         }
         if !slot_copies.is_empty() {
-            self.check_together(&slot_copies)?;
-            if lacks_volume(self.tables, self.task) {
-                self.check_no_standby()?;
-            }
-            let Some(mut found) = self.node_of_newest(slot_copies)? else {
-                return Ok(None);
-            };
-            found.is_required = found.is_required || self.will_fit(found.node);
-            return Ok(Some(found));
+            return self.node_of_own_volumes(slot_copies);
         }
-        if let Some(home) = home_of_binds(self.tables, self.task) {
-            if lacks_volume(self.tables, self.task) {
-                self.check_no_standby()?;
-            }
-            let Some(node) = self.tables.node(home) else {
-                let reason = format!("its bind mounts are on the removed node {home}");
-                return Err(VolumeAffinity::blocked(reason, self.give_up_advice(&slot_copies)));
-            };
-            return Ok(Some(DataNode::new(node, slot_copies, Tie::Mounts)));
+        if let Some(id) = home_of_binds(self.tables, self.task) {
+            return self.node_of_bind_mounts(id);
         }
         if let Some(node) = node_of_paths(self.tables, self.task).and_then(|node| self.tables.node(node))
             && (is_awaited(node) || self.will_fit(node))
         {
-            return Ok(Some(DataNode::new(node, slot_copies, Tie::Mounts)));
+            return Ok(Some(DataNode::new(node, Records::new(), Tie::Mounts)));
         }
         let unused = self.unused_copies();
         if !unused.is_empty() {
@@ -222,13 +214,44 @@ impl<'a> Search<'a, '_> {
             let is_required = self.waits_for_data() || is_awaited(node) || self.will_fit(node);
             return Ok(Some(DataNode {
                 is_required,
-                ..DataNode::new(node, slot_copies, Tie::AnonymousVolumes)
+                ..DataNode::new(node, Records::new(), Tie::AnonymousVolumes)
             }));
         }
         if let Some(found) = self.node_of_read_volumes() {
             return Ok(Some(found));
         }
-        // Keep the slot's volumes on one node, in case a later spec mounts them together.
+        self.node_of_unmounted_volumes()
+    }
+
+    /// Returns the node with the volumes that the slot has written. Whatever its policy says, the task waits for that
+    /// node if it will soon fit there.
+    fn node_of_own_volumes(&self, slot_copies: Records) -> Found<'a> {
+        self.check_together(&slot_copies)?;
+        if lacks_volume(self.tables, self.task) {
+            self.check_no_standby()?;
+        }
+        let Some(mut found) = self.node_of_newest(slot_copies)? else {
+            return Ok(None);
+        };
+        found.is_required = found.is_required || self.will_fit(found.node);
+        Ok(Some(found))
+    }
+
+    /// Ties the task to node `id`, which has its bind mounts. Blocks it if that node has been removed.
+    fn node_of_bind_mounts(&self, id: NodeId) -> Found<'a> {
+        if lacks_volume(self.tables, self.task) {
+            self.check_no_standby()?;
+        }
+        let no_copies = Records::new();
+        let Some(node) = self.tables.node(id) else {
+            let reason = format!("its bind mounts are on the removed node {id}");
+            return Err(VolumeAffinity::blocked(reason, self.give_up_advice(&no_copies)));
+        };
+        Ok(Some(DataNode::new(node, no_copies, Tie::Mounts)))
+    }
+
+    /// Prefers the node with the slot's other volumes, in case a later spec mounts them together.
+    fn node_of_unmounted_volumes(&self) -> Found<'a> {
         let mut unmounted_copies = records::slot_data(self.tables, self.task);
         unmounted_copies.retain(|copy| self.tables.node(copy.node).is_some());
         Ok(self.node_of_newest(unmounted_copies)?.map(|found| DataNode {
@@ -381,11 +404,12 @@ impl<'a> Search<'a, '_> {
     /// Returns a task of the group that may still run on an earlier home.
     fn member_away_from(&self, group: &Group<'a>, home: NodeId) -> Option<&'a Arc<Task>> {
         let tables = self.tables;
-        let is_released =
+        // A member that a release has yet to update may still run elsewhere with its old spec, so it is not awaited.
+        let has_latest_spec =
             |service: &&Arc<Service>| groups::awaited_spec(tables, service.spec.stack(), &service.spec.name).is_none();
         let mut tasks = group
             .services()
-            .filter(is_released)
+            .filter(has_latest_spec)
             .flat_map(|service| tables.service_tasks(service.id));
         tasks.find(|task| task.node != Some(home) && !is_stopped(tables, task))
     }
@@ -553,12 +577,13 @@ impl<'a> Search<'a, '_> {
     /// Checks that nothing else uses the data, and that the task's volumes can be recorded.
     fn check_start(&self, found: Option<DataNode<'a>>) -> Result<VolumeAffinity<'a>, Blocked<'a>> {
         let Self { tables, task, .. } = *self;
-        let has_record = found
+        // A task that does not stay with its own data may create a volume or take one over, which must be recorded.
+        let stays_with_own_data = found
             .as_ref()
             .is_some_and(|found| found.is_required && !found.is_takeover);
         let has_unrecorded_volumes =
             found.as_ref().is_none_or(|found| found.copies.is_empty()) && has_local_volumes(&task.spec);
-        let needs_record = !has_record || has_unrecorded_volumes;
+        let needs_record = !stays_with_own_data || has_unrecorded_volumes;
         if needs_record && tables.volume_record_count() >= VOLUME_RECORDS_MAX {
             let reason = format!("the swarm has reached its limit of {VOLUME_RECORDS_MAX} volume records");
             return Err(VolumeAffinity::blocked(
@@ -566,7 +591,7 @@ impl<'a> Search<'a, '_> {
                 "remove or forget unused volumes: see shoal volume ls --swarm",
             ));
         }
-        if !has_record && let Some(earlier) = self.task_kept_by_drain() {
+        if !stays_with_own_data && let Some(earlier) = self.task_kept_by_drain() {
             return Err(VolumeAffinity::blocked(
                 format!("waiting for task {} to stop", earlier.id),
                 NO_REMEDY,
