@@ -59,7 +59,7 @@ pub(crate) trait ReconcileTarget {
         reconcile(self, service, PLAN_STEPS)
     }
 
-    /// Sets when to reconcile a service again. `None` means only when it changes.
+    /// Sets when to reconcile a service again, unless an earlier time is set. `None` clears the timer.
     fn set_timer(&mut self, service: ServiceId, at: Option<Timestamp>);
 }
 
@@ -70,50 +70,49 @@ pub(crate) type ReconcileFn<F> = fn(&mut F, ServiceId, usize) -> Result<bool, <F
 /// stays dirty.
 pub(crate) fn run_round<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<(), F::Stop> {
     reconcile_volume_records(target, dirty)?;
-    let mut changed = reconcile_services(target, dirty)?;
+    let changed_services = reconcile_dirty_services(target, dirty)?;
     let mut needs_scheduling = std::mem::take(&mut dirty.schedule);
     if dirty.allocate {
         // Newly created tasks also need a node.
         needs_scheduling |= target.tables().new_tasks().next().is_some();
-        if std::mem::take(&mut dirty.allocate_all) {
-            changed.extend(target.tables().services().map(|service| service.id));
-        }
-        // Allocate again in the next round if work is left, or if services remain dirty, since those may have changed
-        // too.
-        let is_allocation_complete = allocate(target, changed)?;
-        dirty.allocate = !is_allocation_complete || !dirty.services.is_empty();
+        allocate_dirty(target, dirty, changed_services)?;
     }
     // Every round reconciles the moves, whether or not they are dirty.
     dirty.moves = false;
     reconcile_moves(target)?;
+    // The scheduler only reads the homes, so they must be chosen before it runs.
     reconcile_homes(target, std::mem::take(&mut dirty.homes), needs_scheduling)?;
     // Release cluster volumes before scheduling and unpublish them after it, so that a volume stays attached to its
     // node if the replacement task is placed there.
     let changed_volumes = std::mem::take(&mut dirty.volumes);
-    reconcile_volumes(target, &changed_volumes, volumes::decide_users)?;
+    reconcile_cluster_volumes(target, &changed_volumes, volumes::decide_users)?;
     if needs_scheduling {
         let plan = scheduler::decide(target.tables(), target.cache(), target.now());
         dirty.schedule = plan.is_full();
         target.perform(plan)?;
     }
-    reconcile_volumes(target, &changed_volumes, volumes::decide_publications)?;
+    reconcile_cluster_volumes(target, &changed_volumes, volumes::decide_publications)?;
     let needs_rebalance = std::mem::take(&mut dirty.rebalance);
+    // After a planned reboot, tasks are rebalanced back onto the emptied node.
     let is_refilling = || needs_scheduling && scheduler::is_refilling(target.tables());
     if needs_rebalance || is_refilling() {
         let plan = scheduler::rebalance(target.tables(), target.cache(), target.now());
         target.perform(plan)?;
     }
-    enforce(target, &mut dirty.nodes)?;
+    enforce_constraints(target, &mut dirty.nodes)?;
     reap(target, &mut dirty.slots)
 }
 
 /// Reconciles the dirty services, as far as the round's budget allows. Returns those that it has taken up.
-fn reconcile_services<F: ReconcileTarget>(target: &mut F, dirty: &mut Dirty) -> Result<BTreeSet<ServiceId>, F::Stop> {
+fn reconcile_dirty_services<F: ReconcileTarget>(
+    target: &mut F,
+    dirty: &mut Dirty,
+) -> Result<BTreeSet<ServiceId>, F::Stop> {
     let mut changed = BTreeSet::new();
     let mut unfinished = BTreeSet::new();
     while let Some(service) = dirty.take_service() {
         changed.insert(service);
-        let is_complete = target.reconcile_throttled(service, orchestrate)?;
+        let is_complete = target.reconcile_throttled(service, reconcile_service)?;
         if !is_complete {
             unfinished.insert(service);
         }
@@ -219,7 +218,7 @@ fn reconcile_moves<F: ReconcileTarget>(target: &mut F) -> Result<(), F::Stop> {
     target.perform(plan)
 }
 
-fn reconcile_volumes<F: ReconcileTarget>(
+fn reconcile_cluster_volumes<F: ReconcileTarget>(
     target: &mut F,
     volumes: &BTreeSet<VolumeId>,
     decide: fn(&Tables, &Volume) -> Plan,
@@ -236,7 +235,7 @@ fn reconcile_volumes<F: ReconcileTarget>(
 
 /// Moves one service toward its desired state as far as possible now. Returns false if there was more work than fits in
 /// one plan.
-fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usize) -> Result<bool, F::Stop> {
+fn reconcile_service<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usize) -> Result<bool, F::Stop> {
     target.set_timer(id, None);
     let now = target.now();
     let Some(service) = target.tables().service(id).cloned() else {
@@ -249,13 +248,15 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
         let is_complete = !plan.is_full();
         return target.perform(plan).map(|()| is_complete);
     }
+    // A release has returned the service to a spec whose command has already completed, and must not run again.
     if service.skips_tasks() {
         return Ok(true);
     }
+    // Restarts come first, so that the reconcilers below see the replacements of the tasks that have exited.
     let plan = restart::decide(target.tables(), &service, now);
-    perform_for(target, id, plan)?;
+    perform_and_set_timer(target, id, plan)?;
     let plan = holds::decide(target.tables(), &service, now);
-    perform_for(target, id, plan)?;
+    perform_and_set_timer(target, id, plan)?;
     // A held service waits for its dependencies. It still replaces the tasks that it loses, and a service that has
     // scaled to zero still wakes for a request.
     let is_waiting = service.is_held && !service.spec.is_one_off() && !service.has_slept();
@@ -270,10 +271,10 @@ fn orchestrate<F: ReconcileTarget>(target: &mut F, id: ServiceId, steps_max: usi
     };
     let plan = reconcile_slots(target.tables(), &service, steps_max);
     let is_complete = plan.steps.len() < steps_max;
-    perform_for(target, id, plan)?;
+    perform_and_set_timer(target, id, plan)?;
     if !service.spec.mode.is_job() && !service.is_held && service.canary.is_none() {
         let plan = update::decide(target.tables(), &service, &|| target.lagging(id), now);
-        perform_for(target, id, plan)?;
+        perform_and_set_timer(target, id, plan)?;
     }
     Ok(is_complete)
 }
@@ -295,7 +296,7 @@ fn start_due_runs<F: ReconcileTarget>(target: &mut F, service: &Arc<Service>) ->
     let mut plan = cron::decide(target.tables(), service, wall);
     // The plan's wake-up is in wall-clock time, and timers use the round's time.
     plan.wake = plan.wake.map(|at| now + at.since(wall));
-    perform_for(target, service.id, plan)?;
+    perform_and_set_timer(target, service.id, plan)?;
     Ok(target.tables().service(service.id).unwrap_or(service).clone())
 }
 
@@ -309,6 +310,21 @@ fn reconcile_slots(tables: &Tables, service: &Arc<Service>, steps_max: usize) ->
         } => job::decide_replicated(tables, service, max_concurrent, total_completions),
         ServiceMode::GlobalJob => job::decide_global(tables, service),
     }
+}
+
+/// Runs the allocator, and notes in `dirty` whether the next round must run it again.
+fn allocate_dirty<F: ReconcileTarget>(
+    target: &mut F,
+    dirty: &mut Dirty,
+    mut changed: BTreeSet<ServiceId>,
+) -> Result<(), F::Stop> {
+    if std::mem::take(&mut dirty.allocate_all) {
+        changed.extend(target.tables().services().map(|service| service.id));
+    }
+    let is_complete = allocate(target, changed)?;
+    // The services that remain dirty may have changed too.
+    dirty.allocate = !is_complete || !dirty.services.is_empty();
+    Ok(())
 }
 
 /// Runs the allocator for changed services, for those whose allocation failed earlier, and for nodes, attachments and
@@ -342,7 +358,7 @@ fn run_allocator<F: ReconcileTarget>(
 }
 
 /// Runs the constraint enforcer on the dirty nodes, as far as the round's budget allows.
-fn enforce<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> Result<(), F::Stop> {
+fn enforce_constraints<F: ReconcileTarget>(target: &mut F, nodes: &mut BTreeSet<NodeId>) -> Result<(), F::Stop> {
     while let Some(id) = nodes.pop_first() {
         let Some(node) = target.tables().node(id) else { continue };
         let plan = constraint_enforcer::decide(target.tables(), node);
@@ -370,7 +386,7 @@ fn reap<F: ReconcileTarget>(target: &mut F, slots: &mut BTreeSet<SlotKey>) -> Re
 }
 
 /// Executes a service's plan, and sets the service's timer if the plan asks for a wake-up.
-fn perform_for<F: ReconcileTarget>(target: &mut F, service: ServiceId, plan: Plan) -> Result<(), F::Stop> {
+fn perform_and_set_timer<F: ReconcileTarget>(target: &mut F, service: ServiceId, plan: Plan) -> Result<(), F::Stop> {
     if plan.wake.is_some() {
         target.set_timer(service, plan.wake);
     }

@@ -1,6 +1,9 @@
 //! The rules by which a task with Compose's life cycle (`shoal.compose.container`) takes over from the previous task of
 //! its slot.
 //!
+//! An ordinary task starts with a new container. Tasks of one slot with the same value of that label instead *share* a
+//! container: the later one *continues* it, with the files that the earlier one wrote, as after `docker restart`.
+//!
 //! The successor waits until its predecessor has stopped. It then gets the predecessor's addresses and, if it fits
 //! there, its node. A node keeps a container's files only while it is assigned a task that shares that container. The
 //! predecessor therefore stays in the store until the successor has a container.
@@ -33,8 +36,8 @@ pub(super) fn predecessor<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Arc
     last_container(&earlier)
 }
 
-/// Returns whether the files that the task's node has for its container are the latest. They are not if the slot has
-/// since run on another node, or with another value of the label.
+/// Returns whether the task may reuse its container's files on its node. They are stale if the slot has since run on
+/// another node, or with another value of `shoal.compose.container`.
 pub(crate) fn inherits_files(tables: &Tables, task: &Task) -> bool {
     predecessor(tables, task).is_some_and(|last| last.node == task.node && task.shares_container_with(last))
 }

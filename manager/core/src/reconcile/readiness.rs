@@ -3,6 +3,9 @@
 //!
 //! A service that is not ready is *pending* if it may still become ready, and has *failed* if only another update can
 //! help.
+//!
+//! A *release* is one deployment of a stack. It is stored as a *revision*, with an *entry* for each service that it
+//! changes. A *held* service waits for its dependencies before it starts or updates tasks.
 
 pub(crate) mod compose;
 
@@ -39,6 +42,7 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     if service.is_held {
         return Readiness::Pending("not started".to_owned());
     }
+    // A release has returned the service to a spec whose command has already completed, so it needs no task.
     if service.skips_tasks() {
         return Readiness::Ready;
     }
@@ -55,6 +59,11 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     if service.spec.mode.is_job() {
         return job_readiness(tables, service, condition);
     }
+    slots_readiness(tables, service, condition)
+}
+
+/// Compares the slots that meet the condition with the number that a replicated or global service should have.
+fn slots_readiness(tables: &Tables, service: &Service, condition: Condition) -> Readiness {
     let mut ready_slots = 0;
     let mut obstacle = String::new();
     for (slot, tasks) in tables.service_slots(service.id) {
@@ -68,6 +77,7 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
             ready_slots += 1;
             continue;
         }
+        // If the restart policy will start no other task, the last exit decides, whatever the condition is.
         if is_finished(service, &tasks) && is_current(tables, service, newest) {
             if newest.status.state != TaskState::Complete {
                 return Readiness::Failed(task_failure(newest));
@@ -75,13 +85,7 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
             ready_slots += 1;
             continue;
         }
-        let mut live = tasks.iter().filter(|task| is_live(task) && !is_lost(tables, task));
-        // Except for the condition `Started`, a routed task must also be known to listen on its routes' ports.
-        let serves = |task: &Task| {
-            condition == Condition::Started || !(has_closed_route(tables, task) || has_unchecked_route(tables, task))
-        };
-        let is_up_to_date = live.clone().all(|task| is_current(tables, service, task));
-        if is_up_to_date && live.any(|task| meets(task, condition) && serves(task)) {
+        if has_ready_task(tables, service, &tasks, condition) {
             ready_slots += 1;
         } else if is_live(newest) && !newest.status.error.is_empty() {
             obstacle = format!(": {}", newest.status.error);
@@ -99,6 +103,17 @@ pub(crate) fn readiness(tables: &Tables, service: &Service, condition: Condition
     } else {
         Readiness::Pending(format!("{ready_slots}/{wanted_slots} ready{obstacle}"))
     }
+}
+
+/// Returns whether all live tasks of a slot have the current spec, and one of them meets the condition.
+fn has_ready_task(tables: &Tables, service: &Service, tasks: &[&Arc<Task>], condition: Condition) -> bool {
+    let mut live = tasks.iter().filter(|task| is_live(task) && !is_lost(tables, task));
+    // Except for the condition `Started`, a routed task must also be known to listen on its routes' ports.
+    let serves = |task: &Task| {
+        condition == Condition::Started || !(has_closed_route(tables, task) || has_unchecked_route(tables, task))
+    };
+    let is_up_to_date = live.clone().all(|task| is_current(tables, service, task));
+    is_up_to_date && live.any(|task| meets(task, condition) && serves(task))
 }
 
 /// Returns why the service's update or rollback is paused, if it is.

@@ -20,41 +20,19 @@ use crate::store::{Slot, Tables};
 #[must_use]
 pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: usize) -> Plan {
     let mut plan = Plan::default();
-    let is_kept = |tasks: &[&Arc<Task>]| tasks.iter().any(|task| is_live(task)) || is_finished(service, tasks);
-    let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
-    let mut dead = BTreeSet::new();
-    // The dead slots that have had a Compose container. Their tasks stay, so that the container keeps its files and
-    // logs if the service starts again.
-    let mut resumable = BTreeSet::new();
-    for slot in tables.open_slots(service.id) {
-        let tasks = tables.slot_tasks((service.id, slot));
-        if is_kept(&tasks) {
-            kept += 1;
-        } else if service.spec.compose_container().is_some() && last_container(&tasks).is_some() {
-            resumable.insert(slot);
-            dead.insert(slot);
-        } else {
-            remove_all(&tasks, &mut plan);
-            dead.insert(slot);
-        }
+    let SlotSummary {
+        mut kept,
+        dead,
+        resumable,
+    } = SlotSummary::of(tables, service);
+    for slot in dead.difference(&resumable) {
+        remove_all(&tables.slot_tasks((service.id, *slot)), &mut plan);
     }
     // A canary runs the new spec in extra slots. They do not count as replicas, except that scaling to zero removes
     // them too.
-    if let Some(canary) = &service.canary
-        && replicas > 0
-    {
-        for slot in canary.slots.iter().copied().map(Slot::Number) {
-            if is_kept(&tables.slot_tasks((service.id, slot))) {
-                kept -= 1;
-            } else if !service.is_held {
-                plan.push(Step::Create {
-                    service: service.id,
-                    slot,
-                    run: None,
-                    desired: TaskState::Running,
-                });
-            }
-        }
+    if replicas > 0 {
+        let kept_canary_slots = fill_canary_slots(tables, service, &mut plan);
+        kept -= kept_canary_slots;
     }
     let is_replica = |slot: &Slot| replicas == 0 || !service.is_canary_slot(slot.number());
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
@@ -76,26 +54,82 @@ pub fn decide(tables: &Tables, service: &Service, replicas: u64, max_created: us
     if missing == 0 || is_stuck(tables, service) {
         return plan;
     }
-    let desired = initial_desired_state(service, TaskState::Running);
     // Fill the slots that have data or a container first, so that a service that starts again finds them.
     let mut resumed = slots_with_data(tables, service, &dead, kept);
     resumed.extend(resumable);
     let other_free_slots = free_slots(tables, service, &dead, kept).filter(|slot| !resumed.contains(slot));
     let candidates = resumed.iter().copied().chain(other_free_slots);
     for slot in candidates.filter(is_replica).take(missing) {
-        let desired = if must_wait(tables, service, slot) {
-            TaskState::Ready
-        } else {
-            desired
-        };
-        plan.push(Step::Create {
-            service: service.id,
-            slot,
-            run: None,
-            desired,
-        });
+        create_replica(tables, service, slot, &mut plan);
     }
     plan
+}
+
+/// The slots that a service has now, including those of its canary.
+struct SlotSummary {
+    kept: usize,
+    dead: BTreeSet<Slot>,
+    /// The dead slots that have had a Compose container. Their tasks stay, so that the container keeps its files and
+    /// logs if the service starts again.
+    resumable: BTreeSet<Slot>,
+}
+
+impl SlotSummary {
+    fn of(tables: &Tables, service: &Service) -> Self {
+        let mut kept: usize = tables.steady_slots(service.id).map(|(_, count)| count).sum();
+        let mut dead = BTreeSet::new();
+        let mut resumable = BTreeSet::new();
+        for slot in tables.open_slots(service.id) {
+            let tasks = tables.slot_tasks((service.id, slot));
+            if is_kept(service, &tasks) {
+                kept += 1;
+                continue;
+            }
+            dead.insert(slot);
+            if service.spec.compose_container().is_some() && last_container(&tasks).is_some() {
+                resumable.insert(slot);
+            }
+        }
+        Self { kept, dead, resumable }
+    }
+}
+
+fn is_kept(service: &Service, tasks: &[&Arc<Task>]) -> bool {
+    tasks.iter().any(|task| is_live(task)) || is_finished(service, tasks)
+}
+
+/// Creates the canary's missing tasks, unless the service waits for its dependencies. Returns how many of the canary's
+/// slots were kept already.
+fn fill_canary_slots(tables: &Tables, service: &Service, plan: &mut Plan) -> usize {
+    let Some(canary) = &service.canary else { return 0 };
+    let mut kept = 0;
+    for slot in canary.slots.iter().copied().map(Slot::Number) {
+        if is_kept(service, &tables.slot_tasks((service.id, slot))) {
+            kept += 1;
+        } else if !service.is_held {
+            plan.push(Step::Create {
+                service: service.id,
+                slot,
+                run: None,
+                desired: TaskState::Running,
+            });
+        }
+    }
+    kept
+}
+
+fn create_replica(tables: &Tables, service: &Service, slot: Slot, plan: &mut Plan) {
+    let desired = if must_wait(tables, service, slot) {
+        TaskState::Ready
+    } else {
+        initial_desired_state(service, TaskState::Running)
+    };
+    plan.push(Step::Create {
+        service: service.id,
+        slot,
+        run: None,
+        desired,
+    });
 }
 
 /// Returns the slots that are unused or `dead`, in ascending order and without end. The service has `kept` other slots.

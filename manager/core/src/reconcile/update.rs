@@ -4,8 +4,8 @@
 //! It counts against the parallelism until its new task has run and the update delay has passed. The slots of the first
 //! batch keep counting until one new task has run for the whole monitor period, which *proves* the new spec.
 //!
-//! In an atomic release, a task may exit and be restarted (see [`early_exits`]). Its slot then counts until a task has
-//! passed the monitor period.
+//! An *atomic release* is a stack deployment that is reverted as a whole if it fails. During one, a task may exit and
+//! be restarted (see [`early_exits`]). Its slot then counts until a task has passed the monitor period.
 //!
 //! A new task with Compose's life cycle may never become healthy, so it counts as running once it is unhealthy. If it
 //! continues the old task's container (see [`is_continued`]), its slot is updated stop-first.
@@ -66,7 +66,7 @@ pub fn decide(tables: &Tables, service: &Service, lagging: Lagging<'_>, now: Tim
         lagging,
         now,
         started: Timestamp::default(),
-        is_released: early_exits::applied_entry(tables, service).is_some(),
+        is_in_atomic_release: early_exits::applied_entry(tables, service).is_some(),
         may_exit_early: early_exits::may_exit_early(tables, service),
         is_unmonitored: is_unmonitored(tables, service),
         is_proven: slots.iter().any(|slot| slot.has_stable_task(config, now)),
@@ -203,8 +203,7 @@ struct Update<'a> {
     now: Timestamp,
     /// When the update or rollback began. Only tasks created since then are its own.
     started: Timestamp,
-    /// The update is part of an atomic release.
-    is_released: bool,
+    is_in_atomic_release: bool,
     /// New tasks may exit and be restarted without failing the update. See [`early_exits`].
     may_exit_early: bool,
     /// As in Compose, a slot is done once its container has started, and no exit after that is a failure.
@@ -223,9 +222,9 @@ struct SlotView<'a> {
     /// The live tasks with an earlier spec.
     old: Vec<&'a Arc<Task>>,
     /// The slot has no live task, and its last task had an earlier spec.
-    ended_old: bool,
+    ended_with_old_spec: bool,
     /// The slot belongs to a global service, and its node accepts no new tasks.
-    frozen: bool,
+    node_refuses_tasks: bool,
 }
 
 impl<'a> SlotView<'a> {
@@ -239,8 +238,9 @@ impl<'a> SlotView<'a> {
         if has_no_live_task && !is_finished(service, &tasks) {
             return None;
         }
-        let ended_old = has_no_live_task && tasks.last().is_some_and(|newest| !is_current(tables, service, newest));
-        let frozen = match slot {
+        let ended_with_old_spec =
+            has_no_live_task && tasks.last().is_some_and(|newest| !is_current(tables, service, newest));
+        let node_refuses_tasks = match slot {
             Slot::Node(node) => !tables.node(node).is_some_and(|node| accepts_tasks(node)),
             Slot::Number(_) => false,
         };
@@ -249,25 +249,25 @@ impl<'a> SlotView<'a> {
             tasks,
             current,
             old,
-            ended_old,
-            frozen,
+            ended_with_old_spec,
+            node_refuses_tasks,
         })
     }
 
     /// Returns whether the update has work to do in this slot.
     fn is_dirty(&self) -> bool {
         // Only tasks with an old spec count. Two with the new spec mean that a drain is moving the slot.
-        let differs = !self.old.is_empty() || self.ended_old;
+        let differs = !self.old.is_empty() || self.ended_with_old_spec;
         differs && !self.is_blocked()
     }
 
     /// Returns whether the slot needs a new task but its node accepts none.
     fn is_blocked(&self) -> bool {
-        self.frozen && self.current.is_empty()
+        self.node_refuses_tasks && self.current.is_empty()
     }
 
     /// Returns whether a new task has yet to be created in this slot.
-    fn is_untouched(&self) -> bool {
+    fn needs_new_task(&self) -> bool {
         self.is_dirty() && self.current.is_empty()
     }
 
@@ -328,7 +328,7 @@ impl<'a> SlotView<'a> {
         let is_accepted = |task: &Task| {
             let is_retried = update.may_exit_early && early_exits::was_started(task) && !has_given_up();
             let has_started = update.is_unmonitored && early_exits::was_started(task);
-            let has_completed = update.is_released && !has_failed(task);
+            let has_completed = update.is_in_atomic_release && !has_failed(task);
             is_retried || has_started || has_completed
         };
         self.new_tasks(update)
@@ -379,13 +379,24 @@ impl Update<'_> {
         if let Some(conflict) = conflicts.first() {
             self.status().record_conflict(conflict, plan);
         }
+        self.stop_surplus_old_tasks(plan);
+        self.start_next_slots(plan);
+        self.schedule_wake(plan);
+    }
+
+    /// Returns how many slots may start besides those in progress.
+    fn free_parallelism(&self) -> usize {
         let in_progress = self.slots.iter().filter(|slot| slot.is_in_progress(self)).count();
-        let limit = match usize::try_from(self.config.parallelism) {
+        match usize::try_from(self.config.parallelism) {
             // A parallelism of 0 means unlimited, and so does one that is too large to count.
             Ok(0) | Err(_) => usize::MAX,
             Ok(limit) => limit.saturating_add(self.excess_replicas()).saturating_sub(in_progress),
-        };
-        let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.is_untouched()).collect();
+        }
+    }
+
+    fn start_next_slots(&self, plan: &mut Plan) {
+        let limit = self.free_parallelism();
+        let mut waiting: Vec<_> = self.slots.iter().filter(|slot| slot.needs_new_task()).collect();
         // Update slots without a running task first, because that costs no availability.
         let has_running_old_task = |slot: &&SlotView<'_>| {
             slot.old
@@ -393,7 +404,6 @@ impl Update<'_> {
                 .any(|task| task.status.effective_state() == TaskState::Running)
         };
         waiting.sort_by_key(has_running_old_task);
-        self.stop_surplus_old_tasks(plan);
         let monitor_ends = self.monitor_ends();
         for (position, slot) in waiting.into_iter().take(limit).enumerate() {
             // The slots whose new task is still being monitored use up part of the limit. A slot without a running task
@@ -404,7 +414,6 @@ impl Update<'_> {
                 _ => self.start_slot(slot, plan),
             }
         }
-        self.schedule_wake(plan);
     }
 
     /// Stops all old tasks but one in each slot that still needs an old task to serve. The others come from superseded
@@ -685,6 +694,15 @@ impl Update<'_> {
         if self.config.failure_action == FailureAction::Continue {
             return None;
         }
+        let last_failed = self.failure_beyond_ratio(rolling_back)?;
+        let mut plan = Plan::default();
+        plan.push(self.pause_or_roll_back(last_failed, rolling_back)?);
+        Some(plan)
+    }
+
+    /// Returns the failed task of the last slot that has one, if the share of such slots exceeds the maximum failure
+    /// ratio.
+    fn failure_beyond_ratio(&self, rolling_back: bool) -> Option<&Arc<Task>> {
         // A running task also counts as failed if its route's port is closed, because an update may give a route
         // another port without replacing any task.
         let is_cut_off = |task: &&Arc<Task>| {
@@ -697,15 +715,19 @@ impl Update<'_> {
                 failed.push(task);
             }
         }
-        let touched = |slot: &&SlotView<'_>| slot.is_dirty() || slot.new_tasks(self).next().is_some();
-        let total = self.slots.iter().filter(touched).count().max(1);
+        let is_part_of_update = |slot: &&SlotView<'_>| slot.is_dirty() || slot.new_tasks(self).next().is_some();
+        let total = self.slots.iter().filter(is_part_of_update).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "slot counts are far below 2^23")]
         let ratio = failed.len() as f32 / total as f32;
         let has_too_many_failures = ratio > self.config.max_failure_ratio;
         if !has_too_many_failures {
             return None;
         }
-        let last_failed = failed.last()?;
+        failed.pop()
+    }
+
+    /// Returns the step for the failure action, or `None` if that is a rollback and there is no previous spec.
+    fn pause_or_roll_back(&self, last_failed: &Task, rolling_back: bool) -> Option<Step> {
         let mut cause = format!("due to failure or early termination of task {}", last_failed.id);
         if has_closed_route(self.tables, last_failed) && !last_failed.status.error.is_empty() {
             cause = format!("{cause}: {}", last_failed.status.error);
@@ -723,9 +745,7 @@ impl Update<'_> {
         } else {
             return None;
         };
-        let mut plan = Plan::default();
-        plan.push(step);
-        Some(plan)
+        Some(step)
     }
 
     /// Completes the update once the monitor period has passed.
