@@ -1,4 +1,5 @@
-//! The outputs of the control plane: the actions that it asks the shell to perform.
+//! The outputs of the control plane: the actions that it asks the shell to perform. The control plane does no I/O, and
+//! the *shell* is the code around it that does.
 //!
 //! Order matters: each output is performed after those before it have completed. A message that depends on durable
 //! state comes after the [`Persist`] that makes it durable, so a shell that performs outputs one by one cannot send it
@@ -204,7 +205,8 @@ pub struct DriverRequest {
     pub service: Option<Arc<Service>>,
 }
 
-/// The shell command that tells a cloud or a DNS provider about the holders and the serving nodes.
+/// The administrator's command line that tells a cloud or a DNS provider which node holds each floating address, and
+/// which nodes serve routes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FloatingCommand {
     pub command: Sensitive,

@@ -133,8 +133,20 @@ pub fn restore_backup(snapshot: &[u8], restore_node: &RestoreNode, now: Timestam
     }
     let next = tables.index() + 1;
     let mut pending_state = PendingState::new(tables, next, now);
-    let others: Vec<Node> = pending_state.tables().nodes().map(|node| Node::clone(node)).collect();
-    for node in others {
+    mark_all_nodes_down(&mut pending_state, now);
+    separate_from_original(&mut pending_state, now);
+    let mut this_node = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);
+    this_node.description = restore_node.description.clone();
+    this_node.status.state = NodeState::Ready;
+    this_node.data_path_address.clone_from(&restore_node.data_path_address);
+    // The term need not exceed the old swarm's, because none of its members knows this Raft ID.
+    let term = 2;
+    become_sole_manager(pending_state, term, this_node, &restore_node.manager)
+}
+
+fn mark_all_nodes_down(pending_state: &mut PendingState, now: Timestamp) {
+    let nodes: Vec<Node> = pending_state.tables().nodes().map(|node| Node::clone(node)).collect();
+    for node in nodes {
         let message = "has not connected since the swarm was restored from a backup".to_owned();
         let status = NodeStatus {
             state: NodeState::Down,
@@ -151,12 +163,18 @@ pub fn restore_backup(snapshot: &[u8], restore_node: &RestoreNode, now: Timestam
             ..node
         });
     }
+}
+
+/// Keeps a restored swarm from acting as the original, which may still run with the same ID. It sends no heartbeats to
+/// external monitors, and pauses its floating addresses and DNS updates. Its backups and notifications carry the time
+/// of the restore.
+fn separate_from_original(pending_state: &mut PendingState, now: Timestamp) {
     let has_backups = pending_state
         .tables()
         .backup_records()
         .any(|object| object.repository.is_some());
     let has_channels = pending_state.tables().alert_channels().next().is_some();
-    crate::alerts::requests::stop_heartbeats(&mut pending_state);
+    crate::alerts::requests::stop_heartbeats(pending_state);
     if (has_backups || has_channels)
         && let Some(cluster) = pending_state.tables().cluster()
     {
@@ -168,13 +186,6 @@ pub fn restore_backup(snapshot: &[u8], restore_node: &RestoreNode, now: Timestam
     if let Some(label) = crate::floating::label_after_restore(pending_state.tables()) {
         pending_state.change_cluster(|cluster| cluster.spec.labels.extend([label]));
     }
-    let mut this_node = new_node(restore_node.manager.node, Role::Manager, restore_node.availability, now);
-    this_node.description = restore_node.description.clone();
-    this_node.status.state = NodeState::Ready;
-    this_node.data_path_address.clone_from(&restore_node.data_path_address);
-    // The term need not exceed the old swarm's, because none of its members knows this Raft ID.
-    let term = 2;
-    become_sole_manager(pending_state, term, this_node, &restore_node.manager)
 }
 
 /// Abandons the moves in progress. The lost part of the log may have committed or ended them, so neither copy is known
@@ -214,7 +225,6 @@ fn become_sole_manager(
     mut this_node: Node,
     recovery_node: &RecoveryNode,
 ) -> Result<Recovery, RecoveryError> {
-    let index = pending_state.index();
     let is_other_manager = |node: &&std::sync::Arc<Node>| node.manager.is_some() && node.id != recovery_node.node;
     let managers: Vec<Node> = pending_state
         .tables()
@@ -236,10 +246,18 @@ fn become_sole_manager(
     pending_state.put(this_node);
     abandon_moves(&mut pending_state);
     crate::backups::requests::abandon(&mut pending_state);
+    let persist = encode_as_snapshot(pending_state, term, recovery_node.raft_id)?;
+    Ok(Recovery { persist, demoted })
+}
+
+/// Encodes the state as a committed snapshot whose only voter is `raft_id`.
+fn encode_as_snapshot(mut pending_state: PendingState, term: u64, raft_id: u64) -> Result<Persist, RecoveryError> {
+    let index = pending_state.index();
+    // No log entry is needed, but preparing one raises the swarm's format version if the writes require that.
     pending_state.prepare();
     let mut tables = pending_state.tables().clone();
     tables.advance(index);
-    let store_snapshot = StoreSnapshot::new(&tables, vec![recovery_node.raft_id], Vec::new());
+    let store_snapshot = StoreSnapshot::new(&tables, vec![raft_id], Vec::new());
     let bytes = Bytes::from(store_snapshot.encode().map_err(RecoveryError::Encode)?);
     let hard_state = HardState {
         term,
@@ -247,12 +265,11 @@ fn become_sole_manager(
         ..HardState::default()
     };
     let hard_state = hard_state.write_to_bytes().unwrap_or_default();
-    let persist = Persist {
+    Ok(Persist {
         number: 0,
         snapshot: Some(SnapshotRecord { index, term, bytes }),
         entries: Vec::new(),
         hard_state: Some(hard_state.into()),
         must_sync: true,
-    };
-    Ok(Recovery { persist, demoted })
+    })
 }

@@ -45,7 +45,8 @@ impl LeaderState {
             };
         }
         match &request {
-            // A service's spec must not change twice in one log entry, because its version is the entry's index.
+            // A release is written below, in a new log entry. A service's spec must not change twice in one entry,
+            // because its version is the entry's index.
             ControlRequest::Release { .. } => self.prepare_command(),
             ControlRequest::FindKeptImage { digest, .. } => {
                 return Some(Output::Reply {
@@ -67,11 +68,27 @@ impl LeaderState {
             },
             _ => {}
         }
-        let awaited = AwaitedChange::for_request(&request, self.pending_state.tables());
-        self.pending_state.author = actor.map(|actor| Author {
+        let author = actor.map(|actor| Author {
             name: actor.name,
             is_admin: rights.is_none(),
         });
+        self.apply_write_request(id, request, author, members, index)
+    }
+
+    /// Applies an authorized write to the pending state, and queues its reply. Returns a reply only if the write is
+    /// refused. `index` is that of the committed store.
+    fn apply_write_request(
+        &mut self,
+        id: RequestId,
+        request: ControlRequest,
+        author: Option<Author>,
+        members: &MembersView,
+        index: u64,
+    ) -> Option<Output> {
+        // If the write changes the data path of every node, its reply also waits for the nodes: see `barrier`. Find
+        // that out first, because it depends on the service as it was before the write.
+        let awaited = AwaitedChange::for_request(&request, self.pending_state.tables());
+        self.pending_state.author = author;
         let written = control::write(
             &mut self.pending_state,
             &mut self.random,

@@ -28,15 +28,15 @@ pub(super) struct ElectionTimeout {
     /// The range of the random timeouts, in ticks.
     bounds: Range<usize>,
     /// The randomly chosen timeout.
-    current: usize,
+    random_ticks: usize,
     /// The value that the election clock of raft-rs should have at the next tick, unless it is reset.
-    elapsed: usize,
+    expected_elapsed: usize,
     /// The term at the last tick.
     term: u64,
     /// Do not campaign before this tick count, because another member is about to be elected.
     yields_until: usize,
     /// A member with a shorter log has requested a pre-vote, so this member should campaign at the next tick.
-    is_ahead: bool,
+    has_longer_log: bool,
 }
 
 impl ElectionTimeout {
@@ -44,12 +44,12 @@ impl ElectionTimeout {
     pub(super) fn new(random: Random, bounds: Range<usize>) -> Self {
         let mut timeout = Self {
             random,
-            current: bounds.start,
+            random_ticks: bounds.start,
             bounds,
-            elapsed: 0,
+            expected_elapsed: 0,
             term: 0,
             yields_until: 0,
-            is_ahead: false,
+            has_longer_log: false,
         };
         timeout.randomize();
         timeout
@@ -60,11 +60,11 @@ impl ElectionTimeout {
         self.override_timeout(node);
         let was_pre_candidate = node.raft.state == StateRole::PreCandidate;
         node.tick();
-        let is_ahead = std::mem::take(&mut self.is_ahead);
+        let has_longer_log = std::mem::take(&mut self.has_longer_log);
         let repeats_pre_vote = was_pre_candidate && node.raft.election_elapsed <= PRE_VOTE_TICKS;
         let is_due = match node.raft.state {
-            StateRole::PreCandidate => is_ahead || repeats_pre_vote,
-            StateRole::Follower => is_ahead && !has_recent_leader(&node.raft) && node.raft.promotable(),
+            StateRole::PreCandidate => has_longer_log || repeats_pre_vote,
+            StateRole::Follower => has_longer_log && !has_recent_leader(&node.raft) && node.raft.promotable(),
             StateRole::Candidate | StateRole::Leader => false,
         };
         if is_due {
@@ -84,23 +84,25 @@ impl ElectionTimeout {
         if raft.raft_log.is_up_to_date(message.index, message.log_term) {
             self.yields_until = raft.election_elapsed + PRE_VOTE_TICKS;
         } else {
-            self.is_ahead = true;
+            self.has_longer_log = true;
         }
     }
 
     fn override_timeout<T: Storage>(&mut self, node: &mut RawNode<T>) {
         let raft = &mut node.raft;
-        if raft.election_elapsed < self.elapsed || raft.term != self.term {
+        if raft.election_elapsed < self.expected_elapsed || raft.term != self.term {
             self.randomize();
         }
         self.term = raft.term;
         let timeout = self
             .staggered_timeout(raft)
-            .unwrap_or(self.current)
+            .unwrap_or(self.random_ticks)
             .max(self.yields_until);
-        raft.set_randomized_election_timeout(timeout.min(self.bounds.start * ELECTION_TIMEOUT_SPREAD - 1));
+        // raft-rs panics unless the timeout is below the maximum in its settings.
+        let longest_allowed = self.bounds.start * ELECTION_TIMEOUT_SPREAD - 1;
+        raft.set_randomized_election_timeout(timeout.min(longest_allowed));
         // The value after this tick. A lower value before the next tick reveals a reset.
-        self.elapsed = raft.election_elapsed + 1;
+        self.expected_elapsed = raft.election_elapsed + 1;
     }
 
     /// Returns this member's staggered timeout, or `None` if it follows no known leader. Even the first member in the
@@ -119,7 +121,7 @@ impl ElectionTimeout {
     fn randomize(&mut self) {
         self.yields_until = 0;
         let Range { start: low, end: high } = self.bounds;
-        self.current = low + usize::try_from(self.random.below((high - low) as u64)).unwrap_or(0);
+        self.random_ticks = low + usize::try_from(self.random.below((high - low) as u64)).unwrap_or(0);
     }
 }
 
