@@ -1,7 +1,9 @@
 //! Autoscaling and scale to zero together with deploys, volumes, canaries, missing samples and new leaders.
 //!
 //! `site.run` takes seconds. `site.expect` takes the version of each task behind the route, with a canary's tasks after
-//! the `+`: `"1 1 + 2"` means two stable tasks of version 1 and a canary task of version 2.
+//! the `+`: `"1 1 + 2"` means two stable tasks of version 1 and a canary task of version 2. `""` means
+//! no tasks, and `" + "` no tasks during a canary release. Each `expect` first lets 25 seconds pass, so two in a row may
+//! differ. A service *sleeps* while it is scaled to zero. `site.requests` is the number of open requests at each host.
 
 use std::time::Duration;
 

@@ -184,9 +184,9 @@ fn generate_mount(index: usize, rng: &mut SimRng) -> Mount {
     }
 }
 
-/// `value` is that of the label `shoal.wait-for-volumes`.
-fn base_spec(value: &str) -> ServiceSpec {
-    let mut spec = waiting(value);
+/// `wait_label` is the value of the label `shoal.wait-for-volumes`.
+fn base_spec(wait_label: &str) -> ServiceSpec {
+    let mut spec = waiting(wait_label);
     spec.task.restart.delay = Some(Duration::from_millis(200));
     spec
 }
@@ -203,7 +203,7 @@ fn ensure_service(swarm: &mut Swarm, spec: &ServiceSpec) {
     }
 }
 
-/// Performs one random operation. Admission refuses some of them, which changes nothing.
+/// Performs one random operation, and describes it. Admission refuses some of them, which changes nothing.
 fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
     swarm.run_until("there is a leader", |tables| tables.service_named("db").is_some());
     let service = swarm.tables().unwrap().service_named("db").unwrap().clone();
@@ -283,8 +283,8 @@ fn step(swarm: &mut Swarm, rng: &mut SimRng) -> String {
 }
 
 fn run(seed: u64) {
-    let value = if seed.is_multiple_of(2) { "always" } else { "true" };
-    let mut swarm = Swarm::new(seed, Some(base_spec(value)), value);
+    let wait_label = if seed.is_multiple_of(2) { "always" } else { "true" };
+    let mut swarm = Swarm::new(seed, Some(base_spec(wait_label)), wait_label);
     let mut rng = SimRng::new(!seed);
     let network = NetworkSpec {
         name: "back".to_owned(),
@@ -295,9 +295,9 @@ fn run(seed: u64) {
             spec: Box::new(network),
         })
         .unwrap();
-    let removal = (value == "always" && rng.chance(300)).then(|| rng.index(STEPS));
+    let node_removal_step = (wait_label == "always" && rng.chance(300)).then(|| rng.index(STEPS));
     for number in 0..STEPS {
-        if removal == Some(number) {
+        if node_removal_step == Some(number) {
             swarm.lose_and_remove(HostId(MANAGERS));
         }
         let began = swarm.world.now();
@@ -307,10 +307,14 @@ fn run(seed: u64) {
         let longest_pause_ms = pick(&mut rng, &[50, 500, 3000]);
         swarm.run_for(rng.millis(0..longest_pause_ms));
     }
-    if removal.is_some() {
-        return;
+    // With `always`, a task whose volumes were on the removed node waits forever.
+    if node_removal_step.is_none() {
+        expect_waiting_to_end(&mut swarm, wait_label);
     }
-    // Waiting must end: once every node is back, the first slot runs on the data that it began with.
+}
+
+/// Checks that once every node is back, the first slot runs on the data that it began with.
+fn expect_waiting_to_end(swarm: &mut Swarm, wait_label: &str) {
     swarm.run_for(Duration::from_secs(5));
     for host in 0..HOSTS {
         assert!(swarm.set_availability(HostId(host), Availability::Active));
@@ -321,10 +325,10 @@ fn run(seed: u64) {
         })
         .unwrap();
     swarm.expect_writers(&[]);
-    let mut spec = base_spec(value);
+    let mut spec = base_spec(wait_label);
     spec.task.placement.constraints.clear();
-    ensure_service(&mut swarm, &spec);
-    swarm.run_while("the task runs again", |swarm| swarm.writers().is_empty());
+    ensure_service(swarm, &spec);
+    swarm.wait_until("the task runs again", |swarm| !swarm.writers().is_empty());
     swarm.run_until("all moves have ended", |tables| {
         tables.moves().all(|object| object.is_finished() && !object.holds_slot)
     });

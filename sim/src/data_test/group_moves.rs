@@ -20,6 +20,9 @@ pub(super) const STANDBY: &str = "shoal.standby";
 pub(super) const SOURCE: HostId = HostId(3);
 pub(super) const TARGET: HostId = HostId(4);
 
+/// The tasks of [`shop`] that keep running, which are all but the job.
+const SHOP_TASKS: usize = 4;
+
 /// Returns a group on the workers: a database, two replicas with a volume each, a job, and a sidecar without data.
 pub(super) fn shop() -> Vec<ServiceSpec> {
     let mut web = member("web", &["uploads", "cache-{{.Task.Slot}}"]);
@@ -60,12 +63,12 @@ impl Project {
 
     /// Waits until the host runs this many tasks, and checks that it has every home, task and current volume.
     pub(super) fn expect_on(&mut self, host: HostId, tasks: usize) {
-        self.swarm.run_while("the group runs", |swarm| {
+        self.swarm.wait_until("the group runs", |swarm| {
             let runs_as_expected = |other: &SimHost| {
                 let expected = if other.id == host { tasks } else { 0 };
                 other.kernel.running().count() == expected
             };
-            swarm.tables().is_none() || !swarm.world.hosts.iter().all(runs_as_expected)
+            swarm.tables().is_some() && swarm.world.hosts.iter().all(runs_as_expected)
         });
         let tables = self.swarm.tables().unwrap();
         let node = self.swarm.world.hosts[host.0].node;
@@ -81,8 +84,8 @@ impl Project {
 
     /// Waits until the newest move has finished, and checks that the whole group is on its home.
     fn settle_move(&mut self, tasks: usize) -> Move {
-        self.swarm.run_while("the move finishes", |swarm| {
-            !swarm.newest_move().is_some_and(|object| object.is_finished())
+        self.swarm.wait_until("the move finishes", |swarm| {
+            swarm.newest_move().is_some_and(|object| object.is_finished())
         });
         let object = self.swarm.newest_move().unwrap();
         let home = if object.home == self.swarm.world.hosts[SOURCE.0].node {
@@ -139,7 +142,7 @@ pub(super) fn move_or_fail_over(project: &mut Project, host: HostId, rng: &mut S
     format!("{request:?}: {:?}", project.swarm.request(request.clone()).err())
 }
 
-fn started(seed: u64) -> Project {
+fn shop_on_source(seed: u64) -> Project {
     let mut project = Project::new(seed);
     project.up_on_source(&shop());
     project
@@ -147,7 +150,7 @@ fn started(seed: u64) -> Project {
 
 #[test]
 fn any_member_moves_the_whole_group_and_a_finished_job_does_not_run_again() {
-    let mut project = started(1);
+    let mut project = shop_on_source(1);
     for (name, target) in [
         ("s_web", TARGET),
         ("s_key", SOURCE),
@@ -159,7 +162,7 @@ fn any_member_moves_the_whole_group_and_a_finished_job_does_not_run_again() {
             &project.move_to("s_db", target).unwrap_err().message,
             "already being moved",
         );
-        let object = project.settle_move(4);
+        let object = project.settle_move(SHOP_TASKS);
         assert_eq!(object.subject.members(), ["s_db", "s_key", "s_sidecar", "s_web"]);
         assert_eq!(
             object.subject.volumes(),
@@ -188,16 +191,16 @@ fn any_member_moves_the_whole_group_and_a_finished_job_does_not_run_again() {
 #[test]
 fn a_drained_group_stays_together_after_a_fault_at_every_step() {
     // A run without faults counts the milestones, which are the steps and reports of the move.
-    let mut quiet = started(0);
+    let mut quiet = shop_on_source(0);
     quiet.swarm.submit(drain_with_volumes(SOURCE));
-    quiet.settle_move(4);
+    quiet.settle_move(SHOP_TASKS);
     let mut outcomes = Vec::new();
     for milestone in 1..=quiet.swarm.world.scenario.milestones {
-        let mut project = started(milestone as u64);
+        let mut project = shop_on_source(milestone as u64);
         project.swarm.request(drain_with_volumes(SOURCE)).unwrap();
-        project.swarm.run_while("the milestone is reached", |swarm| {
-            swarm.world.scenario.milestones < milestone
-                && !swarm.newest_move().is_some_and(|object| object.is_finished())
+        project.swarm.wait_until("the milestone is reached", |swarm| {
+            swarm.world.scenario.milestones >= milestone
+                || swarm.newest_move().is_some_and(|object| object.is_finished())
         });
         // Successive milestones cycle through all pairs of a participant and a fault.
         let participants = [SOURCE, TARGET, project.swarm.world.leader().unwrap()];
@@ -210,7 +213,7 @@ fn a_drained_group_stays_together_after_a_fault_at_every_step() {
             6_000
         };
         project.swarm.inject(host, fault, Duration::from_millis(fault_ms));
-        outcomes.push(project.settle_move(4).phase);
+        outcomes.push(project.settle_move(SHOP_TASKS).phase);
         assert_eq!(project.swarm.copies().len(), 1, "{}", project.swarm.case);
     }
     assert!(
@@ -221,10 +224,10 @@ fn a_drained_group_stays_together_after_a_fault_at_every_step() {
 
 #[test]
 fn a_source_that_reboots_without_a_manager_starts_no_member() {
-    let mut project = started(2);
+    let mut project = shop_on_source(2);
     project.swarm.submit(move_request("s_db", TARGET));
-    project.swarm.run_while("the source is fenced", |swarm| {
-        swarm.world.hosts[SOURCE.0].kernel.data.records.is_empty()
+    project.swarm.wait_until("the source is fenced", |swarm| {
+        !swarm.world.hosts[SOURCE.0].kernel.data.records.is_empty()
     });
     project.swarm.begin_fault(SOURCE, Fault::Partition);
     project.swarm.begin_fault(SOURCE, Fault::Reboot);
@@ -232,7 +235,7 @@ fn a_source_that_reboots_without_a_manager_starts_no_member() {
     project.swarm.run_for(seconds(10));
     assert_eq!(project.swarm.world.hosts[SOURCE.0].kernel.running().count(), 0);
     project.swarm.repair(SOURCE);
-    assert_eq!(project.settle_move(4).phase, MovePhase::Aborted);
+    assert_eq!(project.settle_move(SHOP_TASKS).phase, MovePhase::Aborted);
 }
 
 #[test]
@@ -241,13 +244,13 @@ fn a_release_that_adds_a_member_aborts_the_move_or_follows_it() {
         (MovePhase::Stopping, MovePhase::Aborted),
         (MovePhase::Committed, MovePhase::Started),
     ] {
-        let mut project = started(3);
+        let mut project = shop_on_source(3);
         project.swarm.submit(move_request("s_db", TARGET));
         project.swarm.run_to_phase(phase);
         let mut services = shop();
         services.push(member("new", &["uploads", "own"]));
         project.send(ReleaseTarget::Specs(specs(&services))).unwrap();
-        assert_eq!(project.settle_move(5).phase, outcome);
+        assert_eq!(project.settle_move(SHOP_TASKS + 1).phase, outcome);
         project.finish();
         assert_eq!(project.swarm.copies().len(), 1);
     }
@@ -255,7 +258,7 @@ fn a_release_that_adds_a_member_aborts_the_move_or_follows_it() {
 
 #[test]
 fn a_forced_cancellation_returns_every_member() {
-    let mut project = started(4);
+    let mut project = shop_on_source(4);
     project.swarm.submit(move_request("s_db", TARGET));
     project.swarm.run_to_phase(MovePhase::Committed);
     project.swarm.begin_fault(TARGET, Fault::Reboot);
@@ -266,9 +269,9 @@ fn a_forced_cancellation_returns_every_member() {
             force: true,
         })
         .unwrap();
-    project.expect_on(SOURCE, 4);
+    project.expect_on(SOURCE, SHOP_TASKS);
     project.swarm.repair(TARGET);
-    assert_eq!(project.settle_move(4).phase, MovePhase::Abandoned);
+    assert_eq!(project.settle_move(SHOP_TASKS).phase, MovePhase::Abandoned);
 }
 
 #[test]
@@ -278,7 +281,7 @@ fn a_group_without_data_moves_and_a_removed_one_stays_together() {
     project.move_to("s_proxy", TARGET).unwrap();
     assert_eq!(project.settle_move(1).phase, MovePhase::Started);
 
-    let mut project = started(6);
+    let mut project = shop_on_source(6);
     project.down();
     let Ok(ControlReply::Moves(moves)) = project.swarm.request(drain_with_volumes(SOURCE)) else {
         panic!("no moves")

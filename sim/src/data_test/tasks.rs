@@ -37,10 +37,10 @@ fn a_drain_starts_the_next_replacement_only_when_an_earlier_one_runs() {
         count(tables, |task| task.status.state == TaskState::Running) == 12
     });
     swarm.set_availability(HostId(3), Availability::Drain);
-    swarm.run_while("the node is empty", |swarm| {
+    swarm.wait_until("the node is empty", |swarm| {
         let starting = count(swarm.tables().unwrap(), |task| task.status.state < TaskState::Running);
         assert!(starting <= 2, "{starting} tasks are migrating");
-        running_on(swarm, HostId(3)) > 0
+        running_on(swarm, HostId(3)) == 0
     });
 }
 
@@ -49,10 +49,10 @@ fn scaling_down_by_one_stops_one_task_and_starts_none() {
     let mut swarm = Swarm::new(4, Some(stateless(3)), "");
     swarm.run_for(seconds(5));
     swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 2 });
-    swarm.run_while("two tasks are left", |swarm| {
+    swarm.wait_until("two tasks are left", |swarm| {
         let tasks = swarm.tables().unwrap().tasks().count();
         assert!(tasks <= 3, "{tasks} tasks");
-        tasks > 2
+        tasks <= 2
     });
 }
 
@@ -85,7 +85,7 @@ fn a_task_leaves_a_node_that_gets_an_excluded_label() {
     let mut spec = stateless(2);
     spec.task.placement.constraints.push("node.labels.zone!=b".to_owned());
     let mut swarm = Swarm::new(1, Some(spec), "");
-    swarm.run_while("it runs on the node", |swarm| running_on(swarm, HostId(3)) == 0);
+    swarm.wait_until("it runs on the node", |swarm| running_on(swarm, HostId(3)) > 0);
     let node = swarm.tables().unwrap().node(swarm.world.hosts[3].node).unwrap().clone();
     let mut spec = node.spec.clone();
     spec.labels.insert("zone".to_owned(), "b".to_owned());
@@ -130,6 +130,8 @@ fn a_reboot_does_not_move_a_starting_task_backwards() {
     });
 }
 
+/// A task is *drained* once no node routes connections to it. Here a node misses the removal of a published port, so it
+/// returns with a route to an old task. When that task is to stop, the leader must wait for this node too.
 #[test]
 fn a_task_is_not_drained_while_a_returning_node_has_the_routes_from_before_its_absence() {
     let mut spec = stateless(2);
@@ -147,13 +149,14 @@ fn a_task_is_not_drained_while_a_returning_node_has_the_routes_from_before_its_a
     swarm.update(|spec| spec.endpoint.ports.clear());
     swarm.run_for(seconds(10));
     swarm.repair(away);
-    swarm.run_while("its session opens", |swarm| {
-        swarm.world.streams.values().all(|stream| stream.agent != away)
+    swarm.wait_until("its session opens", |swarm| {
+        swarm.world.streams.values().any(|stream| stream.agent == away)
     });
+    // Suspend the node before it can apply its assignments, so that it keeps the stale route.
     swarm.world.hosts[away.0].suspended_until = swarm.world.now() + seconds(2);
 
     let current = swarm.tables().unwrap().service_named("db").unwrap().clone();
-    let routes_to = |swarm: &Swarm, task| {
+    let away_routes_to = |swarm: &Swarm, task| {
         swarm.world.hosts[away.0]
             .kernel
             .services
@@ -165,7 +168,7 @@ fn a_task_is_not_drained_while_a_returning_node_has_the_routes_from_before_its_a
         .hosts
         .iter()
         .flat_map(|host| host.kernel.running())
-        .find(|task| routes_to(&swarm, *task));
+        .find(|task| away_routes_to(&swarm, *task));
     let old = old.unwrap();
     let spec = Box::new(ServiceSpec {
         mode: ServiceMode::Replicated { replicas: 0 },
@@ -178,9 +181,9 @@ fn a_task_is_not_drained_while_a_returning_node_has_the_routes_from_before_its_a
         spec,
         rollback: Rollback::No,
     });
-    swarm.run_while("the task is drained", |swarm| {
+    swarm.wait_until("the task is drained", |swarm| {
         let mut agents = swarm.world.hosts.iter().filter_map(|host| host.agent.as_ref());
-        !agents.any(|agent| agent.core.assignments().drained.contains_key(&old))
+        agents.any(|agent| agent.core.assignments().drained.contains_key(&old))
     });
-    assert!(!routes_to(&swarm, old));
+    assert!(!away_routes_to(&swarm, old));
 }

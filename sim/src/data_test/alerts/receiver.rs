@@ -13,8 +13,11 @@ pub(super) struct Received {
     pub(super) channel: String,
     pub(super) problem: Problem,
     pub(super) affected: String,
+    /// The ID of the message, which a repetition must keep.
     id: String,
+    /// Identifies this occurrence of the problem.
     record: ProblemId,
+    /// Whether the problem starts or ends. A start sorts before an end.
     news: Announced,
 }
 
@@ -25,8 +28,8 @@ impl Received {
 
     /// Each manager reports the lack of a leader separately, and a single resolution ends all of those reports.
     fn is_resolved_by(&self, later: &Self) -> bool {
-        let are_outages = self.problem.rule == Rule::NoLeader && later.problem.rule == Rule::NoLeader;
-        later.is_resolution() && later.channel == self.channel && (later.record == self.record || are_outages)
+        let are_both_no_leader = self.problem.rule == Rule::NoLeader && later.problem.rule == Rule::NoLeader;
+        later.is_resolution() && later.channel == self.channel && (later.record == self.record || are_both_no_leader)
     }
 }
 
@@ -41,6 +44,7 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
+    /// Checks and stores a message. A repetition is only counted.
     pub(super) fn receive(&mut self, message: &Message, now: Timestamp) -> Result<(), SendError> {
         if self.is_down {
             return Err("connection refused".to_owned().into());
@@ -78,9 +82,10 @@ impl Receiver {
             "older news follows newer news: {message:?}"
         );
         if item.problem.rule != Rule::NoLeader {
-            let is_twin = |open: &&Received| open.record != record && open.problem.key() == item.problem.key();
+            let is_other_occurrence =
+                |open: &&Received| open.record != record && open.problem.key() == item.problem.key();
             assert!(
-                !self.open(&channel).iter().any(is_twin),
+                !self.open(&channel).iter().any(is_other_occurrence),
                 "the problem is already open: {message:?}"
             );
         }

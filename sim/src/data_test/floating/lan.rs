@@ -2,9 +2,12 @@
 //! tracks the addresses on each host's interface, and delivers their announcements (gratuitous ARP) to the client and
 //! the hosts.
 //!
-//! After every event it checks that a host takes only an address that the log has given it, that it announces one only while
-//! it has a session, and that a manager runs one command at a time. [`Lan::settle`] checks that exactly the recorded holder has
-//! each address, and gets the traffic.
+//! The *holder* of an address is the node that the Raft log assigns it to. The *command* is the user's program that the
+//! leader runs to direct an address to its holder.
+//!
+//! After every event, [`Lan`] checks that a host takes only an address that the log has given it, that it announces one
+//! only while it has a session, and that a manager runs one command at a time. [`Lan::settle`] checks that only the
+//! holder has each address, and that it gets the traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -30,7 +33,7 @@ pub(in crate::data_test) struct Events {
     /// Each holder that the log has ever named.
     granted: BTreeSet<(IpAddr, NodeId)>,
     /// The command that each manager is running.
-    running: BTreeMap<HostId, (Timestamp, FloatingCommand)>,
+    running_commands: BTreeMap<HostId, (Timestamp, FloatingCommand)>,
 }
 
 impl Events {
@@ -51,10 +54,10 @@ impl Events {
                 }
             }
         } else if let Output::RunFloatingCommand { started, command } = output {
-            let earlier = self.running.insert(host, (*started, command.clone()));
+            let earlier = self.running_commands.insert(host, (*started, command.clone()));
             assert!(earlier.is_none(), "{host:?} runs two commands");
         } else if let Output::Leadership(Leadership::Follower { .. }) = output {
-            self.running.remove(&host);
+            self.running_commands.remove(&host);
         }
     }
 }
@@ -64,7 +67,7 @@ impl Events {
 struct Interface {
     roles: BTreeMap<IpAddr, FloatingRole>,
     announced: BTreeSet<IpAddr>,
-    announces_at: Timestamp,
+    next_announcement_at: Timestamp,
 }
 
 #[derive(Debug)]
@@ -142,6 +145,7 @@ impl Lan {
         (self.role(host).is_some() && self.is_on_lan(host)).then_some(host)
     }
 
+    /// Returns the status message of the host's node.
     pub(super) fn message(&self, host: HostId) -> String {
         let node = self
             .swarm
@@ -184,7 +188,9 @@ impl Lan {
         self.run_for(1);
     }
 
+    /// Begins a fault. A killed daemon leaves its addresses on the interface, but no longer announces them.
     pub(super) fn fail(&mut self, host: HostId, fault: Fault) {
+        // Applied later, a pending action would undo the effect of the fault on the interface.
         self.apply_actions();
         self.swarm.begin_fault(host, fault);
         match fault {
@@ -192,7 +198,7 @@ impl Lan {
             Fault::Reboot => self.interfaces[host.0] = Interface::default(),
             Fault::Partition => return,
         }
-        self.swarm.world.scenario.floating.running.remove(&host);
+        self.swarm.world.scenario.floating.running_commands.remove(&host);
     }
 
     pub(super) fn repair(&mut self, host: HostId) {
@@ -271,7 +277,7 @@ impl Lan {
                 is_silent || self.swarm.world.session_of(host).is_some(),
                 "{host:?} announces without a session"
             );
-            if self.now() >= self.interfaces[host.0].announces_at {
+            if self.now() >= self.interfaces[host.0].next_announcement_at {
                 self.announce(host);
             }
         }
@@ -287,7 +293,7 @@ impl Lan {
     /// Ends the running commands with `command_result`, if that is set.
     fn finish_commands(&mut self) {
         let Some(result) = &self.command_result else { return };
-        for (host, (started, command)) in std::mem::take(&mut self.swarm.world.scenario.floating.running) {
+        for (host, (started, command)) in std::mem::take(&mut self.swarm.world.scenario.floating.running_commands) {
             self.runs.push(CommandRun {
                 started,
                 environment: command.environment.into_iter().collect(),
@@ -319,13 +325,13 @@ impl Lan {
             self.interfaces[host] = Interface {
                 roles,
                 announced,
-                announces_at: world.now() + Duration::from_millis(1),
+                next_announcement_at: world.now() + Duration::from_millis(1),
             };
         }
     }
 
     fn announce(&mut self, host: HostId) {
-        self.interfaces[host.0].announces_at = self.now() + ANNOUNCEMENT_PERIOD;
+        self.interfaces[host.0].next_announcement_at = self.now() + ANNOUNCEMENT_PERIOD;
         if !self.is_on_lan(host) {
             return;
         }

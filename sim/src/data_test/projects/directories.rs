@@ -9,7 +9,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use shoal_proto::model::{Mount, MountKind, Release, ReleaseTarget, TaskId, Timestamp};
+use shoal_proto::model::{Mount, MountKind, Release, ReleaseTarget, StackSpecs, TaskId, Timestamp};
 
 use super::files::{DIRECTORIES, Files};
 use super::machines::{Machine, Machines};
@@ -57,12 +57,13 @@ struct FirstWrite {
 #[derive(Debug, Default)]
 pub(super) struct Directories {
     definitions: Vec<Definition>,
-    releases: usize,
+    /// The number of the latest release. The first is 1.
+    last_release: usize,
     /// The user has given up the data of the releases up to this one.
     last_abandoned: usize,
-    data: BTreeMap<&'static str, FirstWrite>,
+    first_writes: BTreeMap<&'static str, FirstWrite>,
     /// The number of started containers at the last check.
-    starts: usize,
+    starts_seen: usize,
     /// The tasks that were compared with another task's write. They show that a run has tested something.
     compared: BTreeSet<TaskId>,
 }
@@ -78,29 +79,15 @@ impl Directories {
         let ReleaseTarget::Specs(specs) = &release.target else {
             return;
         };
-        self.releases += 1;
-        let mut written: BTreeSet<&str> = DIRECTORIES
-            .into_iter()
-            .filter(|directory| files.has_writer(directory))
-            .collect();
-        for service in swarm.tables().into_iter().flat_map(|tables| tables.services()) {
-            let name = &service.spec.name;
-            let is_replaced = specs.services.iter().any(|(spec, _)| spec.name == *name);
-            let is_pruned = specs.prune.as_ref().is_some_and(|kept| !kept.contains(name));
-            if !is_replaced && !is_pruned {
-                let writable = views(&service.spec.task.container.mounts)
-                    .into_iter()
-                    .filter(|view| view.is_writable);
-                written.extend(writable.map(|view| view.directory));
-            }
-        }
+        self.last_release += 1;
+        let written = directories_with_writer(swarm, files, specs);
         for (spec, _) in &specs.services {
             let views = views(&spec.task.container.mounts);
             let service = spec.name.clone();
             self.definitions.push(Definition {
                 service,
                 views,
-                release: self.releases,
+                release: self.last_release,
                 written: written.clone(),
             });
         }
@@ -108,18 +95,19 @@ impl Directories {
 
     /// The user passes `--use-checkout` on this machine, and so gives up the data in its other directories.
     pub(super) fn give_up(&mut self, machine: Machine) {
-        self.last_abandoned = self.releases;
-        self.data
-            .retain(|_, data| !matches!(data.location, Location::Host(_)) || Machine::Node(data.host) != machine);
+        self.last_abandoned = self.last_release;
+        self.first_writes.retain(|_, first_write| {
+            !matches!(first_write.location, Location::Host(_)) || Machine::Node(first_write.host) != machine
+        });
     }
 
     /// Checks all running tasks if one has started, and lets them write.
     pub(super) fn check(&mut self, swarm: &Swarm, machines: &mut Machines) {
         let starts = &swarm.world.scenario.starts;
-        if self.starts == starts.len() {
+        if self.starts_seen == starts.len() {
             return;
         }
-        self.starts = starts.len();
+        self.starts_seen = starts.len();
         let mut running = Vec::new();
         for host in &swarm.world.hosts {
             for id in host.kernel.running() {
@@ -137,6 +125,7 @@ impl Directories {
                 });
             }
         }
+        // Record all writes first, so that each task is also compared with the writers that follow it in the list.
         for task in &running {
             self.record_writes(swarm, task);
         }
@@ -160,9 +149,9 @@ impl Directories {
             return;
         };
         for view in task.views.iter().filter(|view| view.is_writable) {
-            if let Entry::Vacant(entry) = self.data.entry(view.directory) {
+            if let Entry::Vacant(entry) = self.first_writes.entry(view.directory) {
                 let location = view.location.clone();
-                let data = FirstWrite {
+                let first_write = FirstWrite {
                     location,
                     host: task.host,
                     first_writer: task.id,
@@ -170,10 +159,10 @@ impl Directories {
                     since: swarm.world.now(),
                 };
                 println!(
-                    "{}: {} first writes to {}: {data:?}",
+                    "{}: {} first writes to {}: {first_write:?}",
                     swarm.case, task.service, view.directory
                 );
-                entry.insert(data);
+                entry.insert(first_write);
             }
         }
     }
@@ -189,26 +178,27 @@ impl Directories {
             .map(|stored| stored.meta.created_at);
         let mut is_compared = false;
         for view in &task.views {
-            let Some(data) = self.data.get(&view.directory) else {
+            let Some(first_write) = self.first_writes.get(&view.directory) else {
                 continue;
             };
-            let knew_of_writer = definition.release >= data.release && definition.written.contains(&view.directory);
+            let knew_of_writer =
+                definition.release >= first_write.release && definition.written.contains(&view.directory);
             if !view.is_writable && !knew_of_writer {
                 continue;
             }
             // A reader may have been placed before any service wrote there, and be about to follow the writer.
-            let may_be_elsewhere = !view.is_writable && created_at <= Some(data.since);
+            let may_be_elsewhere = !view.is_writable && created_at <= Some(first_write.since);
             let is_on_wrong_host =
-                matches!(data.location, Location::Host(_)) && task.host != data.host && !may_be_elsewhere;
+                matches!(first_write.location, Location::Host(_)) && task.host != first_write.host && !may_be_elsewhere;
             assert!(
-                view.location == data.location && !is_on_wrong_host,
-                "{}: {} of release {} on {:?} has {view:?}, but the data is {data:?}",
+                view.location == first_write.location && !is_on_wrong_host,
+                "{}: {} of release {} on {:?} has {view:?}, but the data is {first_write:?}",
                 swarm.case,
                 task.service,
                 definition.release,
                 task.host
             );
-            is_compared |= data.first_writer != task.id;
+            is_compared |= first_write.first_writer != task.id;
         }
         if is_compared {
             self.compared.insert(task.id);
@@ -225,6 +215,28 @@ struct RunningTask<'a> {
     views: Vec<View>,
 }
 
+/// Returns the directories that are writable for a service in the Compose file, or for a deployed service that the
+/// release of `specs` neither replaces nor prunes.
+fn directories_with_writer(swarm: &Swarm, files: &Files, specs: &StackSpecs) -> BTreeSet<&'static str> {
+    let mut written: BTreeSet<&str> = DIRECTORIES
+        .into_iter()
+        .filter(|directory| files.has_writer(directory))
+        .collect();
+    for service in swarm.tables().into_iter().flat_map(|tables| tables.services()) {
+        let name = &service.spec.name;
+        let is_replaced = specs.services.iter().any(|(spec, _)| spec.name == *name);
+        let is_pruned = specs.prune.as_ref().is_some_and(|kept| !kept.contains(name));
+        if !is_replaced && !is_pruned {
+            let writable = views(&service.spec.task.container.mounts)
+                .into_iter()
+                .filter(|view| view.is_writable);
+            written.extend(writable.map(|view| view.directory));
+        }
+    }
+    written
+}
+
+/// Creates the sources of a task's bind mounts on its host, and a file in each directory there that it can write to.
 fn write_to_disk(machines: &mut Machines, host: HostId, mounts: &[Mount]) {
     let machine = Machine::Node(host);
     for mount in mounts {

@@ -33,8 +33,7 @@ fn program(name: &str, version: u32, needs: &str) -> ServiceSpec {
     spec
 }
 
-/// Adds a health check.
-fn checked(mut spec: ServiceSpec) -> ServiceSpec {
+fn with_health_check(mut spec: ServiceSpec) -> ServiceSpec {
     let test = vec!["CMD".to_owned(), "true".to_owned()];
     spec.task.container.health_check = Some(HealthCheck {
         test,
@@ -49,8 +48,7 @@ fn with_data(mut spec: ServiceSpec) -> ServiceSpec {
     spec
 }
 
-/// Turns restarts off.
-fn once(mut spec: ServiceSpec) -> ServiceSpec {
+fn without_restarts(mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.restart.condition = RestartCondition::None;
     spec
 }
@@ -139,7 +137,11 @@ fn a_program_and_a_job_may_exit_for_as_long_as_a_health_check_is_pending() {
         mode: JOB,
         ..program("seed", 1, "db")
     };
-    releases.deploy(project([program("app", 1, "db"), job, checked(program("db", 1, ""))]));
+    releases.deploy(project([
+        program("app", 1, "db"),
+        job,
+        with_health_check(program("db", 1, "")),
+    ]));
     let state = releases.finish_with(|command, time| (command != "s_db 1" && time < seconds(150)).then_some(1));
     assert_eq!(state, RevisionState::Succeeded);
 }
@@ -148,7 +150,10 @@ fn a_program_and_a_job_may_exit_for_as_long_as_a_health_check_is_pending() {
 fn a_program_may_exit_until_a_migration_has_completed() {
     let mut releases = Releases::empty(15, FormatVersion::CURRENT);
     releases.policy.monitor = seconds(10);
-    releases.deploy(project([program("app", 1, ""), once(program("migrate", 1, ""))]));
+    releases.deploy(project([
+        program("app", 1, ""),
+        without_restarts(program("migrate", 1, "")),
+    ]));
     let state = releases.finish_with(|command, time| match command {
         "s_app 1" => (time < seconds(25)).then_some(1),
         _ => (time >= seconds(25)).then_some(0),
@@ -226,24 +231,24 @@ fn a_timeout_a_failure_action_a_restart_limit_and_an_older_manager_end_the_wait(
         releases.policy.monitor = seconds(300);
         let mut specs = project([program("app", 2, "")]);
         let app = &mut specs.services[0].0;
-        let mut expected = 1..=1;
+        let mut expected_starts = 1..=1;
         match case {
             "pause" => specs.fail_fast = vec!["s_app".to_owned()],
             "rollback" => app.update.failure_action = FailureAction::Rollback,
             "limit" => {
                 app.task.restart.max_attempts = 2;
-                expected = 3..=3;
+                expected_starts = 3..=3;
             }
             "timeout" => {
                 releases.policy.timeout = Some(seconds(12));
-                expected = 2..=4;
+                expected_starts = 2..=4;
             }
             _ => {}
         }
         releases.deploy(specs);
         assert_eq!(releases.finish_failing("s_app 2"), RevisionState::Reverted, "{case}");
         assert!(
-            expected.contains(&releases.count_starts("s_app 2")),
+            expected_starts.contains(&releases.count_starts("s_app 2")),
             "{case}: {:?}",
             releases.take_starts()
         );
@@ -276,12 +281,12 @@ fn a_failed_first_release_can_stay_and_the_next_one_retries_only_what_failed() {
     let specs = |version| {
         let job = ServiceSpec {
             mode: JOB,
-            ..once(program("seed", 1, "db"))
+            ..without_restarts(program("seed", 1, "db"))
         };
         project([
             program("app", version, "seed:completed"),
             job,
-            checked(program("db", 1, "")),
+            with_health_check(program("db", 1, "")),
         ])
     };
     let mut releases = Releases::empty(8, FormatVersion::CURRENT);
@@ -313,7 +318,7 @@ fn a_failed_first_release_can_stay_and_the_next_one_retries_only_what_failed() {
 
 #[test]
 fn a_command_that_ends_can_change_and_never_runs_for_a_revert_or_a_rollback() {
-    let specs = |version| project([once(program("migrate", version, ""))]);
+    let specs = |version| project([without_restarts(program("migrate", version, ""))]);
     let mut releases = Releases::empty(9, FormatVersion::CURRENT);
     let mut expected = Vec::new();
     for version in 1..10 {
@@ -343,16 +348,16 @@ fn a_command_that_ends_can_change_and_never_runs_for_a_revert_or_a_rollback() {
 
 #[test]
 fn a_revert_restarts_a_server_that_has_no_restart_policy() {
-    let mut releases = Releases::new(10, project([once(program("app", 1, ""))]));
-    releases.deploy(project([once(program("app", 2, ""))]));
+    let mut releases = Releases::new(10, project([without_restarts(program("app", 1, ""))]));
+    releases.deploy(project([without_restarts(program("app", 2, ""))]));
     assert_eq!(releases.finish_failing("s_app 2"), RevisionState::Reverted);
     assert_eq!(releases.take_starts(), ["s_app 1", "s_app 2", "s_app 1"]);
 }
 
 #[test]
 fn a_revert_leaves_a_healthy_newer_image_on_its_data_until_a_rollback() {
-    let app = |version| once(program("app", version, "db:healthy"));
-    let db = |version, needs| with_data(checked(program("db", version, needs)));
+    let app = |version| without_restarts(program("app", version, "db:healthy"));
+    let db = |version, needs| with_data(with_health_check(program("db", version, needs)));
     let mut releases = Releases::new(11, project([app(1), db(1, "")]));
     releases.deploy(project([
         app(2),
@@ -379,9 +384,9 @@ fn a_revert_keeps_a_volume_that_took_over_an_anonymous_one_and_puts_no_older_ima
         ("registry.example/db:1", "app=1 db=1"),
         ("registry.example/db:2", "app=1 db=2"),
     ] {
-        let app = |version| once(program("app", version, "db:healthy"));
-        let mut releases = Releases::new(11, project([app(1), checked(program("db", 1, ""))]));
-        let mut db = with_data(checked(program("db", 2, "")));
+        let app = |version| without_restarts(program("app", version, "db:healthy"));
+        let mut releases = Releases::new(11, project([app(1), with_health_check(program("db", 1, ""))]));
+        let mut db = with_data(with_health_check(program("db", 2, "")));
         image.clone_into(&mut db.task.container.image);
         db.task.placement.constraints.clear();
         let MountKind::Volume { options, .. } = &mut db.task.container.mounts[0].kind else {
@@ -417,7 +422,7 @@ fn only_a_newer_image_that_was_healthy_on_writable_data_stops_a_revert() {
         ("never healthy", "app=1 db=1"),
     ] {
         let specs = |version| {
-            let mut app = with_data(once(program("app", version, "db")));
+            let mut app = with_data(without_restarts(program("app", version, "db")));
             app.task.container.mounts[0].read_only = matches!(case, "read-only" | "never healthy");
             let mut db = with_data(program("db", version, ""));
             if case == "same image" {
@@ -444,7 +449,7 @@ fn an_awaited_job_runs_again_when_its_dependant_changes() {
     let specs = |app, other| {
         let job = |name, needs| ServiceSpec {
             mode: JOB,
-            ..once(program(name, 1, needs))
+            ..without_restarts(program(name, 1, needs))
         };
         project([
             program("app", app, "seed:completed"),
@@ -458,7 +463,7 @@ fn an_awaited_job_runs_again_when_its_dependant_changes() {
     releases.deploy(specs(1, 2));
     releases.finish();
     assert_eq!(releases.take_starts(), ["s_other 2"]);
-    // The command is repeated at each stage of the release.
+    // The user repeats `shoal up` at each stage of the release, which must start nothing twice.
     for command in ["s_init 1", "s_seed 1", "s_app 2"] {
         releases.deploy(specs(2, 2));
         releases.wait_start(command);
@@ -484,9 +489,9 @@ fn an_awaited_job_runs_again_when_its_dependant_changes() {
 #[test]
 fn a_revert_does_not_bring_back_a_renamed_service_on_newer_data() {
     let specs = |name, version| {
-        let mut db = with_data(checked(program(name, version, "")));
+        let mut db = with_data(with_health_check(program(name, version, "")));
         db.labels.insert("shoal.home".to_owned(), "true".to_owned());
-        let app = once(program("app", version, &format!("{name}:healthy")));
+        let app = without_restarts(program("app", version, &format!("{name}:healthy")));
         StackSpecs {
             prune: Some(Vec::new()),
             ..project([app, db])
