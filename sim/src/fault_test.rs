@@ -196,6 +196,8 @@ impl World<FaultTest> {
     /// Checks that when a task is stopped as drained, no host still routes connections to it or has a request open to it.
     /// Hosts that were recently unreachable are exempt, because the leader did not wait for them. Without faults, no
     /// running task is stopped in any other way while it has an open request.
+    ///
+    /// *Drained* refers to connections, not to a node's availability: no node sends the task new ones any more.
     fn check_drained(&mut self, host: HostId, task: TaskId) {
         let stopping_host = &self.hosts[host.0];
         let Some(assignments) = stopping_host.agent.as_ref().map(|agent| agent.core.assignments()) else {
@@ -211,7 +213,8 @@ impl World<FaultTest> {
             .tasks
             .get(&task)
             .is_some_and(|task| task.status.state == TaskState::Running);
-        if !(is_drained || (is_running && self.scenario.fault_mode == FaultMode::Quiet)) {
+        let must_finish_requests = is_drained || (is_running && self.scenario.fault_mode == FaultMode::Quiet);
+        if !must_finish_requests {
             return;
         }
         let nodes = &committed.nodes;
@@ -245,13 +248,13 @@ impl World<FaultTest> {
     /// fits its node.
     fn check_deleted_tasks(&mut self) {
         for task in self.scenario.checks.history.take_deleted() {
-            let is_up = |host: &&SimHost| {
+            let runs_container = |host: &&SimHost| {
                 host.kernel
                     .containers
                     .get(&task.id)
                     .is_some_and(|container| container.is_running())
             };
-            let Some(host) = self.hosts.iter().find(is_up).map(|host| host.id) else {
+            let Some(host) = self.hosts.iter().find(runs_container).map(|host| host.id) else {
                 continue;
             };
             if !self.scenario.checks.history.committed().is_evicted(&task) {
@@ -270,14 +273,11 @@ impl World<FaultTest> {
         let Some((_, service)) = at_most_one_tasks(&self.hosts[host.0]).find(|(found, _)| *found == task) else {
             return;
         };
-        let others = self
-            .hosts
-            .iter()
-            .flat_map(|host| at_most_one_tasks(host).map(move |(task, of)| (host.id, task, of)));
-        let other = others
-            .into_iter()
-            .find(|(_, other, of)| *of == service && *other != task);
-        if let Some((at, other, _)) = other {
+        let duplicate = self.hosts.iter().find_map(|other_host| {
+            let (other, _) = at_most_one_tasks(other_host).find(|(id, name)| *name == service && *id != task)?;
+            Some((other_host.id, other))
+        });
+        if let Some((at, other)) = duplicate {
             let found = format!("{host:?} starts {task} of service {service} while {other} runs on {at:?}");
             self.scenario.violate("at most one runs", found);
         }
@@ -343,6 +343,7 @@ impl Scenario for FaultTest {
         self.checks.violate(invariant, found);
     }
 
+    /// The compare-and-swap clients are numbered after the `CLIENTS` ordinary ones, here and in `Event::Client`.
     fn on_client_response(world: &mut World<Self>, client: usize, attempt: u64, outcome: Outcome) {
         match client.checked_sub(CLIENTS) {
             Some(cas_client) => world.deliver_to_cas_client(cas_client, attempt, outcome),

@@ -1,5 +1,6 @@
 //! Mirrors the latest committed state, and checks that every log entry leaves slots, addresses and ports uniquely
-//! allocated.
+//! allocated. It also checks that swarm time and task states only advance, that each due cron run starts once, and that
+//! a drain waits for replacements. It passes each entry on to [`TaskInvariants`], [`service`] and [`RequestLog`].
 //!
 //! A *slot* is one replica of a service. A *claim* is a pair of a resource and its holder. A resource may have two
 //! holders in the middle of an entry, so conflicts are reported only by [`CommittedState::finish_entry`].
@@ -42,11 +43,11 @@ pub(crate) struct CommittedState {
     /// The named generic resources, by node, kind and name.
     generic: Holders<(NodeId, String, String), TaskId>,
     /// The slots that the current entry changes.
-    touched: BTreeSet<SlotKey>,
+    changed_slots: BTreeSet<SlotKey>,
     /// The number of scheduled job runs that have started.
     pub(crate) runs: u64,
     /// The nodes that have ever been drained. Their tasks are replaced start-first.
-    drained: BTreeSet<NodeId>,
+    ever_drained: BTreeSet<NodeId>,
     /// When each node was last down. The tasks that it had until then are also replaced start-first.
     last_down: BTreeMap<NodeId, Timestamp>,
     /// The tasks that got no grace period when their node was disconnected. They are replaced start-first too.
@@ -143,7 +144,7 @@ enum Holder {
 #[derive(Debug)]
 struct Holders<K, H> {
     held: BTreeMap<K, BTreeSet<H>>,
-    touched: BTreeSet<K>,
+    contested: BTreeSet<K>,
 }
 
 impl CommittedState {
@@ -183,7 +184,7 @@ impl CommittedState {
         self.without_grace.contains(&task.id)
             || task
                 .node
-                .is_some_and(|node| self.drained.contains(&node) || was_down(node))
+                .is_some_and(|node| self.ever_drained.contains(&node) || was_down(node))
     }
 
     /// Returns whether the task's node is down, or is disconnected and need not keep the task.
@@ -296,7 +297,7 @@ impl CommittedState {
         if let Some(found) = stopped.into_iter().find_map(|task| self.check_has_replacement(task)) {
             return violation("a task leaves a drained node only once its replacement runs", found);
         }
-        for slot in std::mem::take(&mut self.touched) {
+        for slot in std::mem::take(&mut self.changed_slots) {
             if self.has_too_many_tasks(slot) {
                 let found = format!("slot {} of service {}: {:?}", slot.1, slot.0, self.slots.get(&slot));
                 return violation("no slot has two tasks desired running", found);
@@ -371,20 +372,7 @@ impl CommittedState {
             )?;
         }
         if let Some(node) = &difference.after {
-            if node.spec.availability == Availability::Drain {
-                self.drained.insert(node.id);
-            }
-            if node.status.state == NodeState::Down {
-                self.last_down.insert(node.id, node.meta.updated_at);
-            }
-            if node.status.state == NodeState::Disconnected {
-                let placed = self
-                    .tasks
-                    .values()
-                    .filter(|task| task.node == Some(node.id) && occupies(task));
-                self.without_grace
-                    .extend(placed.filter(|task| !gets_grace(task)).map(|task| task.id));
-            }
+            self.note_allowed_overlaps(node);
         }
         let ingress = self
             .networks
@@ -395,6 +383,24 @@ impl CommittedState {
         self.addresses.change(&difference.before, &difference.after, claims);
         apply_difference(&mut self.nodes, difference, |node| node.id);
         Ok(())
+    }
+
+    /// Records whether the node's new state lets its tasks be replaced start-first, for [`Self::may_overlap`].
+    fn note_allowed_overlaps(&mut self, node: &Node) {
+        if node.spec.availability == Availability::Drain {
+            self.ever_drained.insert(node.id);
+        }
+        if node.status.state == NodeState::Down {
+            self.last_down.insert(node.id, node.meta.updated_at);
+        }
+        if node.status.state == NodeState::Disconnected {
+            let placed = self
+                .tasks
+                .values()
+                .filter(|task| task.node == Some(node.id) && occupies(task));
+            self.without_grace
+                .extend(placed.filter(|task| !gets_grace(task)).map(|task| task.id));
+        }
     }
 
     fn apply_service(&mut self, difference: &Difference<Service>) {
@@ -469,7 +475,7 @@ impl CommittedState {
     fn enter_slot(&mut self, task: &Task) {
         let key = (task.service, Slot::of(task));
         self.slots.entry(key).or_default().insert(task.id);
-        self.touched.insert(key);
+        self.changed_slots.insert(key);
     }
 
     fn leave_slot(&mut self, task: &Task) {
@@ -479,7 +485,7 @@ impl CommittedState {
         if slot.is_empty() {
             self.slots.remove(&key);
         }
-        self.touched.insert(key);
+        self.changed_slots.insert(key);
     }
 }
 
@@ -555,15 +561,15 @@ impl<K: Ord + Clone + std::fmt::Debug, H: Ord + Copy + std::fmt::Debug> Holders<
         for (key, holder) in after.iter().flat_map(&claims) {
             let holders = self.held.entry(key.clone()).or_default();
             if holders.insert(holder) && holders.len() > 1 {
-                self.touched.insert(key);
+                self.contested.insert(key);
             }
         }
     }
 
     /// Describes a resource that has gained a second holder since the last call, and still has it.
     fn take_conflict(&mut self) -> Option<String> {
-        let touched = std::mem::take(&mut self.touched);
-        let twice = touched
+        let contested = std::mem::take(&mut self.contested);
+        let twice = contested
             .iter()
             .find(|key| self.held.get(key).is_some_and(|holders| holders.len() > 1))?;
         Some(format!("{twice:?} by {:?}", self.held.get(twice)))
@@ -574,7 +580,7 @@ impl<K, H> Default for Holders<K, H> {
     fn default() -> Self {
         Self {
             held: BTreeMap::new(),
-            touched: BTreeSet::new(),
+            contested: BTreeSet::new(),
         }
     }
 }

@@ -162,8 +162,8 @@ impl Swarm<'_> {
         })
     }
 
-    /// A job has converged when every due run has started and every schedulable task has exited.
-    fn check_runs(&self, service: &Service) -> Option<String> {
+    /// A cron job has converged when every due run has started and every schedulable task has exited.
+    fn check_cron_job(&self, service: &Service) -> Option<String> {
         let name = &service.spec.name;
         let cron_state = service.cron_state.as_ref()?;
         let open = |task: &&Task| !task.status.state.is_terminal();
@@ -195,7 +195,7 @@ impl Swarm<'_> {
     /// Checks that a service runs one task in as many slots as its nodes allow, and that its update has finished.
     fn check_tasks(&self, service: &Service) -> Option<String> {
         if service.spec.mode.is_job() {
-            return self.check_runs(service);
+            return self.check_cron_job(service);
         }
         let name = &service.spec.name;
         let running: Vec<&Task> = self.tasks_of(service.id).filter(|task| runs(task)).collect();
@@ -206,25 +206,15 @@ impl Swarm<'_> {
             .iter()
             .map(|task| (task.slot, (task.slot == 0).then_some(task.node)))
             .collect();
-        if slots.len() != running.len() && !is_paused(service) {
+        if slots.len() != running.len() && !is_update_paused(service) {
             return Some(format!(
                 "service {name}: {} tasks run in {} slots",
                 running.len(),
                 slots.len()
             ));
         }
-        // These tasks keep running on nodes that accept no new ones.
-        let kept = running
-            .iter()
-            .filter(|task| self.stays_on_paused_node(service, task) || self.is_stranded(task))
-            .count();
-        let expected = match &service.spec.mode {
-            ServiceMode::Replicated { replicas } => {
-                let replicas = usize::try_from(*replicas).unwrap_or(usize::MAX);
-                replicas.min(capacity(service, eligible.len()).saturating_add(kept))
-            }
-            _ => eligible.len() + kept,
-        };
+        let kept = self.count_kept(service, &running);
+        let expected = expected_slots(service, eligible.len(), kept);
         let waiting = live - running.len();
         if waiting > 0 && self.lacks_generic_resources(service, &eligible) {
             return None;
@@ -233,8 +223,8 @@ impl Swarm<'_> {
         let is_update_blocked = waiting > 0 && service.is_updating() && !service.spec.mode.is_global();
         let has_too_many = slots.len() > expected && !is_update_blocked;
         let is_filled = !has_too_many && slots.len() + self.exhausted_slots(service) >= expected;
-        let is_as_full_as_can_be = eligible.is_empty() && slots.len() <= expected.max(kept);
-        if !is_filled && !is_as_full_as_can_be {
+        let has_no_node_for_more = eligible.is_empty() && slots.len() <= expected.max(kept);
+        if !is_filled && !has_no_node_for_more {
             let first_waiting = self.tasks_of(service.id).find(|task| is_live(task) && !runs(task));
             let why = first_waiting
                 .map(|task| format!("{} {:?} {}", task.id, task.status.state, task.status.error))
@@ -250,10 +240,18 @@ impl Swarm<'_> {
             return Some(format!("service {name}: task {} is still starting", task.id));
         }
         // An update need not finish while it is paused or a task is still waiting to run.
-        if waiting > 0 || is_paused(service) {
+        if waiting > 0 || is_update_paused(service) {
             return None;
         }
         self.check_update_finished(service, &running)
+    }
+
+    /// Counts the tasks that may keep running on nodes that accept no new ones.
+    fn count_kept(&self, service: &Service, running: &[&Task]) -> usize {
+        running
+            .iter()
+            .filter(|task| self.stays_on_paused_node(service, task) || self.is_stranded(task))
+            .count()
     }
 
     /// Checks that no update is in progress, and that the running tasks have the current spec.
@@ -441,9 +439,20 @@ fn amount_of(resources: &GenericResources, kind: &str) -> u64 {
 }
 
 /// Returns whether an update is paused, in which case slots may be half updated.
-fn is_paused(service: &Service) -> bool {
+fn is_update_paused(service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state);
     matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused))
+}
+
+/// Returns how many slots should have a running task. `kept` counts the tasks that stay on paused or drained nodes.
+fn expected_slots(service: &Service, eligible_nodes: usize, kept: usize) -> usize {
+    match &service.spec.mode {
+        ServiceMode::Replicated { replicas } => {
+            let replicas = usize::try_from(*replicas).unwrap_or(usize::MAX);
+            replicas.min(capacity(service, eligible_nodes).saturating_add(kept))
+        }
+        _ => eligible_nodes + kept,
+    }
 }
 
 /// Returns how many tasks of a service fit on this many nodes.

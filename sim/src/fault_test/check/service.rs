@@ -6,7 +6,7 @@ use std::sync::Arc;
 use shoal_manager_core::store::Slot;
 use shoal_proto::model::{
     FailureAction, JobRun, RunOutcome, SCHEDULE_CONCURRENCY, Service, ServiceMode, Task, TaskState, Timestamp,
-    UpdateState,
+    UpdateConfig, UpdateState,
 };
 
 use super::Violation;
@@ -62,24 +62,51 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
         let mut others = committed.tasks.values().filter(|other| other.service == task.service);
         others.any(|other| Slot::of(other) == Slot::of(task) && other.desired <= TaskState::Complete)
     };
-    let created = committed.tasks.values().filter(is_from_update).filter(is_filled);
+    let created: Vec<&Arc<Task>> = committed
+        .tasks
+        .values()
+        .filter(is_from_update)
+        .filter(is_filled)
+        .collect();
     let end = status.completed_at?;
+    check_monitor_period(committed, after, config, &created, end)
+        .or_else(|| check_failure_ratio(committed, after, config, &created))
+}
+
+/// Checks that an update that completed at `end` had monitored the tasks that it `created` for long enough.
+fn check_monitor_period(
+    committed: &CommittedState,
+    service: &Service,
+    config: &UpdateConfig,
+    created: &[&Arc<Task>],
+    end: Timestamp,
+) -> Finding {
     // Only the first task in each slot counts. Later ones are restarts.
     let mut first_starts: BTreeMap<Slot, Timestamp> = BTreeMap::new();
-    for task in created.clone() {
+    for task in created {
         if let Some(ran_at) = first_ran_at(task) {
             let earliest = first_starts.entry(Slot::of(task)).or_insert(ran_at);
             *earliest = ran_at.min(*earliest);
         }
     }
-    // The real first task may have been deleted after the decision.
-    first_starts.retain(|slot, _| !committed.task_invariants.trimmed.contains(&(after.id, *slot)));
+    // Skip the slots from which this entry deletes a task, because that may have been the first one.
+    first_starts.retain(|slot, _| !committed.task_invariants.trimmed.contains(&(service.id, *slot)));
     if let Some(latest_start) = first_starts.into_values().max()
         && end < latest_start + config.monitor
     {
         let found = format!("{:?} of {:?}", end.since(latest_start), config.monitor);
         return Some(("an update completes only after its monitor period", found));
     }
+    None
+}
+
+/// Checks that no more slots failed during their monitor period than a completed update may tolerate.
+fn check_failure_ratio(
+    committed: &CommittedState,
+    service: &Service,
+    config: &UpdateConfig,
+    created: &[&Arc<Task>],
+) -> Finding {
     let is_failure = |task: &&Arc<Task>| {
         let is_early = task
             .status
@@ -87,18 +114,23 @@ fn check_update_completion(committed: &CommittedState, before: &Service, after: 
             .is_none_or(|from| task.status.timestamp.since(from) < config.monitor);
         exited_on_its_own(task) && is_early
     };
-    let cannot_roll_back = config.failure_action == FailureAction::Rollback && after.previous_spec.is_none();
+    let cannot_roll_back = config.failure_action == FailureAction::Rollback && service.previous_spec.is_none();
     if config.failure_action == FailureAction::Continue || cannot_roll_back {
         return None;
     }
     let slots: BTreeSet<Slot> = committed
         .tasks
         .values()
-        .filter(|task| task.service == after.id)
+        .filter(|task| task.service == service.id)
         .map(|task| Slot::of(task))
         .collect();
     let tolerated = (f64::from(config.max_failure_ratio) * slots.len() as f64) as usize;
-    let failed_by_slot: BTreeMap<_, _> = created.filter(is_failure).map(|task| (Slot::of(task), task)).collect();
+    let failed_by_slot: BTreeMap<_, _> = created
+        .iter()
+        .copied()
+        .filter(is_failure)
+        .map(|task| (Slot::of(task), task))
+        .collect();
     // The first failure beyond the tolerated number, if there is one.
     let failed = failed_by_slot.into_values().nth(tolerated)?;
     Some((

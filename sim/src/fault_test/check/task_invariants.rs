@@ -145,7 +145,7 @@ type Finding = Option<(&'static str, String)>;
 
 impl<'a> TransitionCheck<'a> {
     /// Returns the tasks of a slot, oldest first. For a job, only those of the same run.
-    fn slot(&self, slot: Slot) -> impl DoubleEndedIterator<Item = &'a Arc<Task>> {
+    fn tasks_in(&self, slot: Slot) -> impl DoubleEndedIterator<Item = &'a Arc<Task>> {
         let committed = self.committed;
         let run = self.task.job_iteration;
         let entries = self
@@ -160,7 +160,7 @@ impl<'a> TransitionCheck<'a> {
     }
 
     /// Returns the tasks of each slot of the service.
-    fn slots(&self) -> impl Iterator<Item = Vec<&'a Arc<Task>>> {
+    fn tasks_by_slot(&self) -> impl Iterator<Item = Vec<&'a Arc<Task>>> {
         let from = (self.service.id, FIRST_SLOT);
         let keys = self
             .invariants
@@ -168,15 +168,15 @@ impl<'a> TransitionCheck<'a> {
             .range(from..)
             .map(|(key, _)| *key)
             .take_while(|key| key.0 == self.service.id);
-        keys.map(|(_, slot)| self.slot(slot).collect())
+        keys.map(|(_, slot)| self.tasks_in(slot).collect())
     }
 
     /// Returns the earlier tasks in this task's slot, newest first.
-    fn earlier(&self) -> impl Iterator<Item = &'a Arc<Task>> {
+    fn predecessors(&self) -> impl Iterator<Item = &'a Arc<Task>> {
         let id = self.task.id;
         let sort_key = (self.task.meta.created_at, id);
         let is_older = move |task: &&Arc<Task>| task.id != id && (task.meta.created_at, task.id) < sort_key;
-        self.slot(Slot::of(self.task)).rev().filter(is_older)
+        self.tasks_in(Slot::of(self.task)).rev().filter(is_older)
     }
 
     /// Returns whether the entry deletes a task of this slot, which may have exited just before.
@@ -213,7 +213,7 @@ impl<'a> TransitionCheck<'a> {
             .iter()
             .any(|config| config.order == UpdateOrder::StartFirst)
             || self.service.spec.labels.contains_key(REBALANCE)
-            || self.earlier().any(|task| self.committed.may_overlap(task))
+            || self.predecessors().any(|task| self.committed.may_overlap(task))
     }
 
     /// Checks that a task starts only after its predecessors have stopped and the restart delay has passed.
@@ -221,7 +221,7 @@ impl<'a> TransitionCheck<'a> {
         if self.service.spec.is_at_most_one() {
             return None;
         }
-        if let Some(other) = self.earlier().find(|other| self.must_wait_for(other))
+        if let Some(other) = self.predecessors().find(|other| self.must_wait_for(other))
             && !self.may_overlap()
         {
             return Some((
@@ -249,7 +249,7 @@ impl<'a> TransitionCheck<'a> {
 
     fn check_restart_delay(&self) -> Finding {
         let now = self.task.meta.updated_at;
-        let last = self.earlier().next()?;
+        let last = self.predecessors().next()?;
         // Updates skip the delay. An update of ports or networks leaves the task spec unchanged.
         let is_updated = last.spec != self.task.spec
             || self.may_refill_exhausted_slots()
@@ -262,7 +262,7 @@ impl<'a> TransitionCheck<'a> {
         let is_early = now < self.task.meta.created_at + delay && now < last.status.timestamp + delay;
         // The replacement of a task that has just lost its node skips the delay, whatever was tried in between.
         let is_displaced = self
-            .earlier()
+            .predecessors()
             .any(|task| self.has_transition(task, Transition::Stops) && !self.has_stable_node(task));
         (is_early && !is_displaced && self.has_stable_node(last)).then(|| {
             let passed = now.since(self.task.meta.created_at);
@@ -284,12 +284,12 @@ impl<'a> TransitionCheck<'a> {
     /// Checks that no duplicate is created while an equivalent task is starting on a usable node.
     fn check_duplicate(&self) -> Finding {
         let is_starting = |task: &&Arc<Task>| {
-            task.desired <= TaskState::Complete
+            is_live(task)
                 && task.status.state < TaskState::Running
                 && task.spec_version == self.task.spec_version
                 && self.has_stable_node(task)
         };
-        let duplicate = self.earlier().find(is_starting)?;
+        let duplicate = self.predecessors().find(is_starting)?;
         Some((
             "a slot's next task is created only once",
             format!("{} is already starting", duplicate.id),
@@ -305,15 +305,15 @@ impl<'a> TransitionCheck<'a> {
 
     fn check_restart_attempts(&self) -> Finding {
         let max_attempts = self.task.spec.restart.max_attempts;
-        let before: Vec<_> = self
-            .earlier()
+        let predecessors: Vec<_> = self
+            .predecessors()
             .filter(|task| task.desired != TaskState::Remove)
             .collect();
-        let last = before
+        let last = predecessors
             .first()
             .filter(|last| exited_on_its_own(last) && last.spec == self.task.spec)?;
         // The first task is not a restart.
-        let attempts = before.iter().filter(|task| task.spec == last.spec).count() as u64;
+        let attempts = predecessors.iter().filter(|task| task.spec == last.spec).count() as u64;
         let found = || format!("after {attempts} earlier tasks, with {max_attempts} restarts allowed");
         let exceeds_limit = max_attempts > 0
             && attempts > max_attempts
@@ -331,9 +331,9 @@ impl<'a> TransitionCheck<'a> {
             !is_done
                 && tasks
                     .iter()
-                    .any(|candidate| candidate.desired <= TaskState::Complete && !candidate.status.state.is_terminal())
+                    .any(|candidate| is_live(candidate) && !candidate.status.state.is_terminal())
         };
-        let open = self.slots().filter(is_open).count() as u64;
+        let open = self.tasks_by_slot().filter(is_open).count() as u64;
         (open > max_concurrent).then(|| {
             (
                 "a job stays within its concurrency limit",
@@ -360,10 +360,10 @@ impl<'a> TransitionCheck<'a> {
     /// Checks that neither migrations nor an update work on more slots at once than the update parallelism allows.
     fn check_parallelism(&self) -> Finding {
         let spec = &self.service.spec;
-        let slot_tasks: Vec<_> = self.slot(Slot::of(self.task)).collect();
+        let slot_tasks: Vec<_> = self.tasks_in(Slot::of(self.task)).collect();
         // An update of ports or networks leaves the task spec unchanged, so it would look like a migration.
         if active_update(self.service).is_none() && spec.update.parallelism > 0 && self.is_migrating(&slot_tasks) {
-            let migrations = self.slots().filter(|tasks| self.is_migrating(tasks)).count() as u64;
+            let migrations = self.tasks_by_slot().filter(|tasks| self.is_migrating(tasks)).count() as u64;
             let found = format!("{migrations} of {}", spec.update.parallelism);
             return (migrations > spec.update.parallelism)
                 .then_some(("migrations stay within the update parallelism", found));
@@ -373,31 +373,31 @@ impl<'a> TransitionCheck<'a> {
 
     fn check_update_parallelism(&self) -> Finding {
         let spec = &self.service.spec;
-        let (config, started) = active_update(self.service)?;
+        let (config, update_start) = active_update(self.service)?;
         // The replacement of a new task that exited or lost its node is a restart, even though the old task keeps
         // running until one of them runs.
         let is_restart = self
-            .earlier()
+            .predecessors()
             .next()
             .is_some_and(|last| exited_on_its_own(last) || !self.has_stable_node(last));
         let is_update_step = !is_restart
             && self
-                .earlier()
+                .predecessors()
                 .any(|earlier| self.is_replaced_by_update(earlier, self.task));
         if !is_update_step || self.is_trimmed(self.task) || config.parallelism == 0 || spec.mode.is_job() {
             return None;
         }
         let in_progress: Vec<_> = self
-            .slots()
-            .filter(|tasks| self.is_in_progress(tasks, started, config.delay))
+            .tasks_by_slot()
+            .filter(|tasks| self.is_updating_slot(tasks, update_start, config.delay))
             .collect();
         let slots = in_progress.len() as u64;
-        if slots <= config.parallelism + self.extra_parallelism(config, started) {
+        if slots <= config.parallelism + self.extra_parallelism(config, update_start) {
             return None;
         }
         let tasks: Vec<_> = in_progress.into_iter().flatten().map(describe).collect();
         let found = format!(
-            "{slots} of {} since {started:?}: {}",
+            "{slots} of {} since {update_start:?}: {}",
             config.parallelism,
             tasks.join(", ")
         );
@@ -407,7 +407,7 @@ impl<'a> TransitionCheck<'a> {
     /// How many slots an update may work on beyond its parallelism: one for each slot whose new task is unschedulable, up
     /// to the number of slots that had no node before the update. This applies only while an old task runs with the same
     /// placement and resources as the new spec, because only then does stopping it make room for a new task.
-    fn extra_parallelism(&self, config: &UpdateConfig, started: Timestamp) -> u64 {
+    fn extra_parallelism(&self, config: &UpdateConfig, update_start: Timestamp) -> u64 {
         let new = &self.service.spec.task;
         let makes_room = |old: &Arc<Task>| {
             old.status.state == TaskState::Running
@@ -415,15 +415,18 @@ impl<'a> TransitionCheck<'a> {
                 && *old.spec != *new
                 && (&old.spec.placement, &old.spec.resources) == (&new.placement, &new.resources)
         };
-        if !self.slots().flatten().any(makes_room) {
+        if !self.tasks_by_slot().flatten().any(makes_room) {
             return 0;
         }
         let blocked_slots = self
-            .slots()
+            .tasks_by_slot()
             .filter(|tasks| tasks.iter().any(|task| self.waits_for_room(task)))
-            .filter(|tasks| self.is_in_progress(tasks, started, config.delay))
+            .filter(|tasks| self.is_updating_slot(tasks, update_start, config.delay))
             .count();
-        let slots_without_node = self.slots().filter(|tasks| self.had_no_node(tasks, started)).count();
+        let slots_without_node = self
+            .tasks_by_slot()
+            .filter(|tasks| self.had_no_node(tasks, update_start))
+            .count();
         blocked_slots.min(slots_without_node) as u64
     }
 
@@ -433,29 +436,29 @@ impl<'a> TransitionCheck<'a> {
         has_no_room && is_live(task) && *task.spec == self.service.spec.task
     }
 
-    /// Returns whether the slot with these tasks had no node before the update that began at `started`.
-    fn had_no_node(&self, tasks: &[&Arc<Task>], started: Timestamp) -> bool {
+    /// Returns whether the slot with these tasks had no node before the update that began at `update_start`.
+    fn had_no_node(&self, tasks: &[&Arc<Task>], update_start: Timestamp) -> bool {
         let is_scaled_away = tasks.iter().all(|task| task.desired == TaskState::Remove);
-        let last_old_task = tasks.iter().rfind(|task| !self.is_from_update(task, started));
+        let last_old_task = tasks.iter().rfind(|task| !self.is_from_update(task, update_start));
         !is_scaled_away && last_old_task.is_some_and(|task| task.node.is_none())
     }
 
-    fn is_from_update(&self, task: &Task, started: Timestamp) -> bool {
-        task.meta.created_at >= started && task.spec_version == self.service.spec_version
+    fn is_from_update(&self, task: &Task, update_start: Timestamp) -> bool {
+        task.meta.created_at >= update_start && task.spec_version == self.service.spec_version
     }
 
     /// Returns whether an update replaced the task. Replacing one that exited, was evicted or lost its node is a
     /// restart, and one that was not running costs no availability.
     fn is_replaced_by_update(&self, task: &Task, next: &Task) -> bool {
-        let was_live = task.desired <= TaskState::Complete || self.has_transition(task, Transition::Stops);
+        let was_live = is_live(task) || self.has_transition(task, Transition::Stops);
         let ran = task.status.state == TaskState::Running && !self.is_evicted_with_cause(task);
         ran && task.spec != next.spec && was_live && self.has_stable_node(task)
     }
 
-    /// Returns whether the update that began at `started` is still working on the slot with these tasks. It does so
+    /// Returns whether the update that began at `update_start` is still working on the slot with these tasks. It does so
     /// until `delay` after the slot's first new task has run.
-    fn is_in_progress(&self, tasks: &[&Arc<Task>], started: Timestamp, delay: std::time::Duration) -> bool {
-        let created = tasks.iter().filter(|task| self.is_from_update(task, started));
+    fn is_updating_slot(&self, tasks: &[&Arc<Task>], update_start: Timestamp, delay: std::time::Duration) -> bool {
+        let created = tasks.iter().filter(|task| self.is_from_update(task, update_start));
         let Some(newest) = tasks.last() else {
             return false;
         };
@@ -479,7 +482,7 @@ impl<'a> TransitionCheck<'a> {
             None => {
                 let is_restart = self.has_transition(newest, Transition::Created)
                     && !tasks.iter().any(|task| self.is_replaced_by_update(task, newest));
-                newest.desired <= TaskState::Complete && newest.spec_version == self.service.spec_version && !is_restart
+                is_live(newest) && newest.spec_version == self.service.spec_version && !is_restart
             }
         }
     }
@@ -497,8 +500,8 @@ impl<'a> TransitionCheck<'a> {
             return None;
         }
         let live: Vec<_> = self
-            .slot(Slot::of(self.task))
-            .filter(|task| task.desired <= TaskState::Complete)
+            .tasks_in(Slot::of(self.task))
+            .filter(|task| is_live(task))
             .collect();
         let is_served = live.iter().any(|task| task.status.state == TaskState::Running);
         let found = || format!("{} others, and none runs", live.len());
@@ -522,7 +525,7 @@ impl<'a> TransitionCheck<'a> {
         }
         let max_replicas = self.task.spec.placement.max_replicas;
         let is_there = |task: &&Arc<Task>| is_active(task) && task.node == Some(id);
-        let on_node = self.slots().flatten().filter(is_there).count() as u64;
+        let on_node = self.tasks_by_slot().flatten().filter(is_there).count() as u64;
         if max_replicas > 0 && on_node > max_replicas {
             let found = format!("{on_node} of {max_replicas} on {}", node.description.hostname);
             return Some(("a node stays within the per-node replica limit", found));
@@ -547,7 +550,7 @@ impl<'a> TransitionCheck<'a> {
             return None;
         }
         let mut tasks_per_node: BTreeMap<NodeId, u64> = BTreeMap::new();
-        let active = self.slots().flatten().filter(|task| is_active(task));
+        let active = self.tasks_by_slot().flatten().filter(|task| is_active(task));
         for node in active.filter_map(|task| task.node) {
             *tasks_per_node.entry(node).or_default() += 1;
         }

@@ -20,24 +20,13 @@ use crate::stream::Stream;
 
 impl Swarm<'_> {
     pub(super) fn check_hosts(&self) -> Option<String> {
-        if self.streams.len() != self.hosts.len() {
-            let mut seen = BTreeSet::new();
-            let duplicates: Vec<&Stream> = self
-                .streams
-                .values()
-                .filter(|stream| !seen.insert(stream.agent))
-                .collect();
-            return Some(format!("{} streams; duplicates: {duplicates:?}", self.streams.len()));
+        if let Some(problem) = self.check_stream_count() {
+            return Some(problem);
         }
-        let published = self.expected_services();
+        let published = self.expected_published_services();
         let peers = self.expected_peers();
-        let names = self.expected_discovery();
-        let mut tasks: BTreeMap<NodeId, BTreeSet<TaskId>> = BTreeMap::new();
-        for task in self.committed().tasks.values().filter(|task| runs(task)) {
-            if let Some(node) = task.node {
-                tasks.entry(node).or_default().insert(task.id);
-            }
-        }
+        let all_discovery = self.expected_discovery();
+        let mut tasks = self.running_tasks_by_node();
         for host in self.hosts {
             let expected_tasks = tasks.remove(&host.node).unwrap_or_default();
             if let Some(problem) = self
@@ -47,7 +36,7 @@ impl Swarm<'_> {
                 return Some(problem);
             }
             let networks = self.expected_networks(host, &expected_tasks);
-            let discovery = names
+            let discovery = all_discovery
                 .iter()
                 .filter(|((network, _), _)| networks.contains(network))
                 .map(|(key, service)| (*key, Arc::clone(service)))
@@ -74,6 +63,30 @@ impl Swarm<'_> {
             }
         }
         None
+    }
+
+    /// Checks that there are as many streams to the managers as hosts.
+    fn check_stream_count(&self) -> Option<String> {
+        if self.streams.len() != self.hosts.len() {
+            let mut seen = BTreeSet::new();
+            let duplicates: Vec<&Stream> = self
+                .streams
+                .values()
+                .filter(|stream| !seen.insert(stream.agent))
+                .collect();
+            return Some(format!("{} streams; duplicates: {duplicates:?}", self.streams.len()));
+        }
+        None
+    }
+
+    fn running_tasks_by_node(&self) -> BTreeMap<NodeId, BTreeSet<TaskId>> {
+        let mut tasks: BTreeMap<NodeId, BTreeSet<TaskId>> = BTreeMap::new();
+        for task in self.committed().tasks.values().filter(|task| runs(task)) {
+            if let Some(node) = task.node {
+                tasks.entry(node).or_default().insert(task.id);
+            }
+        }
+        tasks
     }
 
     /// Checks that a host runs exactly the expected tasks, and has no leftover container, secret or endpoint.
@@ -305,7 +318,7 @@ impl Swarm<'_> {
     }
 
     /// Returns the ports and backends of the services that publish a port on the routing mesh.
-    fn expected_services(&self) -> BTreeMap<ServiceId, Arc<ServiceEndpoints>> {
+    fn expected_published_services(&self) -> BTreeMap<ServiceId, Arc<ServiceEndpoints>> {
         let ingress = self.ingress_network();
         let mut published = BTreeMap::new();
         for service in self.committed().services.values() {
