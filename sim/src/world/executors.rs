@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::model::{LEASE, Listening, TaskId, Timestamp};
-use shoal_worker_core::{Action, DataJobInput, Input, NetworkNamespace, Operation};
+use shoal_proto::model::{LEASE, Listening, Task, TaskId, Timestamp};
+use shoal_worker_core::{Action, DataJobInput, Input, JoinedTasks, NetworkNamespace, Operation};
 
 use super::World;
 use crate::event::{DaemonEvent, Event};
@@ -22,7 +22,8 @@ const EXIT_KILLED: i32 = 137;
 const EXIT_TERMINATED: i32 = 143;
 
 impl<S: Scenario> World<S> {
-    /// Starts a worker operation, and schedules the event that completes it.
+    /// Starts a worker operation, and schedules the event that completes it. There are two exceptions: `CancelPull` takes
+    /// effect at once, and the stop of a running container normally completes when that container exits.
     pub(crate) fn begin_operation(&mut self, host: HostId, action: Action) {
         let Some(agent) = &mut self.hosts[host.0].agent else {
             return;
@@ -39,6 +40,7 @@ impl<S: Scenario> World<S> {
             Action::StopContainer { task, grace, .. } => Some((*task, *grace)),
             _ => None,
         };
+        // `None` means that the usual range in `self.latencies` applies.
         let special_latency = match action {
             Action::BeginDataJob(_) => Some(self.rng.millis(20..600)),
             _ => self.begin_download(host, &action),
@@ -142,8 +144,8 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Applies an operation and returns the input that reports its result. Data jobs, moves, downloads and routes have
-    /// their own handlers. Everything else goes to [`perform`].
+    /// Applies an operation and returns the input that reports its result. Data jobs, moves, downloads of pinned
+    /// images and waits for closed ports have their own handlers. Everything else goes to [`apply_to_kernel`].
     pub(crate) fn apply_operation(&mut self, host: HostId, action: &Action) -> Option<Input> {
         if let Action::BeginDataJob(assignment) = action {
             return Some(self.end_data_job(host, assignment));
@@ -164,7 +166,7 @@ impl<S: Scenario> World<S> {
         }
         let host_state = &mut self.hosts[host.0];
         let now = host_state.clock(self.queue.now());
-        let outcome = perform(&mut host_state.kernel, action, now);
+        let outcome = apply_to_kernel(&mut host_state.kernel, action, now);
         if let Action::CreateContainer { task, .. } = action
             && let Some(container) = host_state.kernel.containers.get_mut(&task.id)
         {
@@ -317,7 +319,7 @@ impl<S: Scenario> World<S> {
 }
 
 /// Applies an action to the kernel and returns the input that reports its result.
-fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Option<Input>, Misuse> {
+fn apply_to_kernel(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Option<Input>, Misuse> {
     Ok(Some(match action {
         Action::Pull { pull, image, .. } => {
             kernel.images.insert(image.clone());
@@ -361,21 +363,9 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
             ..
         } => {
             let id = task.id;
-            let endpoint = *namespace == NetworkNamespace::Endpoint;
-            let created = kernel.create_container(id, image, endpoint);
-            if let Some(container) = kernel.containers.get_mut(&id) {
-                kernel.data.create_volumes(task);
-                container.service = Some(task.service);
-                container.joined.clone_from(joined);
-                // The first word of a test is its kind, so a test of one word, such as `NONE`, runs no command.
-                container.has_health_check = task
-                    .spec
-                    .container
-                    .health_check
-                    .as_ref()
-                    .is_some_and(|check| check.test.len() > 1);
-                container.at_most_one_service = task.is_leased().then(|| task.service_name.clone());
-            }
+            let needs_endpoint = *namespace == NetworkNamespace::Endpoint;
+            let created = kernel.create_container(id, image, needs_endpoint);
+            configure_container(kernel, task, joined);
             let container = Kernel::container_id(id);
             result_input(id, Operation::CreateContainer, created, |()| Input::ContainerCreated {
                 task: id,
@@ -428,6 +418,23 @@ fn perform(kernel: &mut Kernel, action: &Action, now: Timestamp) -> Result<Optio
         }
         _ => return Ok(None),
     }))
+}
+
+/// Gives the task's container, if it exists, its volumes and the task's properties.
+fn configure_container(kernel: &mut Kernel, task: &Task, joined: &JoinedTasks) {
+    if let Some(container) = kernel.containers.get_mut(&task.id) {
+        kernel.data.create_volumes(task);
+        container.service = Some(task.service);
+        container.joined.clone_from(joined);
+        // The first word of a test is its kind, so a test of one word, such as `NONE`, runs no command.
+        container.has_health_check = task
+            .spec
+            .container
+            .health_check
+            .as_ref()
+            .is_some_and(|check| check.test.len() > 1);
+        container.at_most_one_service = task.is_leased().then(|| task.service_name.clone());
+    }
 }
 
 /// Converts an operation's effect to the input that reports it. `done` builds the input for a success.
