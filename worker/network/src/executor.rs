@@ -226,17 +226,16 @@ impl Executor {
         self.container_sockets.remove(container);
     }
 
-    /// Schedules a flush of the connections to removed addresses: on the host, in the tasks' `namespaces`, and in the
-    /// `attached_namespaces` of standalone containers.
+    /// Schedules a flush of the connections to removed addresses, on the host and in these containers' namespaces.
     pub(super) fn flush_connections(
         &mut self,
         addresses: impl IntoIterator<Item = IpAddr>,
-        namespaces: Vec<PathBuf>,
-        attached_namespaces: Vec<PathBuf>,
+        task_namespaces: Vec<PathBuf>,
+        standalone_namespaces: Vec<PathBuf>,
     ) {
         if let Err(error) = self
             .reaper
-            .flush_connections(addresses, namespaces, attached_namespaces)
+            .flush_connections(addresses, task_namespaces, standalone_namespaces)
         {
             tracing::warn!(%error, "failed to flush connections to removed addresses; they remain until they expire");
         }
@@ -323,7 +322,7 @@ impl Executor {
                 }
                 (Step::ReplyProgram { link }, _, Some(namespace)) => {
                     self.routes.flush()?;
-                    attach_inside(namespace, link).map_err(at_step)?;
+                    attach_reply_program_inside(namespace, link).map_err(at_step)?;
                 }
                 (
                     Step::SubinterfaceRemoved {
@@ -331,7 +330,7 @@ impl Executor {
                         inside: link_name,
                     },
                     ..,
-                ) => delete_inside(namespace, link_name).map_err(at_step)?,
+                ) => remove_link_if_namespace_exists(namespace, link_name).map_err(at_step)?,
                 (
                     Step::Veth {
                         inside: name, index, ..
@@ -380,7 +379,7 @@ pub(super) fn test_reply_hooks(scratch: &mut Namespace, use_egress_hook: bool) -
     if !kernel_accepts_rules(scratch, ReplyHook::Ebpf)? {
         return Ok(ReplyHook::Missing);
     }
-    if let Err(error) = attach_inside(scratch, "lo") {
+    if let Err(error) = attach_reply_program_inside(scratch, "lo") {
         tracing::debug!(%error, "tc programs are unavailable");
         return Ok(ReplyHook::Missing);
     }
@@ -400,7 +399,7 @@ fn kernel_accepts_rules(scratch: &mut Namespace, hook: ReplyHook) -> io::Result<
     }
 }
 
-fn attach_inside(namespace: &Namespace, link: &str) -> io::Result<()> {
+fn attach_reply_program_inside(namespace: &Namespace, link: &str) -> io::Result<()> {
     namespace.within(|| attach_reply_program(link).map_err(io::Error::other))
 }
 
@@ -431,7 +430,7 @@ fn perform_lone_step(namespace: &mut Namespace, step: &Step) -> io::Result<()> {
 
 /// Deletes an interface in the namespace mounted at `namespace`. Does nothing if the namespace is gone, as after a
 /// reboot.
-fn delete_inside(namespace: &Path, link_name: &str) -> io::Result<()> {
+fn remove_link_if_namespace_exists(namespace: &Path, link_name: &str) -> io::Result<()> {
     if !is_namespace(namespace) {
         return Ok(());
     }

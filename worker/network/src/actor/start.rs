@@ -1,5 +1,7 @@
 //! Starts the network thread, and opens and closes its scopes. The local *scope* has the networks of standalone
 //! containers, and the swarm scope those of tasks. Opening a scope adopts what an earlier run of the daemon left.
+//!
+//! The swarm scope's eBPF programs are slow to load, so they may be *deferred* until they are needed (see `scope`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -105,6 +107,7 @@ impl Actor {
         let previous_address = self.open(Swarm, reserved, notifications.port_conflicts.clone())?;
         self.tunnel = TunnelState::open(self.config.tag(Swarm), &self.swarm, notifications, &self.overlays)?;
         self.swarm_path()?.update_ping_responders();
+        // The adopted VXLAN interfaces still send from the earlier run's address.
         if previous_address.is_some_and(|previous| previous != self.swarm.data_path_addr) {
             self.recreate_tunnels()?;
         }
@@ -175,6 +178,7 @@ impl Actor {
         })?;
         self.set_up_bridge(scope, &bridge, &present)?;
 
+        // The stored endpoints and the kernel's features decide whether the programs are loaded now.
         let endpoints = files.load_endpoints()?;
         if scope == Swarm {
             let hook = self.executor.find_reply_hook(self.config.use_egress_hook);
@@ -193,6 +197,7 @@ impl Actor {
         };
         self.scopes.open(new_scope, &self.config, &mut self.executor)?;
 
+        // Adopt the records before the firewall starts, because its rules are derived from them.
         self.endpoints.adopt(scope, self.config.tag(scope), endpoints);
         self.locals.adopt(scope, stored.locals);
         if scope == Swarm {
@@ -201,6 +206,8 @@ impl Actor {
         }
         self.update_adopted_links(scope, &present)?;
         self.endpoints.restore_ports(scope);
+
+        // Enable forwarding last, once the rules that guard the container subnets exist.
         self.start_firewall(scope)?;
         start_forwarding(&self.config, &mut self.executor)?;
         Ok(stored.data_path_addr)
@@ -238,11 +245,12 @@ impl Actor {
     /// Applies this run's options to the `present` links, which an earlier run may have created with other settings or
     /// an older version. That does not interrupt traffic. Missing links get their options when they are created.
     fn update_adopted_links(&mut self, scope: NetworkScope, present: &BTreeSet<String>) -> Result<(), NetworkError> {
-        // First the options of bridge ports, then the link group of each bridge.
+        // A `Join` step sets the options of a bridge port: a VXLAN interface, or a container's veth.
         let mut steps: Vec<Step> = self.overlays.all().filter_map(OverlayRecord::tunnel_port).collect();
         steps.extend(self.endpoints.update_isolation(scope, &self.config.bridges));
         steps.retain(|step| matches!(step, Step::Join { name, .. } if present.contains(name)));
 
+        // Put every bridge in the interface group by which firewall rules recognize Shoal's bridges.
         let mut bridges = Vec::new();
         for local in self.locals.in_scope(scope) {
             if !matches!(local.spec.medium, LocalMedium::Shared(_)) {

@@ -11,7 +11,8 @@
 //!
 //! The *previous build* is the set of programs that another version of the daemon left attached. It keeps forwarding
 //! until this run's maps are filled. A *run* is one lifetime of the daemon. The swarm *scope* (tasks) and the local
-//! scope (standalone containers) each have their own programs.
+//! scope (standalone containers) each have their own programs. The *fast path* (`fast_path`) moves frames between the
+//! ports of overlay bridges, and may be in use even while nftables forwards the published ports.
 
 mod fast_path;
 mod published_ports;
@@ -51,6 +52,7 @@ pub(in crate::actor) struct MeshForwarding {
     bridges: BTreeMap<String, FoundBridge>,
     /// The indexes of the interfaces that have an address and do not belong to this scope, by name.
     external: BTreeMap<String, u32>,
+    /// The host firewall's input rules for published ports, as last written to the map.
     deny_rules: DenyRules,
     firewall: HostFirewall,
     fast_path: FastPath,
@@ -176,7 +178,7 @@ impl MeshForwarding {
 impl DataPath<'_> {
     /// Chooses between eBPF and nftables for new connections, based on the host's firewall chains.
     pub(super) fn choose_mesh_backend(&mut self, found: &[FoundChain]) -> Result<(), NetworkError> {
-        self.choose_mesh_backend_for(HostFirewall::from_chains(found))
+        self.choose_ebpf_or_nftables(HostFirewall::from_chains(found))
     }
 
     /// Starts to use programs that were loaded after the scope was opened.
@@ -186,18 +188,18 @@ impl DataPath<'_> {
             other_hosts: self.mesh.other_hosts.take(),
             ..loaded
         };
-        self.choose_mesh_backend_for(self.mesh.firewall)?;
+        self.choose_ebpf_or_nftables(self.mesh.firewall)?;
         self.update_links()
     }
 
     /// Chooses between eBPF and nftables again. This is polled, because a change of IPsec policies sends no
     /// notification.
     pub(in crate::actor) fn poll_ipsec_policies(&mut self) -> Result<(), NetworkError> {
-        self.choose_mesh_backend_for(self.mesh.firewall)
+        self.choose_ebpf_or_nftables(self.mesh.firewall)
     }
 
     /// Chooses between eBPF and nftables. `firewall.ipsec` is ignored: it is read from the kernel here.
-    fn choose_mesh_backend_for(&mut self, firewall: HostFirewall) -> Result<(), NetworkError> {
+    fn choose_ebpf_or_nftables(&mut self, firewall: HostFirewall) -> Result<(), NetworkError> {
         let firewall = HostFirewall {
             ipsec: has_ipsec_policies().map_err(kernel("count IPsec policies"))?,
             ..firewall
@@ -332,25 +334,9 @@ impl DataPath<'_> {
     fn attach_to_links(&mut self) -> Result<Vec<String>, NetworkError> {
         self.mesh.bridges = self.find_bridges()?;
         self.mesh.external = self.find_external_links()?;
-        let bridge_map = self.bridge_map();
-        // Containers must not send to these ports. They are zero while the host has no overlay network.
-        let vxlan_ports = self
-            .overlays
-            .vxlan_port()
-            .map(TunnelDevice::unencrypted_ports)
-            .unwrap_or_default();
-        if let Some(programs) = &mut self.mesh.programs {
-            programs
-                .set_bridges(&bridge_map, vxlan_ports)
-                .map_err(failed("update the eBPF bridge map"))?;
-            // After an upgrade, the old programs serve published ports until the new maps can be filled.
-            let keeps_previous_build = !self.rules.are_known()
-                && programs
-                    .has_previous_build()
-                    .map_err(failed("list pinned eBPF programs"))?;
-            if keeps_previous_build {
-                return Ok(Vec::new());
-            }
+        self.write_bridge_map()?;
+        if self.must_keep_previous_build()? {
+            return Ok(Vec::new());
         }
         let external = self
             .mesh
@@ -362,6 +348,36 @@ impl DataPath<'_> {
         self.mesh
             .attach(&links)
             .map_err(failed("attach the eBPF programs for published ports"))
+    }
+
+    fn write_bridge_map(&mut self) -> Result<(), NetworkError> {
+        let bridge_map = self.bridge_map();
+        // Containers must not send to these ports. They are zero while the host has no overlay network.
+        let vxlan_ports = self
+            .overlays
+            .vxlan_port()
+            .map(TunnelDevice::unencrypted_ports)
+            .unwrap_or_default();
+        if let Some(programs) = &mut self.mesh.programs {
+            programs
+                .set_bridges(&bridge_map, vxlan_ports)
+                .map_err(failed("update the eBPF bridge map"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether attaching would replace a previous build's programs too early. After an upgrade, they serve the
+    /// published ports until the services have been set, because the new maps cannot be filled before that.
+    fn must_keep_previous_build(&self) -> Result<bool, NetworkError> {
+        if self.rules.are_known() {
+            return Ok(false);
+        }
+        let Some(programs) = &self.mesh.programs else {
+            return Ok(false);
+        };
+        programs
+            .has_previous_build()
+            .map_err(failed("list pinned eBPF programs"))
     }
 
     /// Returns the indexes of the interfaces that have an address and do not belong to this scope.

@@ -42,7 +42,7 @@ pub(super) struct KnownRules {
     not_listening: BTreeSet<(IpAddr, IpFamily)>,
     /// False after a restart until the services are set. Until then the table keeps the previous run's entries.
     services_known: bool,
-    /// False if the table may differ from `applied`.
+    /// Whether the next write can be a difference from `applied`. If not, it rebuilds the whole table.
     in_sync: bool,
     /// The host firewall's input rules.
     filters: Vec<FoundTable>,
@@ -104,11 +104,13 @@ impl DataPath<'_> {
         self.rules.filters = self.read_input_filters(&found)?;
         warn_about_unsupported_rules(&self.rules.filters);
         let table = self.tag.table();
-        self.rules.in_sync = found.iter().any(|chain| chain.table == table);
+        let has_previous_table = found.iter().any(|chain| chain.table == table);
+        self.rules.in_sync = has_previous_table;
         // An existing table is left as it is, so that the previous run's ports keep working until the services are set.
-        if self.rules.in_sync {
+        if has_previous_table {
             self.rules.applied = self.desired_rules();
         } else {
+            // A new table holds no services of a previous run.
             self.rules.services_known = true;
             self.update_rules()?;
         }
@@ -227,13 +229,14 @@ impl DataPath<'_> {
             .rules
             .generation
             .map(|verified| verified.wrapping_add(self.rules.commits));
-        let can_wait = current_generation == after_own_commits && trigger == Trigger::Periodic;
+        let has_only_own_changes = current_generation == after_own_commits;
+        let may_skip_own_changes = has_only_own_changes && trigger == Trigger::Periodic;
         let is_unchanged = current_generation == self.rules.generation;
-        if can_wait || is_unchanged || !self.rules.services_known {
+        if may_skip_own_changes || is_unchanged || !self.rules.services_known {
             return Ok(Vec::new());
         }
         self.rules.commits = 0;
-        let differences = self.rule_differences()?;
+        let differences = self.check_ruleset()?;
         if !differences.is_empty() {
             self.rules.in_sync = false;
             self.commit_rules(self.rules.applied.clone())?;
@@ -307,9 +310,9 @@ impl DataPath<'_> {
         Ok(found)
     }
 
-    /// Reads the ruleset, and returns how the host's table and the isolation table differ from the applied rules. Along
-    /// the way, checks the auxiliary tables and follows any change of the host firewall.
-    fn rule_differences(&mut self) -> Result<Vec<String>, NetworkError> {
+    /// Reads the kernel's chains once, and passes them to every check that needs them. Returns the differences found
+    /// in the isolation table, which is repaired here, and in the host's table, which the caller must rebuild.
+    fn check_ruleset(&mut self) -> Result<Vec<String>, NetworkError> {
         let table = self.tag.table();
         let found = self.read_chains()?;
         self.choose_mesh_backend(&found)?;
@@ -320,15 +323,9 @@ impl DataPath<'_> {
         if let Some(recreated) = self.ensure_isolation_table(&found) {
             modified_tables.push(recreated);
         }
-        // `found` predates the update below, so compare it with the rules as they were before that update.
+        // Mirroring may change the applied rules. `found` was read before that, so take the expected chains now.
         let expected_chains = self.rules.applied.chains();
-        let filters = self.read_input_filters(&found)?;
-        if filters != self.rules.filters {
-            warn_about_unsupported_rules(&filters);
-            self.rules.filters = filters;
-            self.rules.verdicts_current = false;
-            self.update_rules()?;
-        }
+        self.mirror_input_filters(&found)?;
         let actual_chains: BTreeMap<String, u32> = found
             .into_iter()
             .filter(|chain| chain.table == table)
@@ -345,6 +342,18 @@ impl DataPath<'_> {
             differences.extend(self.port_differences().map_err(kernel("read the published ports"))?);
         }
         Ok(differences)
+    }
+
+    /// Reads the host firewall's input rules. If they have changed, updates the verdicts in the table.
+    fn mirror_input_filters(&mut self, found: &[FoundChain]) -> Result<(), NetworkError> {
+        let filters = self.read_input_filters(found)?;
+        if filters != self.rules.filters {
+            warn_about_unsupported_rules(&filters);
+            self.rules.filters = filters;
+            self.rules.verdicts_current = false;
+            self.update_rules()?;
+        }
+        Ok(())
     }
 
     /// Reads the published ports of services and containers back, and compares them with the applied rules.
