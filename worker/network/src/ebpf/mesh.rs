@@ -9,7 +9,9 @@
 //! - `leave`, for containers' packets on bridges.
 //! - `relay`, for frames on the ports of overlay bridges.
 //!
-//! A *slot* holds one backend of a port, and a *station* is a MAC address on a bridge.
+//! A *slot* holds one backend of a port, and a *station* is a MAC address on a bridge. The `hosts` map leads from a
+//! remote station to the host that has it. The *host list* is something else: the entries of the `stations` map that
+//! are marked [`IS_HOST`], which are the other hosts' own MAC addresses on the ingress network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -89,8 +91,11 @@ const MAPS: Maps = Maps {
         "hosts",
         TAIL_CALL_MAP,
         "flows",
+        // Connections that have ended, kept for retransmissions, and those for which `flows` had no room.
         "closing",
+        // The host through which the client of each recently closed connection came.
         "rests",
+        // The translation for the later fragments of a datagram that a task sends.
         "pieces",
         "traffic",
     ],
@@ -221,10 +226,10 @@ impl MeshPrograms {
             .collect();
         // Tasks may send only to hosts on the ingress network. Until those are known again after a restart, keep the
         // previous run's list of them, so that tasks stay isolated.
-        let has_hosts = desired.stations.keys().any(|(bridge, _)| bridge & IS_HOST != 0);
+        let has_host_list = desired.stations.keys().any(|(bridge, _)| bridge & IS_HOST != 0);
         for (bridge, tunnel) in &desired.tunnels {
-            if !has_hosts && matches!(tunnel.kind, PortKind::MeshTunnel(_)) {
-                stations.extend(self.previous_hosts(*bridge)?);
+            if !has_host_list && matches!(tunnel.kind, PortKind::MeshTunnel(_)) {
+                stations.extend(self.read_host_list(*bridge)?);
             }
         }
         replace(&mut self.stations, &stations).map_err(map_error("update the MAC address map"))?;
@@ -242,9 +247,9 @@ impl MeshPrograms {
         replace(&mut self.ports, &ports).map_err(map_error("update the bridge-port map"))
     }
 
-    /// Returns the entries for the hosts on an ingress bridge that are in the kernel now.
-    fn previous_hosts(&self, bridge: u32) -> Result<Vec<(layout::Station, u32)>, EbpfError> {
-        // After an upgrade they are in the previous build's map.
+    /// Reads an ingress bridge's host list from the kernel.
+    fn read_host_list(&self, bridge: u32) -> Result<Vec<(layout::Station, u32)>, EbpfError> {
+        // After an upgrade it is in the previous build's map.
         let previous = self
             .pins
             .previous_maps::<HashMap<MapData, layout::Station, u32>>("stations")?;

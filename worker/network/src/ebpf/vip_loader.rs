@@ -56,16 +56,26 @@ const HOOKS: [&str; 8] = [
     "recvmsg6",
     "getpeername6",
 ];
+/// The maps, by their names in `program/vip.bpf.c`.
 const MAPS: Maps = Maps {
     names: &[
+        // The virtual IPs.
         "services",
+        // Their backends, one in each slot.
         "slots",
+        // The containers' network namespaces, by the kernel's unique number for each (its cookie).
         "spaces",
+        // The overlay bridges that answer ARP and ping.
         "bridges",
+        // The backend of each flow of an unconnected UDP socket.
         "choices",
+        // The reverse: the virtual IP from which a backend's replies to such a socket must appear to come.
         "senders",
+        // The destination that each connected socket asked for.
         "peers",
+        // The namespaces in which an SCTP socket was opened.
         "sctp_spaces",
+        // A ring buffer that wakes the daemon when `sctp_spaces` gains an entry.
         "sctp_bell",
     ],
     persistent: &[
