@@ -3,6 +3,9 @@
 //! [`HostRules`] is the desired state. [`HostRules::rebuild`] recreates the table in one transaction, and
 //! [`HostRules::difference`] updates it incrementally. Published ports without a backend are rejected explicitly, so
 //! that a drop rule in the host firewall cannot make a client wait.
+//!
+//! A *range* is a subnet of containers together with its bridge. A *verdict* is the host firewall's decision on some
+//! clients of a published port (see `host_deny_rules`). The *tunnel* is the WireGuard device of encrypted networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -39,9 +42,9 @@ pub(crate) struct SourceRange {
 /// The desired contents of the host's table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HostRules {
-    /// Bridges that this host has an address on.
+    /// The subnets of the gateway bridge and of the ingress network.
     pub(crate) ranges: Vec<SourceRange>,
-    /// The host-local bridges.
+    /// The subnets of the default bridge and of user-defined bridge networks. `local` builds most of their rules.
     pub(crate) locals: Vec<LocalRange>,
     /// Bridges whose containers must not reach each other, not even by using the host as a router.
     pub(crate) isolated: BTreeSet<String>,
@@ -100,6 +103,15 @@ const OVERLAY_CHAINS: [&str; 2] = [OVERLAY_IN, OVERLAY_OUT];
 const ANTI_SPOOF_CHAIN: &str = "forging";
 /// The mark of packets that eBPF has DNATed and passed to the host's stack (see `mesh.bpf.c`).
 const EBPF_DNAT_MARK: u32 = 0x5a00_0002;
+/// The standard chain priorities, which `nft` calls `raw`, `dstnat` and `srcnat`. Lower ones run first. Conntrack runs
+/// between `raw` and `dstnat`.
+const PRIORITY_RAW: i32 = -300;
+const PRIORITY_DNAT: i32 = -100;
+const PRIORITY_SNAT: i32 = 100;
+const PRIORITY_BEFORE_DNAT: i32 = PRIORITY_DNAT - 10;
+const PRIORITY_AFTER_DNAT: i32 = PRIORITY_DNAT + 50;
+/// A host firewall normally filters at priority 0.
+const PRIORITY_BEFORE_HOST_FIREWALL: i32 = -10;
 const LOOPBACK: Cidr = Cidr {
     address: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)),
     prefix: 8,
@@ -111,7 +123,7 @@ impl HostRules {
         // Adding an existing table succeeds but deleting a missing one fails, so add the table before deleting it.
         let mut changes = vec![Change::Table, Change::TableRemoved, Change::Table];
         changes.extend(skeleton());
-        changes.extend(self.range_rules());
+        changes.extend(self.bridge_rules());
         changes.extend(local_rules(&self.locals));
         changes.extend(self.tunnel_rules());
         changes.extend(self.overlay_rules());
@@ -141,7 +153,7 @@ impl HostRules {
             for name in [FILTER_PREROUTING, FILTER_FORWARD, SNAT_POSTROUTING, ANTI_SPOOF_CHAIN] {
                 prepare.push(Change::ChainEmptied { name: name.to_owned() });
             }
-            prepare.extend(newer.range_rules());
+            prepare.extend(newer.bridge_rules());
             prepare.extend(local_rules(&newer.locals));
         }
         if self.tunnel != newer.tunnel {
@@ -346,7 +358,7 @@ impl HostRules {
     }
 
     /// Returns the rules that depend on the set of bridges.
-    fn range_rules(&self) -> Vec<Change> {
+    fn bridge_rules(&self) -> Vec<Change> {
         let mut changes = self.anti_spoof_rules();
         for range in self.ranges.iter().filter(|range| range.subnet.address.is_ipv4()) {
             // Bridges have `route_localnet` enabled for the host's own clients. Containers must not exploit it.
@@ -357,6 +369,14 @@ impl HostRules {
             ];
             changes.push(rule(FILTER_PREROUTING, matches, Action::Drop));
         }
+        changes.extend(self.forward_rules());
+        changes.extend(self.masquerade_rules());
+        changes
+    }
+
+    /// Returns the rules that filter forwarded packets. The first match wins, so each exception precedes its drop rule.
+    fn forward_rules(&self) -> Vec<Change> {
+        let mut changes = Vec::new();
         // Published ports are the only way in, even for a sender that has a route to the container subnets.
         for allowed in [Match::Reply, Match::Translated, Match::MarkedAs(EBPF_DNAT_MARK)] {
             changes.push(rule(FILTER_FORWARD, vec![allowed], Action::Accept));
@@ -368,13 +388,13 @@ impl HostRules {
                 Action::Drop,
             ));
         }
+        // On an isolated bridge, only containers with a legacy link (`--link`) may reach each other.
         let linked = self.exceptions.iter().flat_map(LinkException::packets);
         changes.extend(linked.map(|matches| rule(FILTER_FORWARD, matches, Action::Accept)));
         for link in &self.isolated {
             let matches = vec![Match::InLink(link.clone()), Match::OutLink(link.clone())];
             changes.push(rule(FILTER_FORWARD, matches, Action::Drop));
         }
-        changes.extend(self.masquerade_rules());
         changes
     }
 
@@ -442,16 +462,16 @@ fn verdict_rule(verdict: &PortVerdict, family: IpFamily, protocol: PortProtocol,
 /// Returns the chains, sets and rules that always exist.
 fn skeleton() -> Vec<Change> {
     let mut changes = vec![
-        nat_chain(DNAT_PREROUTING, Hook::Prerouting, -100),
-        nat_chain(DNAT_OUTPUT, Hook::Output, -100),
-        nat_chain(SNAT_POSTROUTING, Hook::Postrouting, 100),
-        filter_chain(FILTER_PREROUTING, Hook::Prerouting, -300),
-        filter_chain(FILTER_FORWARD, Hook::Forward, -10),
-        filter_chain(TUNNEL_FILTER, Hook::Prerouting, -300),
-        filter_chain(REJECT_INPUT, Hook::Input, -10),
-        filter_chain(DENY_CHAIN, Hook::Prerouting, -110),
-        filter_chain(OVERLAY_IN, Hook::Prerouting, -300),
-        filter_chain(OVERLAY_OUT, Hook::Output, -300),
+        nat_chain(DNAT_PREROUTING, Hook::Prerouting, PRIORITY_DNAT),
+        nat_chain(DNAT_OUTPUT, Hook::Output, PRIORITY_DNAT),
+        nat_chain(SNAT_POSTROUTING, Hook::Postrouting, PRIORITY_SNAT),
+        filter_chain(FILTER_PREROUTING, Hook::Prerouting, PRIORITY_RAW),
+        filter_chain(FILTER_FORWARD, Hook::Forward, PRIORITY_BEFORE_HOST_FIREWALL),
+        filter_chain(TUNNEL_FILTER, Hook::Prerouting, PRIORITY_RAW),
+        filter_chain(REJECT_INPUT, Hook::Input, PRIORITY_BEFORE_HOST_FIREWALL),
+        filter_chain(DENY_CHAIN, Hook::Prerouting, PRIORITY_BEFORE_DNAT),
+        filter_chain(OVERLAY_IN, Hook::Prerouting, PRIORITY_RAW),
+        filter_chain(OVERLAY_OUT, Hook::Output, PRIORITY_RAW),
         Change::Chain {
             name: ANTI_SPOOF_CHAIN.to_owned(),
             hook: None,
@@ -464,7 +484,7 @@ fn skeleton() -> Vec<Change> {
             Action::Accept,
         ),
         // If replies are translated back to ::1 before they leave a bridge, mark them for forwarding to loopback.
-        filter_chain(LOOPBACK_REPLIES, Hook::Prerouting, -50),
+        filter_chain(LOOPBACK_REPLIES, Hook::Prerouting, PRIORITY_AFTER_DNAT),
         rule(
             LOOPBACK_REPLIES,
             vec![Match::Ipv6, Match::DestinationIn(LOOPBACK6), Match::Reply],
