@@ -4,6 +4,9 @@
 //! The agent sends the whole set of requests to the leader whenever the leader has a different one. A request exists
 //! from before the container gets its address until after it has released it. The ID of a withdrawn request is never
 //! used again.
+//!
+//! After a restart, the requests come from two sources, in either order: the agent passes the stored ones to `join`,
+//! and the engine requests addresses for the containers that it restores. Nothing is published before `finish_restore`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,6 +39,20 @@ struct State {
     requests: BTreeMap<AttachmentId, AttachmentSpec>,
     /// Whether the engine has restored the containers of an earlier run. Until then, `requests` may be incomplete.
     is_restored: bool,
+}
+
+impl State {
+    /// Takes over a request from before a restart, if its container may still need it.
+    fn adopt_stored(&mut self, id: AttachmentId, stored: &AttachmentSpec) {
+        let is_requested_again = self.requests.values().any(|other| is_same_attachment(other, stored));
+        // Once the restore has finished, every container that needs an address has made a request.
+        if self.is_restored && !is_requested_again {
+            return;
+        }
+        // The address is allocated to the stored ID, so the stored request replaces any that was made under a new one.
+        self.requests.retain(|_, other| !is_same_attachment(other, stored));
+        self.requests.insert(id, stored.clone());
+    }
 }
 
 impl Attachments {
@@ -76,14 +93,7 @@ impl Attachments {
             .collect();
         self.update(|state| {
             for (id, StandaloneAttachment { spec: request, .. }) in kept {
-                let count_before = state.requests.len();
-                state.requests.retain(|_, other| !is_same_attachment(other, request));
-                let had_request = state.requests.len() < count_before;
-                // The stored request replaces any that was made under a new ID. Once the restore has finished, every
-                // container that needs an address has made a request, so the other stored ones are dropped.
-                if !state.is_restored || had_request {
-                    state.requests.insert(*id, request.clone());
-                }
+                state.adopt_stored(*id, request);
             }
         });
         self.in_swarm.send_replace(true);

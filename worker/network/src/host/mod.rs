@@ -41,7 +41,8 @@ use tokio::sync::{OnceCell, watch};
 
 use crate::resolver::{LocalNames, Resolver};
 use crate::{
-    AttachmentNetwork, BridgeSettings, DnsSockets, MacAddress, NetworkActor, NetworkConfig, NetworkError, Networks,
+    AttachmentNetwork, BridgeSettings, DnsSockets, LocalSubnet, MacAddress, NetworkActor, NetworkConfig, NetworkError,
+    Networks,
 };
 use attachments::Attachments;
 use driver_options::DriverOptions;
@@ -265,8 +266,28 @@ impl HostNetworks {
             self.publish("create", AttachmentNetwork::Local(id), None);
             return Ok(record);
         }
+        // Reject invalid options before `local` creates the default bridge.
         DriverOptions::parse(&spec)?;
         let local = &self.local().await?.networks;
+        let subnets = self.choose_subnets(local, &spec, taken).await?;
+        let record = LocalNetworkRecord::new(id, now(), spec, &subnets);
+        let desired = record.desired()?;
+        self.update_records(|networks| networks.insert(id, record.clone()))?;
+        if let Err(error) = local.ensure_local(desired).await {
+            self.update_records(|networks| networks.remove(&id))?;
+            return Err(error.into());
+        }
+        self.publish("create", AttachmentNetwork::Local(id), None);
+        Ok(record)
+    }
+
+    /// Returns a new network's subnets: those in `spec`, and a new one for each IP version that still needs one.
+    async fn choose_subnets(
+        &self,
+        local: &Networks,
+        spec: &LocalNetworkSpec,
+        taken: Vec<Cidr>,
+    ) -> Result<Vec<LocalSubnet>, NetworkError> {
         let taken = [taken, self.subnets()].concat();
         let ipv4 = if spec.needs_subnet(IPV4) {
             Some(local.free_subnet(IPV4, taken.clone()).await?)
@@ -281,16 +302,7 @@ impl HostNetworks {
         } else {
             Some(random_ipv6_subnet(rand::random()))
         };
-        let subnets = spec.subnets(ipv4, ipv6);
-        let record = LocalNetworkRecord::new(id, now(), spec, &subnets);
-        let desired = record.desired()?;
-        self.update_records(|networks| networks.insert(id, record.clone()))?;
-        if let Err(error) = local.ensure_local(desired).await {
-            self.update_records(|networks| networks.remove(&id))?;
-            return Err(error.into());
-        }
-        self.publish("create", AttachmentNetwork::Local(id), None);
-        Ok(record)
+        Ok(spec.subnets(ipv4, ipv6))
     }
 
     /// Removes a local network.
@@ -315,6 +327,7 @@ impl HostNetworks {
         } else {
             self.local().await?.networks.remove_local(record.id).await?;
         }
+        // The event takes its name and driver from the record, so report it before removing that.
         self.publish("destroy", AttachmentNetwork::Local(record.id), None);
         self.update_records(|networks| networks.remove(&record.id))?;
         Ok(record)
