@@ -4,6 +4,9 @@
 //! set a path MTU, it sends the local kernel the ICMP error that a router would send (RFC 1191, RFC 8201). The kernel
 //! caches the value for ten minutes unless a sysctl says otherwise, and applies it to all traffic to that host: tunnels
 //! return "packet too big" to containers, or fragment packets that allow it. The caller chooses the probe sizes.
+//!
+//! The module also has the [`FallbackSocket`], whose probes show which UDP port reaches a host: the standard VXLAN
+//! port, or the *fallback port* that traffic uses if the standard one does not get through.
 
 #![expect(unsafe_code, reason = "no dependency exposes the path MTU discovery socket options")]
 
@@ -45,7 +48,7 @@ pub struct PathSocket {
     /// The senders for IPv4 and IPv6; `None` if the host does not support that family.
     icmp_senders: [Option<IcmpSender>; 2],
     /// The `ip_forward_use_pmtu` sysctl, which applies path MTUs to forwarded IPv4 packets too.
-    forwarding: File,
+    forward_use_pmtu: File,
 }
 
 /// Sends ICMP errors to the local kernel.
@@ -54,7 +57,7 @@ struct IcmpSender {
     /// An ICMP error quotes the headers of the datagram that caused it. The quoted source is this socket's address,
     /// because the kernel applies the error to a socket that exists.
     quoted: UdpSocket,
-    errors: OwnedFd,
+    raw_icmp: OwnedFd,
 }
 
 impl PathSocket {
@@ -72,14 +75,14 @@ impl PathSocket {
                 None
             }
         });
-        let forwarding = File::options()
+        let forward_use_pmtu = File::options()
             .write(true)
             .open("/proc/sys/net/ipv4/ip_forward_use_pmtu")?;
         Ok(Self {
             vxlan,
             datagrams,
             icmp_senders,
-            forwarding,
+            forward_use_pmtu,
         })
     }
 
@@ -100,7 +103,7 @@ impl PathSocket {
     /// Fails if `sendto(2)` does, for example because the host's own interface has a smaller MTU.
     pub fn send(&self, (host, mac): (IpAddr, MacAddress), payload: &[u8], length: u16) -> io::Result<()> {
         let mut datagram = encapsulated(&self.vxlan, mac, payload);
-        let padded_bytes = usize::from(length).saturating_sub(headers(host));
+        let padded_bytes = usize::from(length).saturating_sub(ip_and_udp_header_bytes(host));
         datagram.resize(datagram.len().max(padded_bytes), 0);
         self.datagrams.send_to(&datagram, (host, self.vxlan.port)).map(drop)
     }
@@ -110,7 +113,7 @@ impl PathSocket {
         // Apply path MTUs to forwarded packets too, so that the host itself tells clients that a packet is too big. An
         // ICMP error from the VXLAN interface would count as part of the client's connection, and the NAT rules would
         // forward it to the task instead.
-        self.forwarding.write_all_at(b"1", 0)?;
+        self.forward_use_pmtu.write_all_at(b"1", 0)?;
         let sender = self.icmp_senders[usize::from(host.is_ipv6())].as_ref();
         sender
             .ok_or(io::ErrorKind::Unsupported)?
@@ -182,15 +185,15 @@ impl IcmpSender {
             IpAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6),
         };
         let quoted = UdpSocket::bind((any, 0))?;
-        let errors = socket(
+        let raw_icmp = socket(
             family,
             SockType::Raw,
             SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK,
             protocol,
         )?;
         setsockopt(&quoted, sockopt::RcvBuf, &MINIMAL_RECEIVE_BUFFER)?;
-        setsockopt(&errors, sockopt::RcvBuf, &MINIMAL_RECEIVE_BUFFER)?;
-        Ok(Self { quoted, errors })
+        setsockopt(&raw_icmp, sockopt::RcvBuf, &MINIMAL_RECEIVE_BUFFER)?;
+        Ok(Self { quoted, raw_icmp })
     }
 
     fn send_too_big(&self, to: SocketAddr, mtu: u16) -> io::Result<()> {
@@ -201,7 +204,7 @@ impl IcmpSender {
         };
         let loopback = SockaddrStorage::from(SocketAddr::new(loopback, 0));
         sendto(
-            self.errors.as_raw_fd(),
+            self.raw_icmp.as_raw_fd(),
             &too_big(self.quoted.local_addr()?, to, mtu)?,
             &loopback,
             MsgFlags::empty(),
@@ -249,8 +252,7 @@ fn encapsulated(vxlan: &VxlanParams, to: MacAddress, payload: &[u8]) -> Vec<u8> 
     .concat()
 }
 
-/// Returns the size of the IP and UDP headers.
-fn headers(host: IpAddr) -> usize {
+fn ip_and_udp_header_bytes(host: IpAddr) -> usize {
     if host.is_ipv4() { 20 + 8 } else { 40 + 8 }
 }
 
@@ -259,7 +261,7 @@ fn too_big(from: SocketAddr, to: SocketAddr, mtu: u16) -> io::Result<Vec<u8>> {
     const UDP: u8 = 17;
     const HOPS: u8 = 64;
     const UDP_HEADER_BYTES: u16 = 8;
-    let ip_header_bytes = headers(to.ip()) as u16 - UDP_HEADER_BYTES;
+    let ip_header_bytes = ip_and_udp_header_bytes(to.ip()) as u16 - UDP_HEADER_BYTES;
     // This is both the MTU that the error reports and the length in the quoted IP header.
     let length = mtu.to_be_bytes();
     let udp_length = mtu.saturating_sub(ip_header_bytes).to_be_bytes();
@@ -270,6 +272,7 @@ fn too_big(from: SocketAddr, to: SocketAddr, mtu: u16) -> io::Result<Vec<u8>> {
             const DO_NOT_FRAGMENT: u8 = 0x40;
             /// The type and the code of "fragmentation needed", the checksum, and two unused bytes.
             const ICMP_HEADER: [u8; 6] = [3, 4, 0, 0, 0, 0];
+            // The quoted IP header up to its addresses. 0x45 is version 4 with a header of five words.
             let quoted = [&[0x45, 0][..], &length, &[0, 0, DO_NOT_FRAGMENT, 0, HOPS, UDP, 0, 0]].concat();
             let mut error = [&ICMP_HEADER[..], &length, &quoted, &from.octets(), &to.octets(), &udp].concat();
             let sum = Checksum::default().add(&error).complement();
@@ -280,6 +283,7 @@ fn too_big(from: SocketAddr, to: SocketAddr, mtu: u16) -> io::Result<Vec<u8>> {
         (IpAddr::V6(from), IpAddr::V6(to)) => {
             /// The type and the code of "packet too big", the checksum, and the upper half of the MTU.
             const ICMP_HEADER: [u8; 6] = [2, 0, 0, 0, 0, 0];
+            // The quoted IP header up to its addresses. 0x60 is version 6.
             let quoted = [&[0x60, 0, 0, 0][..], &length, &[UDP, HOPS]].concat();
             Ok([&ICMP_HEADER[..], &length, &quoted, &from.octets(), &to.octets(), &udp].concat())
         }

@@ -45,16 +45,16 @@ pub(crate) fn translations(channel: &mut Channel) -> io::Result<Vips> {
     let mut found = Vips::new();
     for sets in IpFamily::BOTH.map(VipSets::of) {
         let mut slots = BTreeMap::new();
-        for (key, data) in elements(channel, VIP_TABLE, sets.backends)? {
-            if let Some(slot) = slot_of(&key)
-                && let Some(task) = data.as_ref().and_then(address_of)
+        for (key, data) in read_elements(channel, VIP_TABLE, sets.backends)? {
+            if let Some(slot) = parse_slot_key(&key)
+                && let Some(task) = data.as_ref().and_then(parse_address)
             {
                 slots.insert(slot, task);
             }
         }
-        for (key, data) in elements(channel, VIP_TABLE, sets.vips)? {
-            let Some(vip) = address_of(&key) else { continue };
-            let Some(chain) = data.as_ref().and_then(chain_of) else {
+        for (key, data) in read_elements(channel, VIP_TABLE, sets.vips)? {
+            let Some(vip) = parse_address(&key) else { continue };
+            let Some(chain) = data.as_ref().and_then(verdict_chain) else {
                 continue;
             };
             // A chain that has lost its rule translates nothing.
@@ -64,8 +64,8 @@ pub(crate) fn translations(channel: &mut Channel) -> io::Result<Vips> {
                 found.insert(vip, tasks.collect());
             }
         }
-        for (key, _) in elements(channel, VIP_TABLE, sets.refused)? {
-            if let Some(vip) = address_of(&key) {
+        for (key, _) in read_elements(channel, VIP_TABLE, sets.refused)? {
+            if let Some(vip) = parse_address(&key) {
                 found.insert(vip, Vec::new());
             }
         }
@@ -74,7 +74,7 @@ pub(crate) fn translations(channel: &mut Channel) -> io::Result<Vips> {
 }
 
 /// Parses a key of the backend map: a virtual IP and the number of one of its slots.
-fn slot_of(key: &DataAttribute) -> Option<(IpAddr, u32)> {
+fn parse_slot_key(key: &DataAttribute) -> Option<(IpAddr, u32)> {
     let DataAttribute::Value(bytes) = key else { return None };
     let (vip, slot) = bytes.split_last_chunk()?;
     Some((address_in(vip)?, u32::from_ne_bytes(*slot)))
@@ -93,20 +93,20 @@ pub(crate) fn published(
     sets: (&str, &str),
     target_ports: &str,
 ) -> io::Result<BTreeMap<PortKey, Vec<Target>>> {
-    let mut target_port_of = BTreeMap::new();
-    for (key, data) in elements(channel, table, target_ports)? {
-        if let Some(published) = port_of(&key)
+    let mut target_by_published = BTreeMap::new();
+    for (key, data) in read_elements(channel, table, target_ports)? {
+        if let Some(published) = parse_port_key(&key)
             && let Some(DataAttribute::Value(bytes)) = &data
             && let Some(target) = bytes.first_chunk()
         {
-            target_port_of.insert(published, u16::from_be_bytes(*target));
+            target_by_published.insert(published, u16::from_be_bytes(*target));
         }
     }
     let mut targets = BTreeMap::new();
     for (published, backends) in read_backends(channel, table, sets)? {
         if backends.is_empty() {
             targets.insert(published, Vec::new());
-        } else if let Some(&port) = target_port_of.get(&published) {
+        } else if let Some(&port) = target_by_published.get(&published) {
             targets.insert(published, backends.into_iter().map(|address| (address, port)).collect());
         }
     }
@@ -119,7 +119,7 @@ pub(crate) fn host_ports(
     table: &str,
     map: &str,
 ) -> io::Result<Vec<(Option<IpAddr>, PortKey, Target)>> {
-    let entries = elements(channel, table, map)?.into_iter();
+    let entries = read_elements(channel, table, map)?.into_iter();
     Ok(entries
         .filter_map(|(key, data)| parse_host_port(&key, data.as_ref()))
         .collect())
@@ -129,8 +129,8 @@ fn parse_host_port(key: &DataAttribute, data: Option<&DataAttribute>) -> Option<
     let DataAttribute::Value(bytes) = key else { return None };
     // The last eight bytes are the protocol and the port. Any bytes before them are the address.
     let (address, _) = bytes.split_last_chunk::<8>()?;
-    let port = port_of(key)?;
-    let target = data.and_then(target_of)?;
+    let port = parse_port_key(key)?;
+    let target = data.and_then(parse_target)?;
     Some((address_in(address), port, target))
 }
 
@@ -140,25 +140,25 @@ pub(crate) fn element_counters(
     table: &str,
     set: &str,
 ) -> io::Result<BTreeMap<PortKey, Counter>> {
-    let found = dump_elements(channel, elements_request(table, set), port_counter_in)?;
+    let found = dump_elements(channel, elements_request(table, set), parse_port_counter)?;
     Ok(found.into_iter().collect())
 }
 
 /// Parses a set element whose key is a port, and whose expression is a counter.
-fn port_counter_in(element: &[u8]) -> Option<(PortKey, Counter)> {
+fn parse_port_counter(element: &[u8]) -> Option<(PortKey, Counter)> {
     const EXPRESSION_DATA: u16 = 2;
     const BYTES: u16 = 1;
     const PACKETS: u16 = 2;
     let expression = values(element, ELEMENT_EXPRESSION).next()?;
     let counter = values(expression, EXPRESSION_DATA).next()?;
-    let key = data_in(element, ELEMENT_KEY)?;
-    let port = port_of(&key)?;
-    let packets = u64_in(counter, PACKETS)?;
-    let bytes = u64_in(counter, BYTES)?;
+    let key = data_attribute(element, ELEMENT_KEY)?;
+    let port = parse_port_key(&key)?;
+    let packets = u64_attribute(counter, PACKETS)?;
+    let bytes = u64_attribute(counter, BYTES)?;
     Some((port, Counter { packets, bytes }))
 }
 
-fn u64_in(attributes: &[u8], kind: u16) -> Option<u64> {
+fn u64_attribute(attributes: &[u8], kind: u16) -> Option<u64> {
     let bytes: &[u8; 8] = values(attributes, kind).find_map(<[u8]>::first_chunk)?;
     Some(u64::from_be_bytes(*bytes))
 }
@@ -171,15 +171,15 @@ fn read_backends(
 ) -> io::Result<BTreeMap<PortKey, Vec<IpAddr>>> {
     let references = references_of_chains(channel, table)?;
     let mut backends = BTreeMap::new();
-    for (key, _) in elements(channel, table, refused)? {
-        if let Some(port) = port_of(&key) {
+    for (key, _) in read_elements(channel, table, refused)? {
+        if let Some(port) = parse_port_key(&key) {
             backends.insert(port, Vec::new());
         }
     }
     let mut cached_maps: HashMap<&String, Vec<IpAddr>> = HashMap::new();
-    for (key, data) in elements(channel, table, forwarded)? {
-        let Some(port) = port_of(&key) else { continue };
-        let Some(chain) = data.as_ref().and_then(chain_of) else {
+    for (key, data) in read_elements(channel, table, forwarded)? {
+        let Some(port) = parse_port_key(&key) else { continue };
+        let Some(chain) = data.as_ref().and_then(verdict_chain) else {
             continue;
         };
         let Some(referenced) = references.get(chain) else {
@@ -199,8 +199,8 @@ fn read_backends(
 /// Reads the addresses that are the values of a map.
 fn sorted_addresses(channel: &mut Channel, table: &str, map: &str) -> io::Result<Vec<IpAddr>> {
     let mut addresses = Vec::new();
-    for (_, data) in elements(channel, table, map)? {
-        addresses.extend(data.as_ref().and_then(address_of));
+    for (_, data) in read_elements(channel, table, map)? {
+        addresses.extend(data.as_ref().and_then(parse_address));
     }
     addresses.sort();
     Ok(addresses)
@@ -245,7 +245,7 @@ fn reference_of_expression(expression: &ListAttribute<ExpressionAttribute>) -> O
             _ => None,
         }),
         ExpressionAttribute::Data(Expressions::Immediate(parts)) => parts.iter().find_map(|part| match part {
-            Immediate::Data(data) => chain_of(data).map(str::to_owned),
+            Immediate::Data(data) => verdict_chain(data).map(str::to_owned),
             _ => None,
         }),
         _ => None,
@@ -261,7 +261,7 @@ pub(super) fn keys_of_set(
     let mut request = elements_request(table, set);
     request.header.family = family.into();
     dump_elements(channel, request, |element| {
-        let DataAttribute::Value(key) = data_in(element, ELEMENT_KEY)? else {
+        let DataAttribute::Value(key) = data_attribute(element, ELEMENT_KEY)? else {
             return None;
         };
         let flags = values(element, ELEMENT_FLAGS)
@@ -272,9 +272,16 @@ pub(super) fn keys_of_set(
 }
 
 /// Returns the keys and data of a set, or nothing if the set does not exist.
-fn elements(channel: &mut Channel, table: &str, set: &str) -> io::Result<Vec<(DataAttribute, Option<DataAttribute>)>> {
+fn read_elements(
+    channel: &mut Channel,
+    table: &str,
+    set: &str,
+) -> io::Result<Vec<(DataAttribute, Option<DataAttribute>)>> {
     dump_elements(channel, elements_request(table, set), |element| {
-        Some((data_in(element, ELEMENT_KEY)?, data_in(element, ELEMENT_DATA)))
+        Some((
+            data_attribute(element, ELEMENT_KEY)?,
+            data_attribute(element, ELEMENT_DATA),
+        ))
     })
 }
 
@@ -302,7 +309,7 @@ fn dump_elements<T>(
 }
 
 /// Returns an element's key or data. Of a verdict, only the chain is kept.
-fn data_in(element: &[u8], kind: u16) -> Option<DataAttribute> {
+fn data_attribute(element: &[u8], kind: u16) -> Option<DataAttribute> {
     const VALUE: u16 = 1;
     const VERDICT: u16 = 2;
     const VERDICT_CHAIN: u16 = 2;
@@ -317,18 +324,19 @@ fn data_in(element: &[u8], kind: u16) -> Option<DataAttribute> {
     Some(DataAttribute::Verdict(vec![VerdictAttribute::Chain(chain.to_owned())]))
 }
 
-fn address_of(data: &DataAttribute) -> Option<IpAddr> {
+fn parse_address(data: &DataAttribute) -> Option<IpAddr> {
     let DataAttribute::Value(bytes) = data else { return None };
     address_in(bytes)
 }
 
+/// Parses an IPv4 or IPv6 address. Returns `None` unless there are exactly 4 or 16 bytes.
 pub(super) fn address_in(bytes: &[u8]) -> Option<IpAddr> {
     let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// Parses the protocol and port at the end of a key. Each is padded to four bytes.
-fn port_of(data: &DataAttribute) -> Option<PortKey> {
+fn parse_port_key(data: &DataAttribute) -> Option<PortKey> {
     let DataAttribute::Value(bytes) = data else { return None };
     let [number, _, _, _, high, low, _, _] = *bytes.last_chunk()?;
     Some((protocol_of(number)?, u16::from_be_bytes([high, low])))
@@ -342,7 +350,7 @@ pub(super) fn protocol_of(number: u8) -> Option<PortProtocol> {
 }
 
 /// Parses a task's address and port from a map.
-fn target_of(data: &DataAttribute) -> Option<Target> {
+fn parse_target(data: &DataAttribute) -> Option<Target> {
     let DataAttribute::Value(bytes) = data else { return None };
     let is_ipv4 = bytes.len() < 16;
     let address_length = if is_ipv4 { 4 } else { 16 };
@@ -351,7 +359,7 @@ fn target_of(data: &DataAttribute) -> Option<Target> {
     Some((address_in(address)?, u16::from_be_bytes([high, low])))
 }
 
-fn chain_of(data: &DataAttribute) -> Option<&str> {
+fn verdict_chain(data: &DataAttribute) -> Option<&str> {
     let DataAttribute::Verdict(verdict) = data else {
         return None;
     };

@@ -32,28 +32,30 @@ pub(crate) struct LegacyFilter {
 /// Reads the legacy `filter` tables that exist in the calling thread's namespace.
 pub(crate) fn legacy_filters() -> io::Result<Vec<LegacyFilter>> {
     // Querying a table that does not exist would create it.
-    let exists = |layout: &&Layout| {
+    let exists = |layout: &&EntryLayout| {
         let names = std::fs::read_to_string(format!("/proc/thread-self/net/{}_names", layout.module));
         names.is_ok_and(|names| names.lines().any(|name| name == TABLE))
     };
-    LAYOUTS.iter().filter(exists).map(Layout::fetch).collect()
+    LAYOUTS.iter().filter(exists).map(EntryLayout::fetch).collect()
 }
 
 /// The differences between `ipt_entry` and `ip6t_entry`. Offsets are in bytes from the start of an entry.
-struct Layout {
+struct EntryLayout {
     family: IpFamily,
     module: &'static str,
+    /// The family of the socket to query, and the level of its socket options.
     socket: (AddressFamily, libc::c_int),
     address_bytes: usize,
     /// The offset of `flags`, which `invflags` follows.
     flags_at: usize,
     goto_flag: u8,
-    /// The offset of `target_offset`, which `next_offset` follows.
-    offsets_at: usize,
+    /// The offset of two 16-bit fields: `target_offset` (the head's length) and `next_offset` (the entry's).
+    target_offset_at: usize,
+    /// The offset of the match extensions (`-m tcp`, for example), which fill the rest of the head.
     matches_at: usize,
 }
 
-impl Layout {
+impl EntryLayout {
     fn fetch(&self) -> io::Result<LegacyFilter> {
         let (family, level) = self.socket;
         let socket = socket(family, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
@@ -62,39 +64,39 @@ impl Layout {
         // The last field of `ipt_getinfo` is the size of all entries.
         let size = number(INFO_BYTES - 4);
         let entries = query(&socket, level, GET_ENTRIES, size, ENTRIES_AT + size as usize)?;
-        let hooks = HOOKS_AT.map(|at| number(at) as usize);
-        self.filter(&entries[ENTRIES_AT..], hooks)
+        let built_in_chains = BUILT_IN_CHAINS_AT.map(|at| number(at) as usize);
+        self.parse_entries(&entries[ENTRIES_AT..], built_in_chains)
             .ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// Parses the entries. `hooks` has the offsets of the INPUT, FORWARD and OUTPUT chains.
-    fn filter(&self, entries: &[u8], hooks: [usize; 3]) -> Option<LegacyFilter> {
-        let [input_at, forward_at, _] = hooks;
+    /// Parses the entries. `built_in_chains` has the offsets of the INPUT, FORWARD and OUTPUT chains.
+    fn parse_entries(&self, entries: &[u8], built_in_chains: [usize; 3]) -> Option<LegacyFilter> {
+        let [input_at, forward_at, _] = built_in_chains;
         let mut table = FoundTable {
             input: vec![input_at.to_string()],
             ..FoundTable::default()
         };
         let mut at = 0;
-        let mut chain = 0;
+        let mut chain_start = 0;
         while at < entries.len() {
-            let length = read_u16(entries, at + self.offsets_at + 2)?;
+            let length = read_u16(entries, at + self.target_offset_at + 2)?;
             let entry = entries.get(at..at + length)?;
-            let target_at = read_u16(entry, self.offsets_at)?;
+            let target_at = read_u16(entry, self.target_offset_at)?;
             let (head, target) = entry.split_at_checked(target_at)?;
-            if hooks.contains(&at) {
-                chain = at;
+            if built_in_chains.contains(&at) {
+                chain_start = at;
             }
             at += length;
             if extension_name(target)? == "ERROR" {
                 // An ERROR entry is not a rule. It marks that a user-defined chain starts with the next entry.
-                chain = at;
+                chain_start = at;
                 continue;
             }
             let rule = FoundRule {
                 conditions: self.conditions(head)?,
                 verdict: self.verdict(head, target)?,
             };
-            table.chains.entry(chain.to_string()).or_default().push(rule);
+            table.chains.entry(chain_start.to_string()).or_default().push(rule);
         }
         // The last entry of a built-in chain is its policy.
         let forward_entries = table.chains.get(&forward_at.to_string())?;
@@ -148,6 +150,7 @@ impl Layout {
         conditions.path.destination = subnet(address_in(destination)?, destination_mask);
         match text(rest.get(..libc::IFNAMSIZ)?) {
             "" => {}
+            // A trailing `+` is iptables' wildcard.
             link if link.ends_with('+') => conditions.interface_set = true,
             link if inverted & NOT_LINK != 0 => conditions.path.not_links.push(link.to_owned()),
             link => conditions.path.link = Some(link.to_owned()),
@@ -229,7 +232,7 @@ const GET_INFO: libc::c_int = 64;
 const GET_ENTRIES: libc::c_int = 65;
 /// The size of `ipt_getinfo`, and the positions in it of the INPUT, FORWARD and OUTPUT chain offsets.
 const INFO_BYTES: usize = 84;
-const HOOKS_AT: [usize; 3] = [40, 44, 48];
+const BUILT_IN_CHAINS_AT: [usize; 3] = [40, 44, 48];
 /// The offset of the entries in `ipt_get_entries`.
 const ENTRIES_AT: usize = 40;
 /// The offset just past the name of a table, a match or a target.
@@ -241,25 +244,25 @@ const RETURN: i32 = -5;
 const NOT_LINK: u8 = 1;
 const NOT_SOURCE: u8 = 8;
 
-const LAYOUTS: [Layout; 2] = [
-    Layout {
+const LAYOUTS: [EntryLayout; 2] = [
+    EntryLayout {
         family: IpFamily::V4,
         module: "ip_tables",
         socket: (AddressFamily::Inet, libc::SOL_IP),
         address_bytes: 4,
         flags_at: 82,
         goto_flag: 2,
-        offsets_at: 88,
+        target_offset_at: 88,
         matches_at: 112,
     },
-    Layout {
+    EntryLayout {
         family: IpFamily::V6,
         module: "ip6_tables",
         socket: (AddressFamily::Inet6, libc::SOL_IPV6),
         address_bytes: 16,
         flags_at: 131,
         goto_flag: 4,
-        offsets_at: 140,
+        target_offset_at: 140,
         matches_at: 168,
     },
 ];
@@ -274,7 +277,7 @@ mod tests {
         #[test]
         fn arbitrary_entries_do_not_panic(bytes in prop::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..900)) {
             for layout in &LAYOUTS {
-                drop(layout.filter(&bytes, [0, 0, 0]));
+                drop(layout.parse_entries(&bytes, [0, 0, 0]));
             }
         }
     }
