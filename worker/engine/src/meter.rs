@@ -13,6 +13,7 @@ use crate::{ContainerRecord, Owner};
 /// Empty until the first sample, and after a sample whose files could not stay open.
 pub(crate) type SharedMeter = Arc<Mutex<Option<ContainerMeter>>>;
 
+/// Which counters a sample reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
     All,
@@ -50,8 +51,10 @@ pub(crate) struct ContainerMeter {
 
 #[derive(Debug)]
 struct NetworkMeter {
-    links: KernelFile,
-    protocols: Option<KernelFile>,
+    /// `/proc/PID/net/dev`, with the counters of each interface.
+    dev_file: KernelFile,
+    /// `/proc/PID/net/snmp`, or `None` if accepted connections are not counted.
+    snmp_file: Option<KernelFile>,
     /// The number of received packets at the time when `accepted` was last read.
     packets: u64,
     accepted: u64,
@@ -62,8 +65,8 @@ impl ContainerMeter {
     pub(crate) fn new(cgroups: &Cgroups, record: &ContainerRecord, pid: i32) -> Option<Self> {
         let file = |name: &str| KernelFile::new(format!("/proc/{pid}/net/{name}"));
         let network = record.network.namespace.is_some().then(|| NetworkMeter {
-            links: file("dev"),
-            protocols: (record.owner == Owner::Client).then(|| file("snmp")),
+            dev_file: file("dev"),
+            snmp_file: (record.owner == Owner::Client).then(|| file("snmp")),
             packets: 0,
             accepted: 0,
         });
@@ -89,9 +92,9 @@ impl ContainerMeter {
     pub(crate) fn open_files(&self) -> usize {
         let mut count = self.cgroup.open_files();
         if let Some(network) = &self.network {
-            count += usize::from(network.links.is_open());
-            if let Some(protocols) = &network.protocols {
-                count += usize::from(protocols.is_open());
+            count += usize::from(network.dev_file.is_open());
+            if let Some(snmp_file) = &network.snmp_file {
+                count += usize::from(snmp_file.is_open());
             }
         }
         count
@@ -100,30 +103,31 @@ impl ContainerMeter {
 
 impl NetworkMeter {
     fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<NetworkUsage> {
-        let mut links = Vec::new();
+        let mut without_loopback = Vec::new();
         let mut packets = 0;
-        for (name, counters) in interfaces(self.links.read(buffer)?, |_| true) {
+        for (name, counters) in interfaces(self.dev_file.read(buffer)?, |_| true) {
             packets += counters.received.packets;
             if name != "lo" {
-                links.push((name.to_owned(), counters));
+                without_loopback.push((name.to_owned(), counters));
             }
         }
         // `/proc/net/snmp` is the slowest file, because the kernel sums a hundred counters over all CPUs. No connection
         // is accepted without a packet, so read it only if packets have arrived.
-        if let Some(protocols) = &mut self.protocols
+        if let Some(snmp_file) = &mut self.snmp_file
             && packets != self.packets
         {
-            self.accepted = passive_opens(protocols.read(buffer)?).unwrap_or(self.accepted);
+            self.accepted = passive_opens(snmp_file.read(buffer)?).unwrap_or(self.accepted);
             self.packets = packets;
         }
         Ok(NetworkUsage {
-            interfaces: links,
+            interfaces: without_loopback,
             accepted: self.accepted,
         })
     }
 }
 
-/// Parses `/proc/net/snmp`, which has a line of names and a line of values for each protocol.
+/// Returns the number of accepted TCP connections from `/proc/net/snmp`, which has a line of names and a line of values
+/// for each protocol.
 fn passive_opens(text: &str) -> Option<u64> {
     let mut lines = text
         .lines()
@@ -146,8 +150,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (links, protocols) = (directory.path().join("dev"), directory.path().join("snmp"));
         let mut meter = NetworkMeter {
-            links: KernelFile::new(&links),
-            protocols: Some(KernelFile::new(&protocols)),
+            dev_file: KernelFile::new(&links),
+            snmp_file: Some(KernelFile::new(&protocols)),
             packets: 0,
             accepted: 0,
         };

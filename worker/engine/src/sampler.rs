@@ -1,8 +1,8 @@
 //! Samples all running containers at once, without the keeper.
 //!
 //! A meter holds the open kernel files from which a container's counters are read. It is kept in the container table,
-//! which drops it when the run ends. All meters are dropped when full samples stop. A host that nobody monitors
-//! therefore keeps only the files of [`Detail::Main`] open, which it samples for its own usage history.
+//! which drops it when the run ends. An idle timer drops all meters when samples with [`Detail::All`] stop. A host that
+//! nobody monitors therefore keeps only the files of [`Detail::Main`] open, which it samples for its own usage history.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -36,8 +36,10 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    /// Calls `release` on a thread that may block, unless this is called again within [`METER_IDLE_TIMEOUT`]. A sample
-    /// of the main counters does not postpone that, or the other files would stay open for ever.
+    /// Restarts the idle timer, which calls `release` after [`METER_IDLE_TIMEOUT`] on a thread that may block.
+    ///
+    /// [`Detail::Main`] leaves a running timer alone. Those samples never stop, so the files that only [`Detail::All`]
+    /// reads would otherwise stay open for ever.
     pub(crate) fn when_idle(&self, detail: Detail, release: impl FnOnce() + Send + 'static) {
         let mut pending = self.idle_timer.lock().unwrap_or_else(PoisonError::into_inner);
         if detail == Detail::Main && pending.as_ref().is_some_and(|timer| !timer.is_finished()) {
@@ -52,24 +54,15 @@ impl Sampler {
         }
     }
 
+    /// Reads the counters of the selected running containers. A container that cannot be read is left out.
     pub(crate) fn sample(
         &self,
         containers: &Containers,
         detail: Detail,
         is_selected: impl Fn(&ContainerRecord) -> bool,
     ) -> Result<Vec<ContainerUsage>, ContainerError> {
-        let cgroups = match self.cgroups.get() {
-            Some(cgroups) => cgroups,
-            None => {
-                let found =
-                    Cgroups::of_host().map_err(|error| ContainerError::file("read", "/sys/fs/cgroup", error))?;
-                self.cgroups.get_or_init(|| found)
-            }
-        };
-        let file_limit = getrlimit(Resource::Nofile)
-            .current
-            .and_then(|limit| usize::try_from(limit).ok());
-        let mut files_left = file_limit.unwrap_or(usize::MAX) / 100 * METER_FILES_PERCENT;
+        let cgroups = self.cgroups()?;
+        let mut files_left = open_file_budget();
         let mut samples = Vec::new();
         let mut buffer = Vec::new();
         for (view, meter) in containers.meters() {
@@ -106,4 +99,20 @@ impl Sampler {
         }
         Ok(samples)
     }
+
+    fn cgroups(&self) -> Result<&Cgroups, ContainerError> {
+        if let Some(cgroups) = self.cgroups.get() {
+            return Ok(cgroups);
+        }
+        let found = Cgroups::of_host().map_err(|error| ContainerError::file("read", "/sys/fs/cgroup", error))?;
+        Ok(self.cgroups.get_or_init(|| found))
+    }
+}
+
+/// Returns how many files all meters together may keep open between samples.
+fn open_file_budget() -> usize {
+    let file_limit = getrlimit(Resource::Nofile)
+        .current
+        .and_then(|limit| usize::try_from(limit).ok());
+    file_limit.unwrap_or(usize::MAX) / 100 * METER_FILES_PERCENT
 }
