@@ -57,31 +57,7 @@ impl Supervisor {
     /// Runs until the future is dropped, which leaves the containers running.
     pub async fn run(self) {
         let Self { restarter, mut exits } = self;
-        let exited = restarter.restore().await.unwrap_or_else(|error| {
-            tracing::error!(
-                error = &error as &dyn std::error::Error,
-                "failed to restore the local networks"
-            );
-            Vec::new()
-        });
-        restarter.containers.set_restored();
-        let mut handlers = JoinSet::new();
-        // The containers that keep their overlay addresses: those that have a process or are about to restart.
-        let mut active: BTreeSet<String> = restarter.containers.unreadable().live().into_iter().collect();
-        for id in exited {
-            if let Some(pending) = restarter.handle_exit(&id).await {
-                active.insert(id.clone());
-                handlers.spawn(boxed(restarter.clone().restart_after_delay(id, pending)));
-            }
-        }
-        let live = restarter
-            .containers
-            .all()
-            .into_iter()
-            .filter(|view| view.state.has_process());
-        active.extend(live.map(|view| view.record.id.clone()));
-        // Releases the overlay addresses of all other containers.
-        restarter.networks.finish_restore(&active);
+        let mut handlers = restarter.recover_at_startup().await;
         while let Some(id) = exits.recv().await {
             // Free the handlers that have finished.
             while handlers.try_join_next().is_some() {}
@@ -125,8 +101,41 @@ impl Restarter {
         }
     }
 
-    /// Restores the endpoints of live containers, and returns the IDs of those that have exited.
-    async fn restore(&self) -> Result<Vec<String>, ContainerError> {
+    /// Restores the networks, and handles the containers that the daemon finds exited. Returns the tasks of the
+    /// restarts that this has scheduled.
+    async fn recover_at_startup(self: &Arc<Self>) -> JoinSet<()> {
+        let exited = self.restore_endpoints().await.unwrap_or_else(|error| {
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                "failed to restore the local networks"
+            );
+            Vec::new()
+        });
+        // No container can be locked before this call, and `handle_exit` takes that lock.
+        self.containers.set_restored();
+        let mut handlers = JoinSet::new();
+        // The containers that keep their overlay addresses: those that have a process or are about to restart.
+        let mut active: BTreeSet<String> = self.containers.unreadable().live().into_iter().collect();
+        for id in exited {
+            if let Some(pending) = self.handle_exit(&id).await {
+                active.insert(id.clone());
+                handlers.spawn(boxed(self.clone().restart_after_delay(id, pending)));
+            }
+        }
+        let live = self
+            .containers
+            .all()
+            .into_iter()
+            .filter(|view| view.state.has_process());
+        active.extend(live.map(|view| view.record.id.clone()));
+        // Releases the overlay addresses of all other containers.
+        self.networks.finish_restore(&active);
+        handlers
+    }
+
+    /// Restores the endpoints of live containers. Applies the restart policies of those that have exited, so that the
+    /// ones that will restart keep their addresses. Returns the IDs of the exited containers.
+    async fn restore_endpoints(&self) -> Result<Vec<String>, ContainerError> {
         let mut live = self.networking.unreadable_endpoints();
         let mut exited = Vec::new();
         for view in self.containers.all() {
@@ -167,9 +176,10 @@ impl Restarter {
     async fn handle_exit(&self, id: &str) -> Option<PendingRestart> {
         let _lock = self.containers.lock(id).await;
         let has_exited = matches!(self.containers.get(id)?.state, RunState::Exited(_));
-        let restart = self.containers.with_restart(id, |restart| restart.clone())?;
+        let restart_state = self.containers.with_restart(id, |state| state.clone())?;
         let stored = self.containers.stored(id)?;
-        if restart.is_suspended() {
+        // A restart request or a move is in progress, and decides what happens to the container.
+        if restart_state.is_suspended() {
             return None;
         }
         let spec = &stored.spec;
@@ -180,7 +190,8 @@ impl Restarter {
             Ok(())
         } else if spec.auto_remove {
             self.lifecycle.remove_locked(id, Removal::AfterExit).await
-        } else if restart.pending.is_some() || awaits_reboot {
+        } else if restart_state.pending.is_some() || awaits_reboot {
+            // The container will run again, so it keeps its addresses.
             let released = self.networking.release_endpoint(id).await;
             self.networks
                 .reserve_addresses(ContainerRef { id, name: &spec.name }, &endpoints(spec));
@@ -192,8 +203,8 @@ impl Restarter {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(container = id, error, "failed to clean up after a container exited");
         }
-        let delay = restart.delay();
-        restart.pending.map(|exit| PendingRestart { exit, delay })
+        let delay = restart_state.delay();
+        restart_state.pending.map(|exit| PendingRestart { exit, delay })
     }
 
     /// Restarts the container after the delay, and tries again for as long as the restart policy asks for that.
@@ -228,10 +239,10 @@ impl Restarter {
             error = &error as &dyn std::error::Error,
             "failed to restart a container"
         );
-        let restart = self.containers.with_restart(id, |restart| restart.clone())?;
-        let delay = restart.delay();
+        let restart_state = self.containers.with_restart(id, |state| state.clone())?;
+        let delay = restart_state.delay();
         // A failed start that is to be retried has replaced `exit` as the pending one.
-        let failure = restart.pending.filter(|pending| pending != exit)?;
+        let failure = restart_state.pending.filter(|pending| pending != exit)?;
         Some(PendingRestart { exit: failure, delay })
     }
 

@@ -71,26 +71,28 @@ impl Stopper {
         timeout: Option<Duration>,
     ) -> Result<(), ContainerError> {
         let signal = signal.as_deref().map(parse_signal).transpose()?;
+        // A container whose files cannot be read has no known stop timeout or restart policy.
         if let Some(state) = self.containers.unreadable().watch(reference) {
             let timeout = timeout.unwrap_or(Duration::from_secs(STOP_TIMEOUT_SECONDS));
             return self.stop_process(reference, state, signal, timeout).await;
         }
         let id = self.containers.resolve(reference)?;
         let lock = self.fences.lock_unfenced(&id).await?;
-        let saved = self.record_stop(&id).await;
+        let save_result = self.suspend_restart_policy(&id).await;
         let was_awaiting_restart = self.cancel_restart(&id).await?;
         if was_awaiting_restart {
             self.containers.publish(&id, "stop", BTreeMap::new());
-            return saved;
+            return save_result;
         }
-        self.stop_locked(&id, lock, signal, timeout).await.and(saved)
+        self.stop_locked(&id, lock, signal, timeout).await.and(save_result)
     }
 
-    /// Suspends the restart policy. The caller must hold the container's lock.
+    /// Saves that the container should not run. The caller must hold the container's lock.
     ///
     /// If the change cannot be saved, it still applies in memory until the daemon restarts. The caller must then stop
     /// the container despite the error, because the container may be what fills the disk.
-    async fn record_stop(&self, id: &str) -> Result<(), ContainerError> {
+    async fn suspend_restart_policy(&self, id: &str) -> Result<(), ContainerError> {
+        // An aborted move may still be trying to start the container.
         self.fences.cancel_restart(id);
         let Err(error) = self.containers.set_should_run(id, false).await else {
             return Ok(());
@@ -102,37 +104,33 @@ impl Stopper {
         Err(ContainerError::StopNotSaved(Box::new(error)))
     }
 
+    /// Sends a signal. After SIGKILL, it waits up to [`KILL_WAIT`] for the exit.
     pub(crate) async fn kill(self: &Arc<Self>, reference: &str, signal: &str) -> Result<(), ContainerError> {
         let signal = parse_signal(signal)?;
         let view = self.containers.inspect(reference)?;
         let id = view.record.id.clone();
         if !view.is_active() {
-            return self.kill_exited(id).await;
+            return self.reject_kill(id).await;
         }
         let stop_signal = Signal::parse(&view.record.config.stop_signal).ok();
-        let mut saved = Ok(());
+        let mut save_result = Ok(());
         // SIGKILL and the container's stop signal suspend the restart policy, like a stop request. Other signals, such
         // as SIGHUP for a reload, leave it in force.
         if signal == Signal::KILL || stop_signal == Some(signal) {
             let _lock = self.fences.lock_unfenced(&id).await?;
-            saved = self.record_stop(&id).await;
+            save_result = self.suspend_restart_policy(&id).await;
             let was_awaiting_restart = self.cancel_restart(&id).await?;
             if was_awaiting_restart {
-                return saved;
+                return save_result;
             }
         } else if view.restarting.is_some() {
             // Between two runs, there is no process to signal.
             return Ok(());
         }
         // As in Docker, a paused container stays paused only if it has a stop signal and this is a different one.
-        let thaws = signal == Signal::KILL || stop_signal.is_none_or(|stop_signal| stop_signal == signal);
+        let unpauses = signal == Signal::KILL || stop_signal.is_none_or(|stop_signal| stop_signal == signal);
         let sent = self.threads.run_as(Work::Signal, self, move |this| {
-            let id = &view.record.id;
-            this.publish_kill(id, signal);
-            if thaws {
-                this.freezer.set_paused(id, false)?;
-            }
-            Ok(this.keeper.signal(&runtime_id(id)?, signal)?)
+            this.send_signal(&view.record.id, signal, unpauses)
         });
         match sent.await {
             // The container has just exited.
@@ -142,21 +140,29 @@ impl Stopper {
                 self.containers
                     .await_state(&id, KILL_WAIT, |state| !state.is_running())
                     .await;
-                self.kill_exited(id).await
+                self.reject_kill(id).await
             }
             Ok(()) if signal == Signal::KILL => {
                 self.mounts.abort_hung_volumes(&id);
                 self.containers.await_state(&id, KILL_WAIT, RunState::is_finished).await;
                 let _lock = self.containers.lock(&id).await;
-                self.networking.release_endpoint(&id).await.and(saved)
+                self.networking.release_endpoint(&id).await.and(save_result)
             }
-            sent => sent.and(saved),
+            sent => sent.and(save_result),
         }
+    }
+
+    fn send_signal(&self, id: &str, signal: Signal, unpauses: bool) -> Result<(), ContainerError> {
+        self.publish_kill(id, signal);
+        if unpauses {
+            self.freezer.set_paused(id, false)?;
+        }
+        Ok(self.keeper.signal(&runtime_id(id)?, signal)?)
     }
 
     /// Answers a kill request for a container that is not running. It frees the ports, which the caller may reuse at
     /// once, and then fails with [`ContainerError::NotRunning`].
-    async fn kill_exited(&self, id: String) -> Result<(), ContainerError> {
+    async fn reject_kill(&self, id: String) -> Result<(), ContainerError> {
         let _lock = self.containers.lock(&id).await;
         self.networking.release_endpoint(&id).await?;
         Err(ContainerError::NotRunning(id))

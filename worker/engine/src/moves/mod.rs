@@ -1,9 +1,13 @@
 //! This host's part in moving a container, or its volumes, to another host. It owns the moves' records on disk and
 //! their staged copies.
 //!
-//! `source` describes and fences the subject, and later releases or drops it. `target` checks that this host can run it,
-//! stages the copy, and later publishes or discards it. The caller copies the directory trees and decides the outcome.
-//! It must not run two steps of one move at a time. Every step can be repeated, also after a crash.
+//! The *subject* is the container or the volumes that move. `source` describes and *fences* it (see below). Later it
+//! either *releases* the subject, which then stays on this host, or *drops* it, which deletes it here. `target` checks
+//! that this host can run the subject, and *stages* a copy that no request can see. Later it either *publishes* that
+//! copy as a real container and volumes, or discards it.
+//!
+//! The caller copies the directory trees and decides the outcome. It must not run two steps of one move at a time.
+//! Every step can be repeated, also after a crash.
 //!
 //! `<data-root>/container/move-<id>/` holds the move's record and, on the target, the staged writable layer and log. It
 //! is next to the containers' directories so that publishing only has to rename.
@@ -142,6 +146,7 @@ impl Moves {
             let path = self.move_path(id, RECORD_FILE);
             match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
                 Ok(record) => self.enforce(id, &record)?,
+                // The record was not written yet or is already deleted, so the directory holds only leftovers.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => self.end_move(id)?,
                 // Refuse to start: without its fence, the container could run on two hosts.
                 Err(error) => {
@@ -160,13 +165,14 @@ impl Moves {
         let is_source = matches!(record.stage, MoveStage::Fenced { .. });
         if let Some(moved) = &record.manifest.container {
             let Some(container) = self.fences.fenced_by(id) else {
+                // The container is published and awaits no start, so neither it nor its volumes are restricted.
                 return Ok(());
             };
-            let exists = self
+            let container_exists = self
                 .containers
                 .with_restart(&container, |restart| restart.is_fenced = true)
                 .is_some();
-            if !exists && !is_source {
+            if !container_exists && !is_source {
                 self.containers.reserve_name(&moved.spec.name, &container)?.keep();
             }
         }
