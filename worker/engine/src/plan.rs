@@ -93,20 +93,21 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         runtime::ContainerSpec::new(runtime_id(input.id)?, rootfs(&input.rootfs, spec.read_only), process);
     container.hostname = (!spec.host_namespaces.uts).then(|| hostname.clone());
     container.stop_signal = stop_signal(&config, spec)?;
-    let host = HostSupport::get();
-    let (resources, warnings) = plan_resources(spec, input.defaults, &input.host.block_devices, host)?;
+    let support = HostSupport::get();
+    let (resources, warnings) = plan_resources(spec, input.defaults, &input.host.block_devices, support)?;
     container.resources = resources;
-    container.namespaces = namespaces(&input, host)?;
+    container.namespaces = namespaces(&input, support)?;
     check_remapped(spec, &container.namespaces)?;
     confine(&mut container, spec, input.defaults)?;
     configure(&mut container, &input)?;
+    container.mounts = runtime_mounts(&input);
     let is_shareable_by_default = spec.owner.is_some() && input.defaults.shareable_ipc;
     let options = ContainerOptions {
         shm_size: Some(shm_size(&input)),
         host_cgroup_namespace: container.namespaces.cgroup == runtime::Namespace::Host,
         shareable_ipc: spec.ipc_mode == IpcMode::Shareable || is_shareable_by_default,
         id_mappings: input.defaults.id_mappings_of(spec).cloned(),
-        ..ContainerOptions::of(spec, container.apparmor.name(host.apparmor))
+        ..ContainerOptions::of(spec, container.apparmor.name(support.apparmor))
     };
     add_devices(&mut container, input.host.devices, spec, input.dir);
     let mut record = ContainerRecord {
@@ -116,7 +117,8 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         owner: match spec.owner {
             Some(_) => Owner::Client,
             None => Owner::User {
-                // A standalone container is planned again for each run, just before its process is created.
+                // `prepared` says that a process has been created. A standalone container is planned just before each
+                // of its processes. It is also planned when it is created, and that caller resets this to false.
                 prepared: input.stored.should_run || input.sandbox.is_some(),
             },
         },
@@ -149,7 +151,7 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     })
 }
 
-fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Namespaces, ContainerError> {
+fn namespaces(input: &PlanInput<'_>, support: HostSupport) -> Result<runtime::Namespaces, ContainerError> {
     let spec = &input.stored.spec;
     let shared = spec.host_namespaces;
     let ipc_container = match &spec.ipc_mode {
@@ -157,7 +159,7 @@ fn namespaces(input: &PlanInput<'_>, host: HostSupport) -> Result<runtime::Names
         _ => None,
     };
     // As in Docker, privileged containers default to the host's cgroup namespace on cgroup v1.
-    let is_privileged_on_v1 = spec.privileged && host.cgroup_version == 1;
+    let is_privileged_on_v1 = spec.privileged && support.cgroup_version == 1;
     // The daemon's default applies only to containers with an owner, because other specs state their namespace.
     let defaults_to_host = spec.owner.is_some() && (input.defaults.host_cgroup_namespace || is_privileged_on_v1);
     Ok(runtime::Namespaces {
@@ -219,8 +221,8 @@ fn override_paths(paths: &mut Vec<PathBuf>, requested: Option<&[String]>, privil
     }
 }
 
-/// Adds the devices with their variables, groups, mounts and hooks. Call it after [`configure`], because a device's
-/// mount is left out if the container already has one at that target.
+/// Adds the devices with their variables, groups, mounts and hooks. Call it after the mounts are set, because a
+/// device's mount is left out if the container already has one at that target.
 fn add_devices(
     container: &mut runtime::ContainerSpec,
     mut edits: DeviceEdits,
@@ -249,7 +251,7 @@ fn add_devices(
     }
 }
 
-/// Applies the mounts and the remaining settings that do not depend on the image.
+/// Applies the remaining settings that do not depend on the image.
 fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> Result<(), ContainerError> {
     let spec = &input.stored.spec;
     let defaults = input.defaults;
@@ -270,14 +272,16 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
     } else {
         shm_size(input)
     };
-    container.mounts = etc_mounts(input);
-    container
-        .mounts
-        .extend(input.mounts.iter().map(|mounted| mounted.mount.clone()));
-    container
-        .mounts
-        .extend(file_mounts(&input.dir.memory_files(), &spec.files));
-    for mount in &mut container.mounts {
+    Ok(())
+}
+
+/// Returns the mounts of the generated `/etc` files, of the spec and the image, and of the in-memory files.
+fn runtime_mounts(input: &PlanInput<'_>) -> Vec<runtime::Mount> {
+    let spec = &input.stored.spec;
+    let mut mounts = etc_mounts(input);
+    mounts.extend(input.mounts.iter().map(|mounted| mounted.mount.clone()));
+    mounts.extend(file_mounts(&input.dir.memory_files(), &spec.files));
+    for mount in &mut mounts {
         if let runtime::MountKind::Tmpfs(tmpfs) = &mut mount.kind {
             let extra_options = mount.target.to_str().and_then(|target| spec.tmpfs.get(target));
             if let Some(extra_options) = extra_options {
@@ -285,24 +289,24 @@ fn configure(container: &mut runtime::ContainerSpec, input: &PlanInput<'_>) -> R
             }
         }
     }
-    Ok(())
+    mounts
 }
 
 /// Returns the container's host name. If the spec sets none, it is that of the host or container whose UTS or network
 /// namespace this one shares, or else the short ID.
 fn hostname(input: &PlanInput<'_>) -> Result<String, ContainerError> {
-    let host = input.host_name;
+    let name_of_host = input.host_name;
     let shares_uts = input.stored.spec.host_namespaces.uts;
     let is_on_host_network = input.sandbox.is_none() && input.stored.spec.network_container().is_none();
     if let Some(name) = &input.stored.spec.hostname {
-        if shares_uts && name != host {
+        if shares_uts && name != name_of_host {
             let message = format!("conflicting options: hostname and the UTS mode: leave out the hostname {name:?}");
             return Err(ContainerError::InvalidRequest(message));
         }
         return Ok(name.clone());
     }
-    if (shares_uts || is_on_host_network) && !host.is_empty() {
-        return Ok(host.to_owned());
+    if (shares_uts || is_on_host_network) && !name_of_host.is_empty() {
+        return Ok(name_of_host.to_owned());
     }
     match &input.host.network {
         Some(joined) => Ok(joined.hostname.clone()),

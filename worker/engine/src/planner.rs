@@ -99,19 +99,21 @@ impl Planner {
         })
     }
 
-    /// Validates a moved container's spec by planning it, without its volumes and bind mounts. `holder` is the name
-    /// under which the move has staged the writable layer.
+    /// Validates the spec of a container that is moving to this host by planning it, without its volumes and bind
+    /// mounts. The container does not exist here yet, so its writable layer and its images are held under
+    /// `staging_name` in place of its ID.
     pub(crate) fn plan_staged(
         &self,
-        holder: &str,
+        staging_name: &str,
         stored: &StoredSpec,
         created_at: Timestamp,
     ) -> Result<(), ContainerError> {
         let image = &self.images.inspect(&stored.image_id)?;
-        let rootfs = self.images.prepare_rootfs(holder, &image.id)?;
+        let rootfs = self.images.prepare_rootfs(staging_name, &image.id)?;
         limit_rootfs(&rootfs, &stored.spec.storage_opt)?;
-        self.rootfs.image_mounts(holder, &stored.spec)?;
+        self.rootfs.image_mounts(staging_name, &stored.spec)?;
         let id = &container_id(stored.key);
+        // The network namespace is created only for a run, so an empty one stands in for it.
         let placeholder = stored.spec.has_endpoint().then(Sandbox::default);
         plan(PlanInput {
             id,
@@ -162,9 +164,24 @@ impl Planner {
         Ok(())
     }
 
-    /// Looks up the host resources for a container's start. Does no I/O unless the spec names devices.
+    /// Looks up the devices and the joined network for a container's start, and checks the namespaces that it joins.
+    /// Does no I/O unless the spec names devices.
     pub(crate) fn host_resources(&self, spec: &ContainerSpec) -> Result<HostResources, ContainerError> {
         let devices = device_edits(spec, &self.defaults)?;
+        self.check_joined_namespaces(spec)?;
+        let network = spec
+            .network_container()
+            .map(|other| self.joined_network(other))
+            .transpose()?;
+        Ok(HostResources {
+            devices,
+            block_devices: block_device_numbers(spec)?,
+            network,
+        })
+    }
+
+    /// Fails if the container may not join the namespaces of the containers that its spec names.
+    fn check_joined_namespaces(&self, spec: &ContainerSpec) -> Result<(), ContainerError> {
         if let Some(other) = &spec.pid_container {
             let other = self.running_join_target("PID", other)?;
             self.check_same_user_namespace("PID", spec, &other)?;
@@ -183,15 +200,7 @@ impl Planner {
             let other = self.running_join_target("network", other)?;
             self.check_same_user_namespace("network", spec, &other)?;
         }
-        let network = spec
-            .network_container()
-            .map(|other| self.joined_network(other))
-            .transpose()?;
-        Ok(HostResources {
-            devices,
-            block_devices: block_device_numbers(spec)?,
-            network,
-        })
+        Ok(())
     }
 
     /// Finds the container whose namespace is to be joined. `namespace` is its kind, for the error message.
@@ -222,7 +231,8 @@ impl Planner {
         }
     }
 
-    /// Fails unless the container's IPC namespace may be joined. As in Docker, one that is already shared may be too.
+    /// Fails unless the container's IPC namespace may be joined. As in Docker, that is so if it is shareable, or if
+    /// the container itself uses the IPC namespace of the host or of another container.
     fn check_shareable(&self, view: &ContainerView) -> Result<(), ContainerError> {
         let id = &view.record.id;
         let is_shared =

@@ -1,5 +1,6 @@
-//! Mounts and releases the file systems of a container's volumes, and publishes the events of volumes. It decides which
-//! volumes a container holds and for how long; `shoal-volume` stores that.
+//! Manages a container's volumes: creates those of plugins, mounts and releases their file systems, removes anonymous
+//! ones, resolves `volumes_from`, and publishes the events of volumes. It decides which volumes a container holds and
+//! for how long; `shoal-volume` stores that. The `mounts` module turns a spec's mounts into those of the runtime.
 //!
 //! A volume with driver options or a plugin has a file system of its own, such as an NFS share. It is mounted before the
 //! container's process is created and without its lock, because an unreachable server or plugin can block the mount. It
@@ -74,7 +75,7 @@ impl Mounts {
         stored: &StoredSpec,
     ) -> Result<Vec<String>, ContainerError> {
         let mut created = Vec::new();
-        if !has_volumes(&stored.spec) {
+        if !may_have_volumes_to_mount(&stored.spec) {
             return Ok(created);
         }
         // Checking a bind source can block, so the mounts are listed on another thread.
@@ -161,19 +162,16 @@ impl Mounts {
         id: &str,
         stored: &Arc<StoredSpec>,
     ) -> Result<(), ContainerError> {
-        if !has_volumes(&stored.spec) {
+        if !may_have_volumes_to_mount(&stored.spec) {
             return Ok(());
         }
-        let mounts = stored.spec.mounts.iter().chain(&stored.spec.inherited_mounts);
-        let names_if_anonymous: Vec<String> = mounts.map(|mount| anonymous_name(stored.key, &mount.target)).collect();
         let id = id.to_owned();
-        let stored = Arc::clone(stored);
+        let stored_for_thread = Arc::clone(stored);
         let requests = self
             .threads
-            .run(self, move |this| this.volumes_to_mount(&id, &stored))
+            .run(self, move |this| this.volumes_to_mount(&id, &stored_for_thread))
             .await?;
-        let volumes = requests.iter().map(|request| request.volume.clone());
-        let anonymous: Vec<String> = volumes.filter(|name| names_if_anonymous.contains(name)).collect();
+        let anonymous = anonymous_volumes_among(&requests, stored);
         for request in requests {
             if let Err(error) = self.volumes.mount(request).await {
                 // Remove the local anonymous volumes among the requests, because nothing else would. They have driver
@@ -528,8 +526,16 @@ fn is_anonymous(mount: &Mount) -> bool {
     matches!(&mount.kind, MountKind::Volume { source, .. } if source.is_empty())
 }
 
+/// Returns the requested volumes that are the container's anonymous volumes for the targets of its spec's mounts.
+fn anonymous_volumes_among(requests: &[MountSpec], stored: &StoredSpec) -> Vec<String> {
+    let mounts = stored.spec.mounts.iter().chain(&stored.spec.inherited_mounts);
+    let anonymous_names: Vec<String> = mounts.map(|mount| anonymous_name(stored.key, &mount.target)).collect();
+    let volumes = requests.iter().map(|request| request.volume.clone());
+    volumes.filter(|name| anonymous_names.contains(name)).collect()
+}
+
 /// Whether the container may have a volume other than the plain local ones of its image.
-fn has_volumes(spec: &ContainerSpec) -> bool {
+fn may_have_volumes_to_mount(spec: &ContainerSpec) -> bool {
     let mut mounts = spec.mounts.iter().chain(&spec.inherited_mounts);
     !spec.volume_driver.is_empty() || mounts.any(|mount| matches!(mount.kind, MountKind::Volume { .. }))
 }
