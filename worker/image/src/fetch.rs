@@ -141,7 +141,7 @@ impl Fetch<'_> {
             .inner
             .leases
             .take([chain.clone(), archives].concat());
-        let (layers, _leases): (Vec<_>, Vec<_>) = self.layers(&resolved, &chain).await?.into_iter().unzip();
+        let (layers, _leases): (Vec<_>, Vec<_>) = self.install_layers(&resolved, &chain).await?.into_iter().unzip();
         let with_descriptor = |content: ManifestContent| {
             let descriptor = Descriptor {
                 media_type: content.media_type,
@@ -162,7 +162,7 @@ impl Fetch<'_> {
     }
 
     /// Downloads and unpacks all layers concurrently, then commits them from the bottom up.
-    async fn layers(
+    async fn install_layers(
         &self,
         resolved: &ResolvedImage,
         chain: &[Digest],
@@ -202,6 +202,14 @@ struct Layer<'a> {
     unpacks: &'a Semaphore,
 }
 
+/// Where a layer's unpacked files are.
+enum UnpackedLayer {
+    /// The store already had them.
+    Stored(StoredLayer),
+    /// They are in a temporary directory, and have yet to be committed to the store.
+    Staged(StagedLayer),
+}
+
 impl Layer<'_> {
     /// Gets the layer, waits until the layer `below` is committed, commits this layer, and signals `done` to the layer
     /// above. Returns the layer, and a lease on its archive if an archive from the store was reused.
@@ -215,21 +223,22 @@ impl Layer<'_> {
             return Err(ImageError::Cancelled);
         };
         let _layer_lock = installer.store.inner.layer_locks.acquire(chain_id).await;
-        let found = installer.find(chain_id).await?;
-        // The store has the unpacked layer and its archive, only the unpacked layer, or no unpacked layer. Only the
-        // last case stages a layer that must be committed.
-        let (blob, lease, staged) = match (&found, self.stored_blob(chain_id)) {
-            (Some(_), Some((blob, lease))) => (blob, Some(lease), None),
-            (Some(_), None) => (self.add_archive().await?, None, None),
-            (None, _) => (self.blob.clone(), None, Some(self.unpack().await?)),
+        let stored_layer = installer.find(chain_id).await?;
+        let (unpacked, blob, lease) = match (stored_layer, self.lease_stored_archive(chain_id)) {
+            (Some(stored), Some((blob, lease))) => (UnpackedLayer::Stored(stored), blob, Some(lease)),
+            (Some(stored), None) => (UnpackedLayer::Stored(stored), self.add_archive().await?, None),
+            (None, _) => {
+                let staged = self.download_and_unpack().await?;
+                (UnpackedLayer::Staged(staged), self.blob.clone(), None)
+            }
         };
+        // A commit reads the metadata of directories from the lower layers, so those must be committed first.
         if let Some(below) = below {
             below.await.map_err(|_| ImageError::Cancelled)?;
         }
-        let (stored, status) = match (found, staged) {
-            (Some(stored), _) => (stored, Status::AlreadyExists),
-            (None, Some(staged)) => (installer.commit_layer(staged, self.chain).await?, Status::PullComplete),
-            (None, None) => return Err(ImageError::Cancelled),
+        let (stored, status) = match unpacked {
+            UnpackedLayer::Stored(stored) => (stored, Status::AlreadyExists),
+            UnpackedLayer::Staged(staged) => (installer.commit_layer(staged, self.chain).await?, Status::PullComplete),
         };
         self.report_status(status);
         // The top layer has no receiver.
@@ -241,10 +250,9 @@ impl Layer<'_> {
         Ok((layer, lease))
     }
 
-    /// Leases an archive in the store that makes the download unnecessary. If the source has the original archives,
-    /// this must be the same archive, or the tar that a push compressed to it. Otherwise any archive of the layer will
-    /// do.
-    fn stored_blob(&self, chain_id: &Digest) -> Option<(LayerBlob, Lease)> {
+    /// Leases an archive in the store that makes the download unnecessary. If the source has the original archives, it
+    /// must match the one in the manifest. Otherwise any archive of the layer will do.
+    fn lease_stored_archive(&self, chain_id: &Digest) -> Option<(LayerBlob, Lease)> {
         let inner = &self.fetch.installer.store.inner;
         if !self.fetch.source.has_original_archives() {
             return inner.known_blob(self.diff_id, |_| true);
@@ -255,6 +263,8 @@ impl Layer<'_> {
         if let Some((_, lease)) = same_archive {
             return Some((wanted, lease));
         }
+        // A layer that was made here is stored as a plain tar, which a push compresses. That tar matches too if an
+        // earlier push of it produced the wanted digest.
         let pushed = layers::compressed(&inner.paths, chain_id)?;
         if pushed.digest != wanted.digest {
             return None;
@@ -280,7 +290,7 @@ impl Layer<'_> {
     }
 
     /// Downloads and unpacks the layer, and keeps its archive.
-    async fn unpack(&self) -> Result<StagedLayer, ImageError> {
+    async fn download_and_unpack(&self) -> Result<StagedLayer, ImageError> {
         let installer = self.fetch.installer;
         let file = self.download().await?;
         let slot = self.unpacks.acquire().await.map_err(|_| ImageError::Cancelled)?;

@@ -38,7 +38,7 @@ use super::{
     unpack::{self, Unpacked},
 };
 
-/// A compressed layer on disk: a whole file or a byte range of an archive.
+/// An upload or a layer's archive, which may be compressed: a whole temporary file or a byte range of one.
 #[derive(Debug, Clone)]
 pub(super) struct Blob {
     pub(super) file: Arc<TempPath>,
@@ -312,8 +312,8 @@ impl Installer {
             let manifests = image
                 .manifests
                 .iter()
-                .map(|(descriptor, bytes)| (&descriptor.digest, bytes));
-            let documents: Vec<_> = manifests.chain([(&id.0, &image.config)]).collect();
+                .map(|(descriptor, bytes)| (&descriptor.digest, bytes.as_slice()));
+            let documents: Vec<_> = manifests.chain([(&id.0, image.config.as_slice())]).collect();
             // This thread takes its own lease. It runs to its end even if the job is cancelled, which ends the
             // caller's lease.
             let document_digests = documents.iter().map(|(digest, _)| Digest::clone(digest));
@@ -322,23 +322,9 @@ impl Installer {
             for layer in &image.layers {
                 layers::check(&inner.paths, &layer.chain_id)?;
             }
-            let is_synced = inner.is_synced(&image.layers);
-            // Another job may find a document and refer to it at once, so its content is always synced. The directory
-            // entry can be left to the syncfs below, if that runs.
-            let durability = if is_synced {
-                Durability::Synced
-            } else {
-                Durability::ContentSynced
-            };
-            for (digest, bytes) in documents {
-                inner.write_document(digest, bytes, durability)?;
-            }
-            if !is_synced {
-                // One syncfs call covers all files of the new layers.
-                files::sync_filesystem(&inner.paths.layers())?;
-            }
+            inner.write_documents_and_sync(&documents, &image.layers)?;
             let mut writer = inner.index.write();
-            let mut stored = inner.record_of(writer.snapshot(), &id, &image);
+            let mut stored = inner.merged_record(writer.snapshot(), &id, &image);
             // The record keeps the manifests that it had, and gains the new ones.
             if let Some(known) = writer.snapshot().images.get(&id) {
                 for manifest in known.stored.manifests() {
@@ -374,8 +360,33 @@ impl Inner {
             .map_err(|error| ImageError::storage("write", path, error))
     }
 
-    /// Returns the record to store for an image, which the store may already have.
-    fn record_of(&self, snapshot: &Snapshot, id: &ImageId, image: &StagedImage) -> StoredImage {
+    /// Writes an image's documents, and makes them and its layers durable. Only then may a record refer to them.
+    fn write_documents_and_sync(
+        &self,
+        documents: &[(&Digest, &[u8])],
+        image_layers: &[StoredLayer],
+    ) -> Result<(), ImageError> {
+        let is_synced = self.is_synced(image_layers);
+        // Another job may find a document and refer to it at once, so its content is always synced. The directory
+        // entry can be left to the syncfs below, if that runs.
+        let durability = if is_synced {
+            Durability::Synced
+        } else {
+            Durability::ContentSynced
+        };
+        for &(digest, bytes) in documents {
+            self.write_document(digest, bytes, durability)?;
+        }
+        if !is_synced {
+            // One syncfs call covers all files of the new layers.
+            files::sync_filesystem(&self.paths.layers())?;
+        }
+        Ok(())
+    }
+
+    /// Builds an image's record, and merges it with the one that the store may already have: see [`ImageSource`]. The
+    /// caller fills in `other_manifests`.
+    fn merged_record(&self, snapshot: &Snapshot, id: &ImageId, image: &StagedImage) -> StoredImage {
         let known = snapshot.images.get(id).map(|known| &known.stored);
         let manifest = image.manifests.last().map(|(descriptor, _)| descriptor.clone());
         let is_pulled_by_task = image.source == ImageSource::Registry(PullOrigin::Task);
