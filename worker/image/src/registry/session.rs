@@ -133,7 +133,7 @@ impl Session {
     pub(crate) async fn manifest(&self, reference: &Reference) -> Result<ManifestContent, ImageError> {
         let mut last_error = None;
         for endpoint_index in 0..self.endpoints.len() {
-            match retrying(|| self.manifest_at(endpoint_index, reference)).await {
+            match retrying(|| self.fetch_manifest_from(endpoint_index, reference)).await {
                 Ok(content) => return Ok(content),
                 Err(error) => self.record_error(endpoint_index, &error, &mut last_error),
             }
@@ -204,7 +204,7 @@ impl Session {
 
     /// Returns a failure that says when requests resume, if they are paused after a 429 response.
     fn rate_limit_failure(&self, endpoint_index: usize) -> Option<Failure> {
-        let account = self.account(endpoint_index);
+        let account = self.rate_limit_account(endpoint_index);
         let (pause, detail) = self.transport.state.rate_limits.remaining(&account, Instant::now())?;
         let detail = format!("{detail} (requests resume in {:.0} s)", pause.as_secs_f64().ceil());
         let is_short = pause <= limits::RATE_LIMIT_WAIT_MAX;
@@ -226,7 +226,7 @@ impl Session {
     }
 
     /// Returns the key under which the endpoint's rate limit is tracked.
-    fn account(&self, endpoint_index: usize) -> Account {
+    fn rate_limit_account(&self, endpoint_index: usize) -> Account {
         let endpoint = self.endpoint(endpoint_index);
         // A mirror gets no credentials.
         let auth = if endpoint.is_mirror { None } else { self.auth.as_ref() };
@@ -236,13 +236,17 @@ impl Session {
         }
     }
 
-    async fn manifest_at(&self, endpoint_index: usize, reference: &Reference) -> Result<ManifestContent, Failure> {
+    async fn fetch_manifest_from(
+        &self,
+        endpoint_index: usize,
+        reference: &Reference,
+    ) -> Result<ManifestContent, Failure> {
         let registry = self.endpoint(endpoint_index).authority.as_str();
         let response = self.request_manifest(endpoint_index, Method::GET, reference).await?;
         self.transport
             .state
             .rate_limits
-            .reset(&self.account(endpoint_index), Instant::now());
+            .reset(&self.rate_limit_account(endpoint_index), Instant::now());
         let header_digest = content_digest(response.headers());
         let media_type = response
             .headers()
@@ -283,7 +287,7 @@ impl Session {
         for endpoint_index in 0..self.endpoints.len() {
             let with_transfer_retries = |failure| self.download_failure(endpoint_index, failure);
             let attempt = || {
-                self.small_blob_at(endpoint_index, what, digest)
+                self.fetch_small_blob_from(endpoint_index, what, digest)
                     .map_err(with_transfer_retries)
             };
             match retrying(attempt).await {
@@ -294,7 +298,7 @@ impl Session {
         Err(last_error.unwrap_or(ImageError::Cancelled))
     }
 
-    async fn small_blob_at(
+    async fn fetch_small_blob_from(
         &self,
         endpoint_index: usize,
         what: &'static str,
@@ -346,14 +350,14 @@ impl Session {
         *last_error = Some(error.clone());
     }
 
-    /// Sends an authorized request to one endpoint, and records a 429 response. `wanted` names the image in errors.
+    /// Sends an authorized request to one endpoint, and records a 429 response. `image_name` is used in errors.
     pub(super) async fn request(
         &self,
         endpoint_index: usize,
         method: Method,
         path: String,
         headers: HeaderMap,
-        wanted: Option<&str>,
+        image_name: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
         let is_blob = method == Method::GET && path.rsplit('/').nth(1) == Some("blobs");
         let request = RegistryRequest {
@@ -362,7 +366,7 @@ impl Session {
             is_blob,
             ..RegistryRequest::default()
         };
-        self.send(endpoint_index, &path, request, wanted).await
+        self.send(endpoint_index, &path, request, image_name).await
     }
 
     /// Like [`Self::request`], for any request. If `request.location` is set, `path` is only used in messages.
@@ -371,18 +375,20 @@ impl Session {
         endpoint_index: usize,
         path: &str,
         request: RegistryRequest,
-        wanted: Option<&str>,
+        image_name: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
-        let outcome = self.authorized_request(endpoint_index, path, request, wanted).await;
+        let outcome = self.authorized_request(endpoint_index, path, request, image_name).await;
         if let Err(Failure {
             error: ImageError::RateLimited { detail, .. },
             retry: Retry::UpTo { retry_after, .. },
         }) = &outcome
         {
-            self.transport
-                .state
-                .rate_limits
-                .record(self.account(endpoint_index), detail, *retry_after, Instant::now());
+            self.transport.state.rate_limits.record(
+                self.rate_limit_account(endpoint_index),
+                detail,
+                *retry_after,
+                Instant::now(),
+            );
         }
         outcome
     }
@@ -394,7 +400,7 @@ impl Session {
         endpoint_index: usize,
         path: &str,
         mut request: RegistryRequest,
-        wanted: Option<&str>,
+        image_name: Option<&str>,
     ) -> Result<Response<Incoming>, Failure> {
         let SessionEndpoint {
             endpoint,
@@ -422,12 +428,13 @@ impl Session {
             if response.status().is_success() {
                 return Ok(response);
             }
-            let mut challenge = Challenge::from_headers(response.headers());
+            let is_unauthorized = response.status() == StatusCode::UNAUTHORIZED;
+            let mut challenge = if is_unauthorized {
+                Challenge::from_headers(response.headers())
+            } else {
+                None
+            };
             let error_response = ErrorResponse::read(&endpoint.authority, response).await;
-            let is_unauthorized = error_response.status == StatusCode::UNAUTHORIZED;
-            if !is_unauthorized {
-                challenge = None;
-            }
             // Some registries hide private repositories from anonymous requests, and challenge only at their root.
             let may_be_hidden = matches!(error_response.status.as_u16(), 401 | 403 | 404)
                 && challenge.is_none()
@@ -439,7 +446,7 @@ impl Session {
             if may_answer_challenge && let Some(challenge) = challenge {
                 may_answer_challenge = false;
                 used_grant = self
-                    .authorize(endpoint_index, &challenge, redirected_to.clone(), used_grant)
+                    .answer_challenge(endpoint_index, &challenge, redirected_to.clone(), used_grant)
                     .await?;
                 if used_grant.is_some() {
                     continue;
@@ -452,7 +459,7 @@ impl Session {
                 return Err(transport::withheld_credentials(&endpoint.authority, &target).into());
             }
             let request_line = format!("{} {path}", request.method);
-            return Err(self.response_failure(endpoint, &error_response, &request_line, wanted));
+            return Err(self.response_failure(endpoint, &error_response, &request_line, image_name));
         }
     }
 
@@ -472,11 +479,12 @@ impl Session {
         Ok(challenge)
     }
 
-    /// Answers a challenge. Concurrent requests that receive the same challenge share one token request.
+    /// Replaces `used_grant`, which the challenged request had, and returns the new grant. Concurrent requests that
+    /// receive the same challenge share one token request.
     ///
     /// `audience` is the server that sent the challenge, if the endpoint redirected to it. Its challenge is answered
     /// only if the whole registry has moved there, and anonymously if it is another host.
-    async fn authorize(
+    async fn answer_challenge(
         &self,
         endpoint_index: usize,
         challenge: &Challenge,
@@ -497,20 +505,21 @@ impl Session {
         {
             return Err(transport::withheld_credentials(&endpoint.authority, target).into());
         }
-        let is_trusted = !endpoint.is_mirror && audience.as_ref().is_none_or(|url| shares_credentials(endpoint, url));
+        let gets_credentials =
+            !endpoint.is_mirror && audience.as_ref().is_none_or(|url| shares_credentials(endpoint, url));
         let authenticator = Authenticator {
             transport: &self.transport,
             endpoint,
             repository: &self.repository,
             scopes: &self.scopes,
-            auth: if is_trusted { self.auth.as_ref() } else { None },
+            auth: if gets_credentials { self.auth.as_ref() } else { None },
         };
         let outcome = authenticator.authorize(challenge).await;
         // If an anonymous request after a redirect is denied, tell the user why no credentials were sent.
         if let Err(failure) = &outcome
             && matches!(failure.error, ImageError::AccessDenied { .. })
             && let Some(target) = &audience
-            && !is_trusted
+            && !gets_credentials
         {
             return Err(transport::withheld_credentials(&endpoint.authority, target).into());
         }
@@ -535,14 +544,14 @@ impl Session {
         endpoint: &Endpoint,
         response: &ErrorResponse,
         request: &str,
-        wanted: Option<&str>,
+        image_name: Option<&str>,
     ) -> Failure {
         let error = match response.status.as_u16() {
             401 if self.auth.is_some() && !endpoint.is_mirror => ImageError::Unauthorized {
                 registry: endpoint.authority.clone(),
                 detail: response.detail.clone(),
             },
-            _ => response.error(&endpoint.authority, &self.familiar, request, wanted),
+            _ => response.error(&endpoint.authority, &self.familiar, request, image_name),
         };
         let retry = if response.is_transient() {
             Retry::UpTo {

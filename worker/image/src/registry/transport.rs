@@ -41,7 +41,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct RegistryState {
     /// Insecure registries found to use plain HTTP, and when that was last confirmed.
-    plain: Mutex<HashMap<String, Instant>>,
+    plain_http_registries: Mutex<HashMap<String, Instant>>,
     pub(super) rate_limits: RateLimits,
 }
 
@@ -117,6 +117,21 @@ pub(super) struct RequestError {
     try_plain: bool,
 }
 
+impl RegistryRequest {
+    /// Builds the HTTP request for one URL. `self` stands in for the body until [`send_until_stalled`] creates the real
+    /// one from it.
+    fn bind_to(&self, url: &Uri, with_authorization: bool) -> Request<&Self> {
+        let mut outgoing = Request::new(self);
+        *outgoing.method_mut() = self.method.clone();
+        *outgoing.uri_mut() = url.clone();
+        *outgoing.headers_mut() = self.headers.clone();
+        if !with_authorization {
+            outgoing.headers_mut().remove(AUTHORIZATION);
+        }
+        outgoing
+    }
+}
+
 impl RequestError {
     pub(super) fn other(error: ImageError) -> Self {
         Self {
@@ -168,9 +183,9 @@ impl Transport {
         // proxy, another web server, or an HTTPS server that was briefly down.
         let is_registry = |status: StatusCode| status.is_success() || status == StatusCode::UNAUTHORIZED;
         if outcome.as_ref().is_ok_and(|reply| is_registry(reply.response.status())) {
-            self.plain().insert(authority.clone(), Instant::now());
+            self.plain_http_registries().insert(authority.clone(), Instant::now());
         } else {
-            self.plain().remove(authority);
+            self.plain_http_registries().remove(authority);
         }
         outcome
     }
@@ -183,23 +198,17 @@ impl Transport {
         request: &RegistryRequest,
     ) -> Result<FinalResponse, RequestError> {
         let mut url = first.clone();
+        // If an earlier response named this URL, it may be on another server. `origin` is then still the registry's
+        // URL, so that the other server does not become the audience, which is the server that gets the credentials.
         let origin = request.location.as_ref().map_or(&first, |location| &location.origin);
         let audience = request.audience.as_ref().unwrap_or(origin);
         for redirects in 0..=limits::REDIRECTS_MAX {
-            // Credentials go only to the server that they are meant for. A form consists of credentials, so it cannot
-            // follow a redirect elsewhere at all.
+            // A form consists of credentials, so it cannot follow a redirect to another server at all.
             let is_audience = is_same_server(audience, &url);
             if request.form.is_some() && !is_audience {
                 return Err(withheld_credentials(authority_of(&first), &url));
             }
-            // `request` stands in for the body until `send_until_stalled` creates the real one from it.
-            let mut outgoing = Request::new(request);
-            *outgoing.method_mut() = request.method.clone();
-            *outgoing.uri_mut() = url.clone();
-            *outgoing.headers_mut() = request.headers.clone();
-            if !is_audience {
-                outgoing.headers_mut().remove(AUTHORIZATION);
-            }
+            let outgoing = request.bind_to(&url, is_audience);
             // Another host's TLS failure must not make the caller repeat the request, with credentials, over plain HTTP.
             let response = self.exchange(endpoint, outgoing).await;
             let mut response = response.map_err(|failure| RequestError {
@@ -207,6 +216,7 @@ impl Transport {
                 ..failure
             })?;
             let Some(target) = redirect_target(&response) else {
+                // The session needs the route to resolve a URL that this response names.
                 response.extensions_mut().insert(Route {
                     origin: origin.clone(),
                     url: url.clone(),
@@ -354,12 +364,15 @@ impl Transport {
         roots.map(|root| root.join(name)).collect()
     }
 
-    fn plain(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.state.plain.lock().unwrap_or_else(PoisonError::into_inner)
+    fn plain_http_registries(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
+        self.state
+            .plain_http_registries
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_known_plain(&self, authority: &str) -> bool {
-        let mut plain = self.plain();
+        let mut plain = self.plain_http_registries();
         plain.retain(|_, found| found.elapsed() < PLAIN_HTTP_CACHE_TTL);
         plain.contains_key(authority)
     }
