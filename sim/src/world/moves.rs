@@ -4,6 +4,10 @@
 //! A move copies its *subject*, a slot's volumes or a standalone container, from a source host to a target. The source
 //! offers the subject, *fences* it so that it cannot run there, and sends the *final pass*, which is the data after the
 //! stop. The target holds that in its *staging* until the leader commits the move, and then *publishes* it as volumes.
+//!
+//! Each of the two hosts has a *transfer*, its end of the connection, which is lost when its daemon stops. Its *record*
+//! of the move survives that. `data.copies` holds a host's volumes, and `data.standalone` its running standalone
+//! containers.
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -66,7 +70,7 @@ impl<S: Scenario> World<S> {
         else {
             return false;
         };
-        self.source_end(host, *id)
+        self.connected_source(host, *id)
             .is_some_and(|transfer| transfer.final_pass.is_none())
     }
 
@@ -75,9 +79,9 @@ impl<S: Scenario> World<S> {
             MoveStep::Offer(assignment) => self.offer(host, assignment),
             MoveStep::Receive(assignment) => self.receive(host, assignment),
             MoveStep::ReceiveFinal => self.receive_final(host, id),
-            MoveStep::Fence | MoveStep::SendFinal | MoveStep::Cancel => self.change_transfer(host, id, step),
+            MoveStep::Fence | MoveStep::SendFinal | MoveStep::Cancel => self.transfer_step(host, id, step),
             _ => {
-                self.change_record(host, id, step);
+                self.step_after_transfer(host, id, step);
                 Ok(())
             }
         };
@@ -85,7 +89,7 @@ impl<S: Scenario> World<S> {
     }
 
     /// Returns the source's end of a target's transfer, if the two are connected.
-    fn source_end(&self, target: HostId, id: MoveId) -> Option<&Transfer> {
+    fn connected_source(&self, target: HostId, id: MoveId) -> Option<&Transfer> {
         let target_end = self.transfer_on(target, id)?;
         let source = target_end.source?;
         if !self.network.connects(target, source) {
@@ -125,7 +129,7 @@ impl<S: Scenario> World<S> {
             .find(|other| other.node == assignment.source)
             .map(|other| other.id);
         self.open_transfer(host, assignment, source);
-        self.source_end(host, assignment.id).ok_or(DISCONNECTED)?;
+        self.connected_source(host, assignment.id).ok_or(DISCONNECTED)?;
         let kernel = &mut self.hosts[host.0].kernel;
         if volume_names(&assignment.subject)
             .iter()
@@ -140,14 +144,14 @@ impl<S: Scenario> World<S> {
         );
         kernel.data.records.insert(
             assignment.id,
-            stored(assignment.id, &assignment.subject, MoveStage::Staging),
+            new_record(assignment.id, &assignment.subject, MoveStage::Staging),
         );
         Ok(())
     }
 
     fn receive_final(&mut self, host: HostId, id: MoveId) -> Result<(), &'static str> {
         let copies = self
-            .source_end(host, id)
+            .connected_source(host, id)
             .and_then(|transfer| transfer.final_pass.clone())
             .ok_or(DISCONNECTED)?;
         let stored = self.hosts[host.0]
@@ -162,7 +166,7 @@ impl<S: Scenario> World<S> {
     }
 
     /// Performs `Fence`, `SendFinal` or `Cancel`, the steps that act on an open transfer.
-    fn change_transfer(&mut self, host: HostId, id: MoveId, step: &MoveStep) -> Result<(), &'static str> {
+    fn transfer_step(&mut self, host: HostId, id: MoveId, step: &MoveStep) -> Result<(), &'static str> {
         let host = &mut self.hosts[host.0];
         let transfer = host
             .agent
@@ -174,7 +178,7 @@ impl<S: Scenario> World<S> {
         match step {
             MoveStep::Fence => {
                 data.records
-                    .insert(id, stored(id, &transfer.subject, MoveStage::Fenced));
+                    .insert(id, new_record(id, &transfer.subject, MoveStage::Fenced));
                 data.standalone.remove(&name);
             }
             MoveStep::SendFinal => transfer.final_pass = data.copies_of(&transfer.subject),
@@ -186,7 +190,7 @@ impl<S: Scenario> World<S> {
 
     /// Performs a step that comes after the transfer, once the leader has committed the move or given it up. Every such
     /// step but `Publish` and `Start` is the host's last, and deletes its record of the move.
-    fn change_record(&mut self, host: HostId, id: MoveId, step: &MoveStep) {
+    fn step_after_transfer(&mut self, host: HostId, id: MoveId, step: &MoveStep) {
         let host = &mut self.hosts[host.0];
         if let Some(agent) = &mut host.agent {
             agent.transfers.remove(&id);
@@ -218,7 +222,7 @@ impl<S: Scenario> World<S> {
     }
 }
 
-fn stored(id: MoveId, subject: &MoveSubject, stage: MoveStage) -> StoredMove {
+fn new_record(id: MoveId, subject: &MoveSubject, stage: MoveStage) -> StoredMove {
     StoredMove {
         record: MoveRecord {
             id,
@@ -270,6 +274,8 @@ impl SimHost {
     }
 }
 
+/// Lists the volumes as the daemon knows them. One that was changed without its knowledge (`unnoticed`) is still
+/// reported with its former identity.
 fn volume_report(data: &HostData, version: FormatVersion) -> VolumeReport {
     let names = data.copies.keys().chain(data.unnoticed.keys());
     let volumes = names.map(|name| (name.clone(), VolumeStorage::DataRoot)).collect();
