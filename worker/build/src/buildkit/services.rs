@@ -4,6 +4,9 @@
 //! progress, and `LLBBridge.Solve` has the Dockerfile's options. The last two hand their parts to the `Control.Solve`
 //! call, which starts the build when the client calls `LLBBridge.Return`. BuildKit also builds only then, so clients
 //! expect the result and any error in the response to `Control.Solve`.
+//!
+//! `LLBBridge.Solve` has another use. To look for a build policy in a remote context, buildx sends a definition in LLB,
+//! BuildKit's low-level build format, that only names that context. It then reads files with `StatFile` and `ReadFile`.
 
 use std::sync::Arc;
 
@@ -51,7 +54,7 @@ pub(super) struct Services {
 struct PendingBuild {
     gateway_calls: mpsc::Sender<GatewayCall>,
     /// Takes the channel on which the client's `Status` call receives the progress.
-    followers: mpsc::Sender<mpsc::Sender<StatusResponse>>,
+    status_calls: mpsc::Sender<mpsc::Sender<StatusResponse>>,
     session_id: String,
     has_outputs: bool,
     /// The URL of the remote context whose files the client reads, and that context.
@@ -82,20 +85,20 @@ impl Services {
     }
 
     /// Completes `request` from the client's gateway calls, and returns the stream of its `Status` call.
-    async fn gather(&self, request: &mut SolveRequest) -> Result<Progress, Status> {
-        let (gateway_calls, mut calls) = mpsc::channel(1);
-        let (followers, mut follower) = mpsc::channel(1);
+    async fn gather_calls(&self, request: &mut SolveRequest) -> Result<Progress, Status> {
+        let (gateway_calls, mut gateway_inbox) = mpsc::channel(1);
+        let (status_calls, mut status_inbox) = mpsc::channel(1);
         let build = PendingBuild {
             gateway_calls,
-            followers,
+            status_calls,
             session_id: request.session_id.clone(),
             has_outputs: !request.exporters.is_empty() || !request.single_exporter.is_empty(),
             remote: Arc::default(),
         };
         let _registration = self.builds.register(request.build_id.clone(), build)?;
         let mut client_error = None;
-        let uses_gateway = request.frontend.is_empty() && request.llb.is_empty();
-        while uses_gateway && let Some(call) = calls.recv().await {
+        let uses_gateway = names_nothing_to_build(request);
+        while uses_gateway && let Some(call) = gateway_inbox.recv().await {
             match call {
                 GatewayCall::Solve(solve) => {
                     request.frontend = solve.frontend;
@@ -110,7 +113,7 @@ impl Services {
         }
         // Wait for the `Status` call even if there is nothing to build. If that call came after the build was
         // unregistered, it would keep the client waiting until its timeout.
-        let status_call = tokio::time::timeout(RENDEZVOUS_TIMEOUT, follower.recv()).await;
+        let status_call = tokio::time::timeout(RENDEZVOUS_TIMEOUT, status_inbox.recv()).await;
         if let Some(error) = client_error {
             return Err(Status::unknown(error.message));
         }
@@ -152,7 +155,7 @@ impl Services {
 
     /// Returns the context that `open_remote` has fetched for the request's build. Reading part of a file is not
     /// supported.
-    async fn remote(&self, request: &Request<FileRequest>) -> Result<Arc<Context>, Status> {
+    async fn opened_remote(&self, request: &Request<FileRequest>) -> Result<Arc<Context>, Status> {
         let build_id = metadata(request, BUILD_ID)?;
         let build = self.builds.find(&build_id).await?;
         match build.remote.get() {
@@ -200,9 +203,9 @@ impl Control for Services {
 
     async fn solve(&self, request: Request<SolveRequest>) -> Reply<SolveResponse> {
         let mut request = request.into_inner();
-        let progress = self.gather(&mut request).await?;
+        let progress = self.gather_calls(&mut request).await?;
         // buildx starts with an empty build, to read the capabilities.
-        if request.frontend.is_empty() && request.llb.is_empty() {
+        if names_nothing_to_build(&request) {
             return Ok(Response::new(SolveResponse::default()));
         }
         let session_id = request.session_id.clone();
@@ -216,7 +219,7 @@ impl Control for Services {
     async fn status(&self, request: Request<StatusRequest>) -> Reply<Self::StatusStream> {
         let build_id = request.into_inner().build_id;
         let (updates, queue) = mpsc::channel(QUEUE_LENGTH);
-        let sent = self.builds.find(&build_id).await?.followers.try_send(updates);
+        let sent = self.builds.find(&build_id).await?.status_calls.try_send(updates);
         sent.map_err(|_| Status::failed_precondition(format!("build {build_id:?} is already being followed")))?;
         Ok(Response::new(ReceiverStream::new(queue).map(Ok).boxed()))
     }
@@ -289,7 +292,8 @@ impl LlbBridge for Services {
     async fn solve(&self, request: Request<gateway::SolveRequest>) -> Reply<gateway::SolveResponse> {
         let build_id = metadata(&request, BUILD_ID)?;
         let request = request.into_inner();
-        if request.frontend.is_empty() || !request.llb.is_empty() {
+        let is_llb_request = request.frontend.is_empty() || !request.llb.is_empty();
+        if is_llb_request {
             self.open_remote(&build_id, &request.llb).await?;
         } else {
             self.forward(&build_id, GatewayCall::Solve(request)).await?;
@@ -301,13 +305,13 @@ impl LlbBridge for Services {
     }
 
     async fn stat_file(&self, request: Request<FileRequest>) -> Reply<FileResponse> {
-        let context = self.remote(&request).await?;
+        let context = self.opened_remote(&request).await?;
         let entry = resolve(&*context, request.get_ref().path.as_bytes()).map_err(plain_status)?;
         file_response(&request, entry.map(|entry| to_stat(entry).encode_to_vec()))
     }
 
     async fn read_file(&self, request: Request<FileRequest>) -> Reply<FileResponse> {
-        let context = self.remote(&request).await?;
+        let context = self.opened_remote(&request).await?;
         let content = context.read(&request.get_ref().path, DOCKERFILE_BYTES_MAX);
         file_response(&request, content.map_err(plain_status)?)
     }
@@ -318,6 +322,11 @@ impl LlbBridge for Services {
             .await?;
         Ok(Response::new(gateway::Empty {}))
     }
+}
+
+/// Returns whether the request has neither a frontend, such as the one for Dockerfiles, nor an LLB definition.
+fn names_nothing_to_build(request: &SolveRequest) -> bool {
+    request.frontend.is_empty() && request.llb.is_empty()
 }
 
 fn file_response(request: &Request<FileRequest>, data: Option<Vec<u8>>) -> Reply<FileResponse> {

@@ -1,4 +1,6 @@
 //! Prepares the sources of a `RUN` step's mounts, and keeps them until the step ends.
+//!
+//! The *seed* of a cache mount is the files that its `from=` names as the cache's first content.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -50,22 +52,23 @@ impl<'a> Mounts<'a> {
         chain: &LayerChain,
     ) -> Result<(), BuildError> {
         match (&mount.kind, input) {
-            // The source is in a context, which has no directory on the host, so its files are copied.
+            // Only the input from a context has opened files. A context has no directory on the host, so they are
+            // copied.
             (MountKind::Bind { .. }, Some(Input { files: Some(files), .. })) => {
-                let source = self.copy(files).await?;
+                let source = self.copy_to_workspace(files).await?;
                 self.bind(&mount.target, &source, mount.writable);
             }
             // The source is in a stage or an image, whose layers are mounted directly.
             (MountKind::Bind { from, source }, _) => {
-                let chain = self.job.snapshot(from).await?.chain;
-                let Some(entry) = stat(&chain, source).await? else {
+                let source_chain = self.job.snapshot(from).await?.chain;
+                let Some(entry) = stat(&source_chain, source).await? else {
                     let message =
                         format!("file not found in the source stage or image: stat {source}: file does not exist");
                     return Err(BuildError::new(ErrorKind::NotFound, message));
                 };
                 let subpath = (!entry.path.is_empty()).then(|| entry.as_path().to_owned());
                 let overlay = OverlayMount {
-                    lower: chain.lower_dirs(),
+                    lower: source_chain.lower_dirs(),
                     subpath,
                     writable: mount.writable,
                 };
@@ -85,6 +88,7 @@ impl<'a> Mounts<'a> {
                 let options = ["exec", if mount.writable { "rw" } else { "ro" }]
                     .map(str::to_owned)
                     .into();
+                let is_directory = true;
                 self.push(
                     &mount.target,
                     runtime::MountKind::Tmpfs(TmpfsMount {
@@ -92,7 +96,7 @@ impl<'a> Mounts<'a> {
                         mode,
                         options,
                     }),
-                    true,
+                    is_directory,
                 );
             }
         }
@@ -106,7 +110,8 @@ impl<'a> Mounts<'a> {
             Some(agent) => {
                 let (uid, gid) = mount.owner;
                 set_owner_and_mode(&agent.path(), uid, gid, mount.mode)?;
-                self.bind(&mount.target, &agent.path(), true);
+                let writable = true;
+                self.bind(&mount.target, &agent.path(), writable);
                 self.agents.push(agent);
             }
             None if mount.is_required => {
@@ -138,7 +143,7 @@ impl<'a> Mounts<'a> {
     }
 
     /// Returns a copy of the files, which is discarded with the workspace.
-    async fn copy(&self, files: Files) -> Result<PathBuf, BuildError> {
+    async fn copy_to_workspace(&self, files: Files) -> Result<PathBuf, BuildError> {
         let directory = self.workspace.create(&format!("bind{}", self.prepared.len()))?;
         let cancel = self.job.client.cancel.clone();
         let copy = move || {
@@ -149,7 +154,8 @@ impl<'a> Mounts<'a> {
                 ));
             };
             let root = Root::open(&directory).map_err(BuildError::io("open a temporary directory"))?;
-            Writer::new(&root, &cancel).copy(&*files.tree, selection, "/source", false)?;
+            let into_directory = false;
+            Writer::new(&root, &cancel).copy(&*files.tree, selection, "/source", into_directory)?;
             let copy = directory.join("source");
             if selection.top.kind == EntryKind::Directory {
                 set_owner_and_mode(&copy, selection.top.uid, selection.top.gid, selection.top.mode)?;
@@ -166,7 +172,6 @@ impl<'a> Mounts<'a> {
         target: &str,
         input: Option<Input>,
     ) -> Result<PathBuf, BuildError> {
-        // The seed is the files that `from=` names as the cache's first content.
         let CacheMount {
             id,
             owner: (uid, gid),
@@ -174,12 +179,7 @@ impl<'a> Mounts<'a> {
             seed,
             ..
         } = cache;
-        // The directory's name includes the seed, or else the owner and mode. A directory that was created with other
-        // values would be of no use to this mount.
-        let name = match (seed, input) {
-            (Some((_, source)), Some(input)) => format!("{}:{source:?}:{id}", Digest::sha256(&input.digest)),
-            (None, _) | (_, None) => format!("{uid}:{gid}:{mode:o}:{id}"),
-        };
+        let name = cache_directory_name(cache, input);
         let description = format!("cached mount {target:?} with id {id:?}");
         let directory = self
             .job
@@ -198,11 +198,22 @@ impl<'a> Mounts<'a> {
         let _filling = self.job.resources.cache_locks.get(&name).lock_owned().await;
         if !path.exists() {
             let copy = self
-                .copy(open_files(self.job, from, &Query::literal(source)).await?)
+                .copy_to_workspace(open_files(self.job, from, &Query::literal(source)).await?)
                 .await?;
             fs::rename(copy, &path).map_err(BuildError::io(format!("fill the cache {id}")))?;
         }
         Ok(path)
+    }
+}
+
+/// Names a cache's directory after its ID and its seed, or else its owner and mode. A directory that was created with
+/// other values would be of no use to this mount.
+fn cache_directory_name(cache: &CacheMount, seed_input: Option<Input>) -> String {
+    let CacheMount { id, mode, .. } = cache;
+    let (uid, gid) = cache.owner;
+    match (&cache.seed, seed_input) {
+        (Some((_, source)), Some(input)) => format!("{}:{source:?}:{id}", Digest::sha256(&input.digest)),
+        (None, _) | (_, None) => format!("{uid}:{gid}:{mode:o}:{id}"),
     }
 }
 

@@ -1,4 +1,6 @@
-//! Plans `COPY` and `ADD`.
+//! Plans `COPY` and `ADD`: expands their flags, sources and destination, and classifies each source.
+//!
+//! What the plan stores is charged to a memory budget, because variables can expand a small Dockerfile without bound.
 
 use serde::Serialize;
 use shoal_image::Digest;
@@ -120,13 +122,10 @@ pub(super) fn plan_copy(
             .map(|value| scope.expand(value))
             .collect::<Result<_, _>>()?,
     };
-    // As with Docker's classic image store, `--link` writes into the stage. A layer made without the stage's files
-    // would replace symlinks such as `/bin`, and reset the modes of directories such as `/tmp`.
+    // `--link` only sets `replaces`. As with Docker's classic image store, the files are still written into the stage.
+    // An independent layer would replace symlinks such as `/bin`, and reset the modes of directories such as `/tmp`.
     let is_linked = boolean_flag("link")?.unwrap_or(false);
-    let pattern_bytes: usize = options.excludes.iter().map(String::len).sum();
-    scope.budget.charge(pattern_bytes * PATTERN_BYTES_PER_BYTE)?;
-    // The patterns are compiled here only to report a malformed one before the build starts.
-    Matcher::new(&options.excludes)?;
+    check_excludes(&options.excludes, scope)?;
     let keyword = if is_add { "ADD" } else { "COPY" };
     let mut history = vec![keyword.to_owned()];
     for name in ["from", "chown", "chmod"] {
@@ -136,26 +135,9 @@ pub(super) fn plan_copy(
     }
     let mut planned = Vec::new();
     for source in sources {
-        match source {
-            Source::Word(word) => {
-                let word = scope.expand(word)?;
-                scope.budget.charge_for(&options.excludes)?;
-                planned.push(options.source(&word)?);
-                history.push(redact(&word));
-            }
-            Source::Heredoc(heredoc) => {
-                let text = if heredoc.expands {
-                    scope.expand_heredoc(&heredoc.content())?
-                } else {
-                    heredoc.content()
-                };
-                planned.push(CopySource::Heredoc {
-                    name: heredoc.name.clone(),
-                    text,
-                });
-                history.push(format!("<<{}", heredoc.name));
-            }
-        }
+        let (source, history_text) = options.plan_source(source, scope)?;
+        planned.push(source);
+        history.push(history_text);
     }
     if options.checksum.is_some() && !matches!(planned.as_slice(), [CopySource::Url { .. } | CopySource::Git { .. }]) {
         return Err(BuildError::invalid("checksum requires a single HTTP(S) or Git source"));
@@ -182,6 +164,14 @@ pub(super) fn plan_copy(
     Ok((format!("{} {destination}", history.join(" ")), Action::Copy(copy)))
 }
 
+/// Compiles the patterns of `--exclude`, only to report a malformed one before the build starts.
+fn check_excludes(excludes: &[String], scope: &Scope) -> Result<(), BuildError> {
+    let pattern_bytes: usize = excludes.iter().map(String::len).sum();
+    scope.budget.charge(pattern_bytes * PATTERN_BYTES_PER_BYTE)?;
+    Matcher::new(excludes)?;
+    Ok(())
+}
+
 /// Returns a flag's value with its variables expanded. An empty value counts as none.
 fn expanded_flag(instruction: &Instruction, name: &str, scope: &Scope) -> Result<Option<String>, BuildError> {
     let Some(value) = instruction.flag(name) else {
@@ -192,8 +182,29 @@ fn expanded_flag(instruction: &Instruction, name: &str, scope: &Scope) -> Result
 }
 
 impl SourceOptions {
-    /// Plans one source, which is a Git repository, a URL or a path.
-    fn source(&self, word: &str) -> Result<CopySource, BuildError> {
+    /// Expands and plans one source. Also returns its text for the image's history.
+    fn plan_source(&self, source: &Source, scope: &Scope) -> Result<(CopySource, String), BuildError> {
+        match source {
+            Source::Word(word) => {
+                let word = scope.expand(word)?;
+                // A planned source may have its own copy of the patterns.
+                scope.budget.charge_for(&self.excludes)?;
+                Ok((self.plan_word(&word)?, redact(&word)))
+            }
+            Source::Heredoc(heredoc) => {
+                let text = if heredoc.expands {
+                    scope.expand_heredoc(&heredoc.content())?
+                } else {
+                    heredoc.content()
+                };
+                let name = heredoc.name.clone();
+                Ok((CopySource::Heredoc { name, text }, format!("<<{}", heredoc.name)))
+            }
+        }
+    }
+
+    /// Plans an expanded word, which is a Git repository, a URL or a path.
+    fn plan_word(&self, word: &str) -> Result<CopySource, BuildError> {
         if self.is_add && is_git(word) {
             let mut source = GitSource::parse(word)?;
             source.keep_git_dir = self.keep_git_dir.unwrap_or(source.keep_git_dir);

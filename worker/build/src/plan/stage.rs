@@ -23,12 +23,32 @@ use crate::request::CacheMode;
 impl Draft {
     /// Plans the stage that follows `earlier`. Fails only if the budget is used up: the draft holds any other error.
     pub(super) fn plan(inputs: &Inputs<'_>, earlier: &[Self]) -> Result<Self, BuildError> {
-        let source = &inputs.file.stages[earlier.len()];
+        let draft = Self::without_steps(inputs, earlier.len());
+        let platform = inputs.request.platform.clone();
+        let line = draft.stage.from.line;
+        let mut planner = StagePlanner {
+            inputs,
+            earlier,
+            draft,
+            editor: Editor::default(),
+            platform,
+            line,
+        };
+        planner.draft.error = planner.plan().err().map(|error| error.at(planner.line));
+        let budget = &inputs.budget;
+        let draft = planner.draft;
+        let charged = budget.charge_for(&(&draft.stage.config, &draft.args, &draft.error));
+        charged
+            .and_then(|()| budget.charge(draft.history_bytes))
+            .map_err(|error| error.at(planner.line))?;
+        Ok(draft)
+    }
+
+    /// Returns the stage at position `index` before it is planned. Its base is still `scratch`.
+    fn without_steps(inputs: &Inputs<'_>, index: usize) -> Self {
+        let source = &inputs.file.stages[index];
         let request = inputs.request;
-        let name = source
-            .name
-            .clone()
-            .unwrap_or_else(|| format!("stage-{}", earlier.len()));
+        let name = source.name.clone().unwrap_or_else(|| format!("stage-{index}"));
         let ignores_cache = request.cache == CacheMode::Ignore
             || request
                 .no_cache_stages
@@ -48,50 +68,38 @@ impl Draft {
             config,
             ignores_cache,
         };
-        let draft = Self {
+        Self {
             stage,
             uses: Vec::new(),
             error: None,
             args: BTreeMap::new(),
             history_bytes: 0,
-        };
-        let platform = request.platform.clone();
-        let line = source.from.line;
-        let mut planner = StagePlanner {
-            inputs,
-            earlier,
-            draft,
-            editor: Editor::default(),
-            platform,
-            line,
-        };
-        planner.draft.error = planner.plan().err().map(|error| error.at(planner.line));
-        let budget = &inputs.budget;
-        let draft = planner.draft;
-        let charged = budget.charge_for(&(&draft.stage.config, &draft.args, &draft.error));
-        charged
-            .and_then(|()| budget.charge(draft.history_bytes))
-            .map_err(|error| error.at(planner.line))?;
-        Ok(draft)
+        }
     }
 }
 
 impl StagePlanner<'_> {
+    /// Returns the position of this stage in the Dockerfile.
+    fn stage_index(&self) -> usize {
+        self.earlier.len()
+    }
+
     fn plan(&mut self) -> Result<(), BuildError> {
         let inputs = self.inputs;
-        let name = inputs.file.stages[self.earlier.len()].name.as_deref();
+        let name = inputs.file.stages[self.stage_index()].name.as_deref();
         // A named context with the stage's name replaces the whole stage, including its instructions.
         if let Some(name) = name
             && let Some(replacement) = self.named_context(name)
         {
             self.start_from(name, replacement)?;
         } else {
-            self.plan_instructions()?;
+            self.plan_from_dockerfile()?;
         }
         self.plan_labels()
     }
 
-    fn plan_instructions(&mut self) -> Result<(), BuildError> {
+    /// Plans the base, then the base's `ONBUILD` triggers, and then the stage's own instructions.
+    fn plan_from_dockerfile(&mut self) -> Result<(), BuildError> {
         let inputs = self.inputs;
         self.plan_base()?;
         let config = &mut self.draft.stage.config.config;
@@ -106,7 +114,7 @@ impl StagePlanner<'_> {
                 self.plan_instruction(&instruction, '\\')?;
             }
         }
-        for instruction in &inputs.file.stages[self.earlier.len()].instructions {
+        for instruction in &inputs.file.stages[self.stage_index()].instructions {
             self.line = instruction.line;
             self.plan_instruction(instruction, inputs.file.escape)?;
         }
@@ -117,20 +125,20 @@ impl StagePlanner<'_> {
     fn plan_labels(&mut self) -> Result<(), BuildError> {
         let inputs = self.inputs;
         let labels = &inputs.request.labels;
-        if self.earlier.len() == inputs.target && !labels.is_empty() {
+        if self.stage_index() == inputs.target && !labels.is_empty() {
             self.draft.stage.config.config.labels.extend(labels.clone());
             let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
             let text = format!("LABEL {}", pairs.join(" "));
             // Line 0 marks a step that is not in the Dockerfile.
             self.line = 0;
-            self.push(&text, text.clone(), Action::None)?;
+            self.push_step(&text, text.clone(), Action::None)?;
         }
         Ok(())
     }
 
     fn plan_base(&mut self) -> Result<(), BuildError> {
         let inputs = self.inputs;
-        let source = &self.inputs.file.stages[self.earlier.len()];
+        let source = &self.inputs.file.stages[self.stage_index()];
         let scope = Scope::new(inputs.file.escape, &inputs.globals, &[], &inputs.budget);
         let name = scope.expand(&source.base)?;
         if name.is_empty() {
@@ -146,7 +154,7 @@ impl StagePlanner<'_> {
             self.draft.stage.config.platform = platform.clone();
             self.platform = Some(platform);
         }
-        let stage = inputs.file.stage_named(&name, self.earlier.len());
+        let stage = inputs.file.stage_named(&name, self.stage_index());
         let base = self
             .named_context(&name)
             .or(stage.map(Origin::Stage))
@@ -175,7 +183,7 @@ impl StagePlanner<'_> {
             }
             Origin::Context(_) => {
                 let text = format!("COPY --from={name} . /");
-                return self.push(&text, text.clone(), Action::Copy(CopyFiles::everything(base)));
+                return self.push_step(&text, text.clone(), Action::Copy(CopyFiles::everything(base)));
             }
         }
         self.draft.stage.base = base;
@@ -186,7 +194,7 @@ impl StagePlanner<'_> {
         let mut scope = Scope::new(escape, &self.draft.args, &self.config().config.env, &self.inputs.budget);
         let (created_by, action) = match &instruction.kind {
             Kind::From { .. } => return Err(BuildError::invalid("FROM isn't allowed as an ONBUILD trigger")),
-            Kind::Arg(text) => (self.declare(text, &mut scope)?, Action::None),
+            Kind::Arg(text) => (self.declare_args(text, &mut scope)?, Action::None),
             Kind::Run(Command::Exec(words)) if words.is_empty() => (instruction.text.clone(), Action::None),
             Kind::Run(command) => plan_run(self, instruction, command, &scope)?,
             Kind::Copy {
@@ -194,25 +202,7 @@ impl StagePlanner<'_> {
                 sources,
                 destination,
             } => plan_copy(self, instruction, *is_add, sources, destination, &scope)?,
-            Kind::Config(setting) => {
-                let created_by = self
-                    .editor
-                    .apply(&mut self.draft.stage.config, instruction, setting, &scope)?;
-                // `ENV` hides an earlier `ARG` of the same name.
-                for name in self.editor.assigned.drain(..) {
-                    self.draft.args.remove(&name);
-                }
-                let config = &self.config().config;
-                let action = if matches!(setting, Setting::Workdir(_)) {
-                    Action::Workdir {
-                        path: config.working_dir.clone(),
-                        user: config.user.clone(),
-                    }
-                } else {
-                    Action::None
-                };
-                (created_by, action)
-            }
+            Kind::Config(setting) => self.plan_setting(instruction, setting, &scope)?,
         };
         // A source of `ADD` may be a URL with a password, which must not appear in the progress.
         let text = if matches!(action, Action::Copy(_)) {
@@ -220,7 +210,7 @@ impl StagePlanner<'_> {
         } else {
             instruction.text.clone()
         };
-        self.push(&text, created_by, action)?;
+        self.push_step(&text, created_by, action)?;
         if let Kind::Config(Setting::Volume(words)) = &instruction.kind
             && let Some(step) = self.draft.stage.steps.last_mut()
         {
@@ -232,8 +222,34 @@ impl StagePlanner<'_> {
         Ok(())
     }
 
+    /// Applies an instruction that changes the image's configuration. Returns the history's text and the action.
+    fn plan_setting(
+        &mut self,
+        instruction: &Instruction,
+        setting: &Setting,
+        scope: &Scope,
+    ) -> Result<(String, Action), BuildError> {
+        let created_by = self
+            .editor
+            .apply(&mut self.draft.stage.config, instruction, setting, scope)?;
+        // `ENV` hides an earlier `ARG` of the same name.
+        for name in self.editor.assigned.drain(..) {
+            self.draft.args.remove(&name);
+        }
+        let config = &self.config().config;
+        let action = if matches!(setting, Setting::Workdir(_)) {
+            Action::Workdir {
+                path: config.working_dir.clone(),
+                user: config.user.clone(),
+            }
+        } else {
+            Action::None
+        };
+        Ok((created_by, action))
+    }
+
     /// Applies `ARG`, and returns the history's text.
-    fn declare(&mut self, text: &str, scope: &mut Scope) -> Result<String, BuildError> {
+    fn declare_args(&mut self, text: &str, scope: &mut Scope) -> Result<String, BuildError> {
         let request = self.inputs.request;
         let mut inherited = self.draft.args.clone();
         inherited.extend(self.inputs.globals.clone());
@@ -262,7 +278,7 @@ impl StagePlanner<'_> {
     }
 
     /// Adds a step. The progress shows `text`, and the image's history shows `created_by`.
-    fn push(&mut self, text: &str, created_by: String, action: Action) -> Result<(), BuildError> {
+    fn push_step(&mut self, text: &str, created_by: String, action: Action) -> Result<(), BuildError> {
         let step = Step {
             text: printable(text),
             line: self.line,
