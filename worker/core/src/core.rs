@@ -8,6 +8,8 @@
 //!
 //! A task is *touched* when an input may have given it a next step. To *step* a part is to let it choose its next
 //! actions. A *session* is one connection to the leader. To *adopt* is to take over what was found at startup.
+//! The *lease* lets this host run tasks of which at most one may run in the swarm. A *verification* compares the
+//! kernel's network state with the desired state. A *move* transfers a container or volumes to another host.
 
 mod data_jobs;
 mod handover;
@@ -140,6 +142,8 @@ impl WorkerCore {
             self.dispatch(input, &mut out);
         }
         if self.adopted {
+            // The order matters: an expired lease touches its tasks, the tasks start pulls and change the backends, and
+            // the data path then applies those backends.
             self.maintain_lease(&mut out);
             self.step_tasks(&mut out);
             self.step_images(&mut out);
@@ -202,7 +206,7 @@ impl WorkerCore {
                 self.outbox.disconnect();
             }
             Input::LeaderVersion(version) => self.leader_version = Some(version),
-            Input::Assignments(diff) => self.assign(diff, out),
+            Input::Assignments(diff) => self.receive_diff(diff, out),
             Input::LeaseRenewed { number } => self.lease_renewed(number, out),
             Input::ReportsAcknowledged { sequence } => self.outbox.acknowledged(sequence),
             Input::NetworksFound(found) => self.datapath.adopt(found),
@@ -328,7 +332,7 @@ impl WorkerCore {
     }
 
     /// Applies a diff from the leader, or asks for the full assignments if it does not follow the current revision.
-    fn assign(&mut self, mut diff: AssignmentDiff, out: &mut Outputs) {
+    fn receive_diff(&mut self, mut diff: AssignmentDiff, out: &mut Outputs) {
         // A diff from revision 0 holds the complete assignments.
         let is_full = diff.base == Revision(0);
         if !is_full && self.revision != Some(diff.base) {
@@ -338,6 +342,26 @@ impl WorkerCore {
         }
         self.revision = Some(diff.result);
         self.has_assignments = true;
+        self.assign_unpersisted(&mut diff, is_full);
+        let previous = Arc::clone(&self.assignments);
+        if !self.leader_distributes_images() {
+            // The node is leaving the swarm, or its leader is too old to assign spare copies of images, so it keeps
+            // none.
+            Arc::make_mut(&mut self.assignments).kept_images.clear();
+        }
+        self.images.assignments_changed();
+        Arc::make_mut(&mut self.assignments).apply(diff);
+        if previous != self.assignments {
+            out.actions
+                .push(Action::PersistAssignments(Arc::clone(&self.assignments)));
+        }
+        if self.adopted {
+            self.apply_assignments(out);
+        }
+    }
+
+    /// Takes the parts that are kept only in memory out of a diff, and passes each to the state that holds it.
+    fn assign_unpersisted(&mut self, diff: &mut AssignmentDiff, is_full: bool) {
         if let Some(number) = diff.verify {
             self.verifier.request(number);
         }
@@ -354,21 +378,6 @@ impl WorkerCore {
         self.routes
             .get_or_insert_default()
             .apply(std::mem::take(&mut diff.routes));
-        let previous = Arc::clone(&self.assignments);
-        if !self.leader_distributes_images() {
-            // The node is leaving the swarm, or its leader is too old to assign spare copies of images, so it keeps
-            // none.
-            Arc::make_mut(&mut self.assignments).kept_images.clear();
-        }
-        self.images.assignments_changed();
-        Arc::make_mut(&mut self.assignments).apply(diff);
-        if previous != self.assignments {
-            out.actions
-                .push(Action::PersistAssignments(Arc::clone(&self.assignments)));
-        }
-        if self.adopted {
-            self.apply_assignments(out);
-        }
     }
 
     /// Updates the task machines and the data path from the assignments.

@@ -4,6 +4,9 @@
 //! [`Search`] and the leader chooses its sources. Any other pull goes straight to the image store. The tasks handle the
 //! result.
 //!
+//! A search alternates between *waiting* for the leader to name a source, which is a peer or the registry, and
+//! downloading from that source. Its `since` is when the wait began or the download last made progress.
+//!
 //! A spare copy is an image that the leader asks this host to keep although no task waits for it. A grant allows
 //! another node to fetch an image from this host. A session is one connection to a leader, and the shell is the I/O
 //! code that performs this crate's actions.
@@ -64,6 +67,13 @@ pub(crate) struct ImageContext<'a> {
     /// `None` while there is no leader.
     pub(crate) leader_version: Option<FormatVersion>,
     pub(crate) is_shutting_down: bool,
+}
+
+impl ImageContext<'_> {
+    /// Returns whether the leader is from before format version 5, and so does not choose the sources of images.
+    fn is_leader_old(&self) -> bool {
+        self.leader_version.is_some_and(|version| version < FormatVersion::V5)
+    }
 }
 
 impl Pull {
@@ -285,21 +295,27 @@ impl Images {
             self.are_spares_stale = false;
             self.update_spares(context, out);
         }
+        let news = self.step_searches(context, out);
+        if context.leader_version.is_some() && !context.is_leader_old() {
+            out.actions.extend(self.report(context.assignments, out.now));
+        }
+        news
+    }
+
+    /// Handles the deadlines of all searches, ends those that need no source any more, and sets the next wake-up.
+    fn step_searches(&mut self, context: &ImageContext<'_>, out: &mut Outputs) -> Vec<(PullId, PullNews)> {
         let limits = &context.config.limits;
         let platform = &context.config.description.platform;
         let now = out.now;
         let has_leader = context.leader_version.is_some();
-        // A leader before format version 5 does not choose the sources of images.
-        let is_leader_old = context
-            .leader_version
-            .is_some_and(|version| version < FormatVersion::V5);
+        let is_leader_old = context.is_leader_old();
         let is_held = |digest| self.holdings.as_ref().is_some_and(|held| held.has(digest, platform));
         let mut news = Vec::new();
         let mut wakes = Vec::new();
         for (id, pull) in &mut self.pulls {
             let is_spare = pull.is_spare();
             let Some(search) = &mut pull.search else { continue };
-            let notice_at = search.since + limits.source_notice;
+            let show_wait_at = search.since + limits.source_notice;
             // Without a leader, the search falls back to the registry after a while. A project's files are in no
             // registry, so they keep waiting.
             let falls_back = !has_leader && !project_files::is_reference(&pull.image);
@@ -320,7 +336,7 @@ impl Images {
                 out.actions.push(pull.action(*id));
             } else {
                 // The search keeps waiting. After a moment, the tasks' status says so.
-                if now >= notice_at && !search.is_wait_shown {
+                if now >= show_wait_at && !search.is_wait_shown {
                     search.is_wait_shown = true;
                     let status = match context.leader_version {
                         Some(_) => "waiting for another node to download the image",
@@ -328,16 +344,13 @@ impl Images {
                     };
                     news.push((*id, PullNews::Status(status.to_owned())));
                 }
-                wakes.push(notice_at);
+                wakes.push(show_wait_at);
                 if falls_back {
                     wakes.push(fallback_at);
                 }
             }
         }
         self.wake = wakes.into_iter().filter(|at| *at > now).min();
-        if has_leader && !is_leader_old {
-            out.actions.extend(self.report(context.assignments, now));
-        }
         news
     }
 

@@ -1,4 +1,8 @@
 //! Applies the steps that [`decide`] chooses for each task.
+//!
+//! `decide` sees one task at a time. This module overrides its choice if the task must wait for a move or for another
+//! task. A *joiner* is a task that joins the namespaces of another task, their *owner*. A *withdrawn* task is no longer
+//! assigned to this host.
 
 use std::sync::Arc;
 
@@ -48,9 +52,10 @@ impl WorkerCore {
         };
         let step = self.unless_volumes_are_held(machine, decide(machine, &context));
         let step = self.follow_owners(machine, step, out.now);
-        if step == Step::Perform(Operation::RemoveContainer) && self.awaits_takeover(machine) {
+        if step == Step::Perform(Operation::RemoveContainer) && self.keeps_anonymous_volumes(machine) {
             return self.apply_step(id, Step::WaitUntil(out.now + self.config.limits.retry_max), out);
         }
+        // An earlier task of the slot may still have the files or the addresses that this step needs.
         if self.awaits_handover(machine, &step) {
             self.successors.insert(id);
             return self.apply_step(id, Step::Wait, out);
@@ -62,20 +67,21 @@ impl WorkerCore {
     ///
     /// A later task of the same slot may mount named volumes that replace those anonymous ones. It takes their data
     /// over when its container is created, and removing the old container before that would delete the data.
-    fn awaits_takeover(&self, machine: &TaskMachine) -> bool {
+    fn keeps_anonymous_volumes(&self, machine: &TaskMachine) -> bool {
         let replaces_anonymous_volumes = |task: &Task| task.spec.container.mounts.iter().any(Mount::replaces_anonymous);
         let Some(old) = machine.task() else { return false };
         if !machine.withdrawn || replaces_anonymous_volumes(old) {
             return false;
         }
-        let is_successor =
+        let takes_volumes_over =
             |task: &Task| task.service == old.service && task.slot == old.slot && replaces_anonymous_volumes(task);
-        let successors = self
+        let mut later_tasks = self
             .tasks
             .values()
-            .filter(|other| !other.withdrawn && other.task().is_some_and(is_successor));
-        let mut successors = successors.peekable();
-        successors.peek().is_some() && successors.all(|other| other.container == ContainerPhase::Absent)
+            .filter(|other| !other.withdrawn && other.task().is_some_and(takes_volumes_over))
+            .peekable();
+        let has_later_task = later_tasks.peek().is_some();
+        has_later_task && later_tasks.all(|other| other.container == ContainerPhase::Absent)
     }
 
     /// Applies a step to a task. Returns whether another step may follow at once.
@@ -83,7 +89,7 @@ impl WorkerCore {
         let Some(machine) = self.tasks.get_mut(&id) else {
             return false;
         };
-        let traffic = machine.traffic();
+        let traffic_before = machine.traffic();
         match step {
             Step::Wait => {
                 machine.wake = None;
@@ -153,7 +159,10 @@ impl WorkerCore {
                 return false;
             }
         }
-        out.services_changed |= self.tasks.get(&id).is_some_and(|machine| traffic != machine.traffic());
+        out.services_changed |= self
+            .tasks
+            .get(&id)
+            .is_some_and(|machine| traffic_before != machine.traffic());
         true
     }
 
