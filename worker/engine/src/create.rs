@@ -6,6 +6,9 @@
 //!
 //! A container with an owner (see [`ContainerSpec::owner`]) gets its process at once. A standalone container is only
 //! registered, and gets its process from [`Creator::prepare`]. Until then its state is `Created` with PID 0.
+//!
+//! The *keeper* is the separate process that runs the containers. A *sandbox* is a container's network namespace with
+//! its interfaces. A *permit* from the start gate limits how many processes are created or started at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +41,9 @@ use crate::stored::StoredSpec;
 use crate::subsystems::Subsystems;
 use crate::threads::Threads;
 use crate::volumes::{Mounts, block_devices};
-use crate::{ContainerDefaults, ContainerError, ContainerRecord, ContainerSpec, Owner, RunState, Sandbox};
+use crate::{
+    ContainerDefaults, ContainerError, ContainerRecord, ContainerSpec, ContainerView, Owner, RunState, Sandbox,
+};
 
 /// Where a container without an owner comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,6 +133,7 @@ impl Creator {
         // Mount the volumes before taking a start permit, so that an unreachable file server delays no other container.
         self.mounts.mount_volumes(&id, &stored).await?;
         let _lock = self.containers.lock(&id).await;
+        // A request such as `docker cp` may have the writable layer mounted, and overlayfs must not mount it twice.
         self.files.close_files(&id).await?;
         self.kept_layers.attach(&stored).await?;
         let _permit = self.gate.permit().await;
@@ -170,28 +176,35 @@ impl Creator {
         self.files.close_files(id).await?;
         // The previous run still has its endpoint if the supervisor has not handled its exit yet.
         self.networking.release_endpoint(id).await?;
-        let created = async {
-            let sandbox = self.networking.open_sandbox(id, &stored.spec).await?;
-            let links = self.networking.open_links(id, &stored.spec, sandbox.as_ref()).await?;
-            let _permit = self.gate.permit().await;
-            self.threads
-                .run(self, move |this| {
-                    let id = &view.record.id;
-                    let created = this.create_process(id, &stored, sandbox.as_ref(), &links);
-                    if created.is_err() {
-                        // Undo the attempt: remove its process, and restore the previous record and exit status.
-                        delete_process(&this.keeper, id)?;
-                        this.containers.dir(id).save(&view)?;
-                    }
-                    created
-                })
-                .await
-        };
-        let created = created.await;
+        let created = self.create_endpoint_and_process(id, stored, view).await;
         if created.is_err() {
             self.networking.release_endpoint(id).await?;
         }
         created
+    }
+
+    /// If the process cannot be created, this saves the record and the exit status of `previous` again. The caller
+    /// releases the endpoint after any failure.
+    async fn create_endpoint_and_process(
+        self: &Arc<Self>,
+        id: &str,
+        stored: Arc<StoredSpec>,
+        previous: ContainerView,
+    ) -> Result<(), ContainerError> {
+        let sandbox = self.networking.open_sandbox(id, &stored.spec).await?;
+        let links = self.networking.open_links(id, &stored.spec, sandbox.as_ref()).await?;
+        let _permit = self.gate.permit().await;
+        self.threads
+            .run(self, move |this| {
+                let id = &previous.record.id;
+                let created = this.create_process(id, &stored, sandbox.as_ref(), &links);
+                if created.is_err() {
+                    delete_process(&this.keeper, id)?;
+                    this.containers.dir(id).save(&previous)?;
+                }
+                created
+            })
+            .await
     }
 
     /// Validates the spec by planning the container, then stores the record and the spec.
@@ -292,6 +305,35 @@ impl Creator {
             check_image_subpath(mount)?;
         }
         planned.spec.resources.block_devices = block_devices(&stored.spec, &planned.record);
+        self.write_run_files(id, stored, sandbox, links, &mut planned)?;
+        let durability = self.record_durability(id);
+        dir.save_record(&planned.record, durability)?;
+        planned.spec.rootfs.volatile =
+            is_disposable(&stored.spec, &planned.record, &dir) && self.keeper.supports_volatile()?;
+        let pid = self.keeper.create(&planned.spec)?.pid;
+        let pid = i32::try_from(pid).unwrap_or_default();
+        self.containers
+            .insert(planned.record.clone(), RunState::Created { pid }, None);
+        self.mounts.publish_volume_mounts(&planned.record);
+        self.sockets.hold_new_sockets(&planned.record);
+        self.networking.update_links_to(&planned.record);
+        for warning in planned.warnings {
+            tracing::warn!(container = planned.record.name, "{warning}");
+        }
+        Ok(())
+    }
+
+    /// Writes the `/etc` files and mounts the in-memory files. Each `--link` adds an entry to `/etc/hosts`, and its
+    /// variables to the planned process.
+    fn write_run_files(
+        &self,
+        id: &str,
+        stored: &StoredSpec,
+        sandbox: Option<&Sandbox>,
+        links: &[Link],
+        planned: &mut ContainerPlan,
+    ) -> Result<(), ContainerError> {
+        let dir = self.containers.dir(id);
         write_etc_files(
             &dir.exec,
             &stored.spec,
@@ -313,31 +355,21 @@ impl Creator {
             &stored.spec.files,
             planned.record.options.id_mappings.as_ref(),
         )?;
-        // For the first run of a standalone container, the directory need not be synced. If a power failure undoes the
-        // write, the record from its creation is still there, and the stored spec says whether it was started.
+        Ok(())
+    }
+
+    /// For the first run of a standalone container, the directory need not be synced. If a power failure undoes the
+    /// write, the record from its creation is still there, and the stored spec says whether it was started.
+    fn record_durability(&self, id: &str) -> Durability {
         let is_first_run = self
             .containers
             .get(id)
             .is_some_and(|view| view.record.owner != Owner::Client && view.state == RunState::Created { pid: 0 });
-        let durability = if is_first_run {
+        if is_first_run {
             Durability::ContentSynced
         } else {
             Durability::Synced
-        };
-        dir.save_record(&planned.record, durability)?;
-        planned.spec.rootfs.volatile =
-            is_disposable(&stored.spec, &planned.record, &dir) && self.keeper.supports_volatile()?;
-        let pid = self.keeper.create(&planned.spec)?.pid;
-        let pid = i32::try_from(pid).unwrap_or_default();
-        self.containers
-            .insert(planned.record.clone(), RunState::Created { pid }, None);
-        self.mounts.publish_volume_mounts(&planned.record);
-        self.sockets.hold_new_sockets(&planned.record);
-        self.networking.update_links_to(&planned.record);
-        for warning in planned.warnings {
-            tracing::warn!(container = planned.record.name, "{warning}");
         }
-        Ok(())
     }
 }
 

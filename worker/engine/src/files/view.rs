@@ -36,6 +36,13 @@ pub(super) enum Scope {
     WithMounts,
 }
 
+/// A container's opened files, in one of three forms:
+///
+/// | Serves | `root` | `with_mounts` | `mappings` |
+/// |---|---|---|---|
+/// | `RootOnly` | the root alone | `None` | `None` |
+/// | both scopes | the root alone | the whole tree | `None` |
+/// | `WithMounts` of a remapped process | the whole tree | `None` | set |
 #[derive(Debug)]
 pub(super) struct View {
     /// The root file system alone, unless `mappings` is set.
@@ -106,12 +113,24 @@ impl ViewOpener {
         {
             return self.of_process(record, pid);
         }
+        let has_process = pid.is_some();
+        let view = self.of_layers(record, scope, has_process)?;
+        if container.state == (RunState::Created { pid: 0 }) {
+            // Clients expect the working directory to exist after `create`. A failure here is reported by `start`.
+            let directory = Path::new("/").join(&record.config.working_dir);
+            let _invalid = create_missing(&view.root, &directory, EntryKind::Directory);
+        }
+        Ok(Some(view))
+    }
+
+    /// Mounts the container's layers anew: for a container without a process, or for the root alone of a remapped one.
+    fn of_layers(&self, record: &ContainerRecord, scope: Scope, has_process: bool) -> Result<View, ContainerError> {
         let image = self.images.inspect(&record.image_id)?;
         let mut rootfs = self.images.prepare_rootfs(&record.id, &image.id)?;
         rootfs.lower.push(self.rootfs.lowest_layer());
         let opened = match scope {
             // A remapped process has the writable layer mounted, so use it as the top layer of a read-only overlay.
-            Scope::RootOnly if pid.is_some() => {
+            Scope::RootOnly if has_process => {
                 let layers = [vec![rootfs.upper], rootfs.lower].concat();
                 overlay::mount(&layers, None).map(View::of_root)
             }
@@ -121,15 +140,10 @@ impl ViewOpener {
                 in_private_namespace(|| View::assemble(&rootfs, &mounts, record.read_only))
             }
         };
-        let view = opened.map_err(|error| open_error(record, error))?;
-        if container.state == (RunState::Created { pid: 0 }) {
-            // Clients expect the working directory to exist after `create`. A failure here is reported by `start`.
-            let directory = Path::new("/").join(&record.config.working_dir);
-            let _invalid = create_missing(&view.root, &directory, EntryKind::Directory);
-        }
-        Ok(Some(view))
+        opened.map_err(|error| open_error(record, error))
     }
 
+    /// Copies the mounts of the container's process. Returns `None` if that process has exited.
     fn of_process(&self, record: &ContainerRecord, pid: i32) -> Result<Option<View>, ContainerError> {
         let namespace = File::open(format!("/proc/{pid}/ns/mnt"));
         // Ask the keeper, the process's parent, after opening the file. If it still lists this PID, it has not reaped
@@ -257,18 +271,19 @@ impl View {
     /// Builds the view of a container that has no process. It must run in a private mount namespace, because copies of
     /// the host's own mounts would propagate to the host whatever is mounted on them.
     fn assemble(rootfs: &Rootfs, mounts: &[ViewMount], read_only: bool) -> io::Result<Self> {
-        let at = &rootfs.merged;
+        let mount_point = &rootfs.merged;
+        // Open the sources before the root is attached, because an image mount needs this directory while it is empty.
         let sources = mounts
             .iter()
-            .map(|mount| mount.open(at).map_err(|error| mount.explain(&error)));
+            .map(|mount| mount.open(mount_point).map_err(|error| mount.explain(&error)));
         let sources: Vec<OwnedFd> = sources.collect::<io::Result<_>>()?;
-        while_attached(mount_root(rootfs)?, at, |tree| {
+        while_attached(mount_root(rootfs)?, mount_point, |tree| {
             let root = copy_mount(tree, Submounts::Omit)?.into();
             for (mount, source) in mounts.iter().zip(&sources) {
-                attach(source, tree, &mount.target).map_err(|error| mount.explain(&error))?;
+                mount_in_tree(source, tree, &mount.target).map_err(|error| mount.explain(&error))?;
             }
             if read_only {
-                mount_remount(at, MountFlags::BIND | MountFlags::RDONLY, "")?;
+                mount_remount(mount_point, MountFlags::BIND | MountFlags::RDONLY, "")?;
             }
             Ok(Self {
                 root,
@@ -331,7 +346,7 @@ fn while_attached<T>(mount: OwnedFd, at: &Path, work: impl FnOnce(&Root) -> io::
 }
 
 /// Mounts `source` on `target`, which is created if it is missing, as it would be by a start.
-fn attach(source: &OwnedFd, tree: &Root, target: &Path) -> io::Result<()> {
+fn mount_in_tree(source: &OwnedFd, tree: &Root, target: &Path) -> io::Result<()> {
     let target = tree.resolve(target)?;
     if target.parent().is_none() {
         return Err(io::Error::other("it is a symbolic link to /"));

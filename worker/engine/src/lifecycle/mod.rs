@@ -345,7 +345,7 @@ impl Lifecycle {
     async fn attempt_start(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
         self.save_start(id).await?;
         self.creator.prepare(id).await?;
-        self.start_shipping(id).await?;
+        self.start_log_shipper(id).await?;
         let _permit = self.gate.permit().await;
         let container = id.to_owned();
         self.threads
@@ -376,7 +376,7 @@ impl Lifecycle {
 
     /// Starts to ship the container's log. If its log plugin does not accept the stream, the waiting process is deleted
     /// and the container is recorded as exited.
-    async fn start_shipping(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
+    async fn start_log_shipper(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
         let restarted = self.shippers.restart_shipper(id).await;
         if let Err(error @ ContainerError::Failed(_)) = &restarted {
             let id = id.to_owned();
@@ -402,7 +402,7 @@ impl Lifecycle {
 
     /// Records a failed automatic restart, and returns whether the restart policy allows another attempt.
     async fn schedule_retry(self: &Arc<Self>, id: &str, error: &ContainerError) -> bool {
-        let failure = failed_start(error);
+        let failure = exit_of_failed_start(error);
         self.containers.record_failed_restart(
             id,
             ExitInfo {
@@ -410,7 +410,7 @@ impl Lifecycle {
                 ..failure
             },
         );
-        self.save_failure(id).await;
+        self.save_exit_status(id).await;
         self.containers.pending_restart(id).is_some()
     }
 
@@ -421,7 +421,7 @@ impl Lifecycle {
         if view.record.owner == Owner::Client {
             return;
         }
-        let failure = failed_start(error);
+        let failure = exit_of_failed_start(error);
         let exit = match view.state {
             // The container has never had a process.
             RunState::Created { pid: 0 } => failure,
@@ -437,11 +437,11 @@ impl Lifecycle {
         };
         self.containers
             .transition(id, |state| !state.has_process(), RunState::Exited(exit));
-        self.save_failure(id).await;
+        self.save_exit_status(id).await;
     }
 
     /// Writes the container's record again, with the exit status that its state now holds.
-    async fn save_failure(&self, id: &str) {
+    async fn save_exit_status(&self, id: &str) {
         let container = id.to_owned();
         // Errors are ignored: the start may have failed on a full disk, which must not end the retries or the cleanup.
         let _unsaved = self
@@ -480,7 +480,7 @@ impl Lifecycle {
         let container = id.to_owned();
         let removed = self
             .threads
-            .run(self, move |this| this.delete(&container, removal))
+            .run(self, move |this| this.remove_blocking(&container, removal))
             .await;
         // The entry still exists if the removal failed.
         self.containers.set_removing(id, false);
@@ -506,13 +506,14 @@ impl Lifecycle {
             .await
     }
 
+    /// Has the keeper start the waiting process. After a failure, the container is recorded as exited.
     fn start_process(&self, id: &str) -> Result<(), ContainerError> {
         let Err(error) = self.keeper.start(&runtime_id(id)?) else {
             return Ok(());
         };
         self.mounts.release_mounts(id);
         let error = ContainerError::from(error);
-        let exit = failed_start(&error);
+        let exit = exit_of_failed_start(&error);
         self.containers.save_exit(id, &exit);
         let never_ran = |state: &RunState| matches!(state, RunState::Created { .. } | RunState::Exited(_));
         self.containers.transition(id, never_ran, RunState::Exited(exit));
@@ -520,7 +521,7 @@ impl Lifecycle {
     }
 
     /// The blocking part of a removal: deletes the container's process, and then everything that it holds.
-    fn delete(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
+    fn remove_blocking(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
         delete_process(&self.keeper, id)?;
         // Notify the owner of the exit here, because the keeper's event may arrive when the container is no longer in
         // the table.
@@ -535,11 +536,12 @@ impl Lifecycle {
             self.notifier.notify(view.record.key, Notification::Exited(exit));
         }
         if removal != Removal::AfterExit {
-            return self.release(id, removal);
+            return self.free_resources(id, removal);
         }
-        // Rename the directories first, so that `release` wakes the waiters before the slow deletion.
+        // Rename the directories first, so that `free_resources` wakes the waiters before the slow deletion. Every
+        // step runs even if an earlier one fails.
         let aside = self.rootfs.set_aside(id);
-        let released = self.release(id, removal);
+        let released = self.free_resources(id, removal);
         let synced = self.sync_removal(id);
         self.rootfs.delete_files(&aside).and(synced).and(released)
     }
@@ -548,13 +550,14 @@ impl Lifecycle {
         self.containers.stored(id).is_some()
     }
 
+    /// Makes it durable that the container's directory is gone.
     fn sync_removal(&self, id: &str) -> Result<(), ContainerError> {
         let directory = self.containers.dir(id).data;
         shoal_fs::sync_parent(&directory).map_err(|error| ContainerError::file("sync", directory, error))
     }
 
     /// Frees the files, images, volumes and name of a container that has no process, and wakes its waiters.
-    fn release(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
+    fn free_resources(&self, id: &str, removal: Removal) -> Result<(), ContainerError> {
         self.rootfs.delete_files(id)?;
         self.volumes.release(id);
         // Sync, so that a standalone container does not return after a power failure. Other containers need no sync,
@@ -593,7 +596,7 @@ impl Lifecycle {
     }
 }
 
-fn failed_start(error: &ContainerError) -> ExitInfo {
+fn exit_of_failed_start(error: &ContainerError) -> ExitInfo {
     let code = match error {
         ContainerError::Keeper(KeeperError::Rejected(Failure::Start(failure))) => i32::from(failure.exit_code()),
         _ => START_FAILED_CODE,
