@@ -1,6 +1,13 @@
-//! The socket between a child and its parent, which sends a task and receives reports. Both ends are the same build,
-//! except that a created container can outlast an upgrade, so `ToChild::Go` and the reports after it must stay
-//! compatible.
+//! The socket between a child that becomes a container's process and its parent. The parent is the keeper (the
+//! container supervisor) or an OCI command such as `create`. A successful start has these steps:
+//!
+//! 1. The keeper sends `Task`. The child of an OCI command inherits its work instead.
+//! 2. The child sets up the container and reports `Built`.
+//! 3. The parent sends `Go`.
+//! 4. The child reports `Executing`, and its exec closes the socket.
+//!
+//! Both ends are the same build, except that a created container can outlast an upgrade. `ToChild::Go` and the reports
+//! after it must therefore stay compatible.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -26,9 +33,12 @@ pub(crate) struct ChildTask {
 /// Creates a container, starts an exec process in one, or runs its hooks on the host.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Work {
-    /// The attached descriptors are, in order: the standard streams, a pidfd for each container that the plan joins,
-    /// and at most one more. That is the socket to the hook runner if the plan has hooks, and otherwise it may be the
-    /// blank mount namespace.
+    /// The attached descriptors are, in order:
+    ///
+    /// 1. The standard streams.
+    /// 2. A pidfd for each container that the plan joins.
+    /// 3. With hooks, the socket to the process that runs them on the host.
+    /// 4. Optionally, a mount namespace to copy instead of the host's (see `blank_namespace`).
     Start { plan: Box<StartPlan>, entry: CgroupEntry },
     /// The last descriptor is the container's pidfd.
     Join(Box<ExecPlan>),
@@ -52,22 +62,22 @@ pub(crate) enum CgroupEntry {
     Move,
     /// The child is already in a pre-created cgroup, which is renamed to the container's.
     Rename(CgroupLocation),
-    /// The child was cloned into the cgroup (v2), and the limits are already set.
+    /// The parent has cloned or moved the child into the cgroup, and the limits are already set.
     Inside,
 }
 
-/// Messages from the keeper to a child.
+/// Messages from the parent to a child.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToChild {
     Task(Box<ChildTask>),
-    /// Execute the command.
+    /// Execute the command. A child that waits to be moved into its cgroup gets an earlier `Go`, which ends that wait.
     Go,
     /// Outlive the parent, and wait for `Go` at the *gate*: the listening socket to which the OCI command `start`
     /// connects.
     Detach,
 }
 
-/// Messages from a child to the keeper. After `Executing`, EOF on the socket means that exec succeeded.
+/// Messages from a child to its parent. After `Executing`, EOF on the socket means that exec succeeded.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FromChild {
     /// The pre-forked child is waiting in its own cgroup.

@@ -12,6 +12,7 @@ use rustix::process::{
 };
 
 use super::command::Never;
+use super::console::Terminal;
 use super::prepared::PreparedProcess;
 use crate::cgroup::{self, CgroupLocation, Step};
 use crate::failure::{Stage, StartFailure};
@@ -85,8 +86,10 @@ pub(super) fn close_all_except(mut first: u32, mut keep: Vec<u32>) -> io::Result
     sys::close_descriptors_from(first)
 }
 
-/// Does `work`, with the descriptors that it describes. Only the OCI command `create` passes a `gate`. It is the socket
-/// on which the container then waits for the command `start`.
+/// Enters the container, reports `Built`, waits for the start and execs the command. [`Work`] lists the `descriptors`.
+///
+/// Only the OCI command `create` passes a `gate`. It is the socket on which the container then waits for the command
+/// `start`.
 pub(super) fn perform(
     single: &SingleThread,
     channel: &mut Channel,
@@ -107,20 +110,18 @@ pub(super) fn perform(
             join::join(single, *plan, &pidfd)?
         }
         Work::Hooks(work) => {
+            // This child only runs hooks, and never enters a container.
             hooks::run_on_host(&work, descriptors.next());
             sys::exit_now(0)
         }
     };
-    // Start a new session to detach from the parent's terminal and process group.
-    setsid().at(Stage::Terminal, || "creating a session".to_owned())?;
+
+    // These two steps may need privileges that `confine` drops.
     let terminal = prepared.terminal.take();
-    match &terminal {
-        Some(terminal) => stdio::install_terminal(terminal.peer(), prepared.identity.uid)?,
-        None if prepared.identity.uid != 0 => stdio::chown_pipes(prepared.identity.uid, None)?,
-        None => {}
-    }
+    start_session(terminal.as_ref(), prepared.identity.uid)?;
     scheduling::apply(&prepared.process)?;
     if gate.is_some() {
+        // A missing command makes `create` fail, instead of the later `start`.
         command::check(&prepared.process)?;
         // As PID 1, the process would ignore these signals while it waits.
         sys::exit_on_termination_signals();
@@ -133,6 +134,7 @@ pub(super) fn perform(
     if is_confined {
         confine(&mut prepared)?;
     }
+
     let master = terminal.as_ref().map(|terminal| terminal.master().as_fd());
     channel
         .report(&FromChild::Built, master)
@@ -140,6 +142,17 @@ pub(super) fn perform(
     drop(terminal);
     wait_for_start(channel, gate).at(Stage::Protocol, || "waiting for the start".to_owned())?;
     execute(single, channel, prepared, is_confined)
+}
+
+/// Starts a new session, to detach from the parent's terminal and process group. Then gives the container's terminal,
+/// or else its pipes, to the user `uid`.
+fn start_session(terminal: Option<&Terminal>, uid: u32) -> Result<(), StartFailure> {
+    setsid().at(Stage::Terminal, || "creating a session".to_owned())?;
+    match terminal {
+        Some(terminal) => stdio::install_terminal(terminal.peer(), uid),
+        None if uid != 0 => stdio::chown_pipes(uid, None),
+        None => Ok(()),
+    }
 }
 
 /// Gives the standard streams' pipes to the root of the container's user namespace, if it has one. `root_ids` are that
@@ -157,6 +170,7 @@ fn wait_for_start(channel: &mut Channel, gate: Option<UnixListener>) -> io::Resu
     match (message, gate) {
         (ToChild::Go, _) => Ok(()),
         (ToChild::Detach, Some(gate)) => loop {
+            // Other commands connect without sending anything, to test whether the container still waits.
             let (connection, _) = gate.accept()?;
             *channel = Channel::new(connection.into());
             if let Ok((ToChild::Go, _)) = channel.wait() {
@@ -202,21 +216,23 @@ fn execute(
     command::execute(&prepared.process, &prepared.identity)
 }
 
-/// Drops privileges. The order matters because each step gives up some.
+/// Applies the rlimits, the user, the capabilities, the seccomp filter and a pending AppArmor profile. A step that
+/// needs root must come before `drop_privileges`, and any step after it must pass the seccomp filter.
 fn confine(prepared: &mut PreparedProcess) -> Result<(), StartFailure> {
     let PreparedProcess {
         process,
         identity,
-        init,
+        init: stays_as_init,
         profile_change,
         listener,
         ..
     } = prepared;
     umask(Mode::from_raw_mode(process.options.umask.unwrap_or(UMASK)));
-    if *init {
+    // With `--init`, this process stays as PID 1 and runs the command as its child.
+    if *stays_as_init {
         init::set_process_title(&process.args);
     }
-    if *init && identity.uid != 0 {
+    if *stays_as_init && identity.uid != 0 {
         // Exec would clear these sets for a non-root user, but the init never execs.
         let sets = &mut process.capabilities;
         sets.effective = sets.ambient;

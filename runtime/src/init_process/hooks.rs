@@ -4,6 +4,13 @@
 //! on the host: a separate child of the keeper, or the OCI command itself. While the container is being created, the two
 //! are connected by a socket: the init process sends its PID when its mounts exist, and the runner answers with the
 //! outcome.
+//!
+//! | Stages | Process | Function | After a failure |
+//! |---|---|---|---|
+//! | `prestart`, `createRuntime` | Hook runner | [`run_on_host`] | The creation fails |
+//! | `createContainer` | Init process | [`create`] | The creation fails |
+//! | `startContainer` | Init process | [`run`] | The start fails |
+//! | `poststart`, `poststop` | Hook runner | [`run_hooks`] | The other hooks still run |
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -45,11 +52,12 @@ pub(super) fn write_config(plan: &HookPlan) -> Result<(), StartFailure> {
 pub(super) fn create(plan: &HookPlan, runner: OwnedFd, has_user_namespace: bool) -> Result<(), StartFailure> {
     wait_for_hooks_on_host(runner.into())?;
     let stages = [HookStage::CreateContainer];
-    if !has_user_namespace || plan.config.is_none() {
+    let has_generated_bundle = plan.config.is_some();
+    if !has_user_namespace || !has_generated_bundle {
         return run(plan, &stages, std::process::id());
     }
-    // The namespace's root may not search the daemon's directories. So the bundle is recreated in a tmpfs, and the
-    // hooks reach it and the container's root through descriptors that they inherit.
+    // A generated bundle is in the daemon's directories, which the namespace's root user cannot search. So it is
+    // recreated in a tmpfs, and the hooks reach it and the root file system through descriptors that they inherit.
     let (plan, _inherited) = relocate(plan).at(Stage::Hook, || "creating the bundle".to_owned())?;
     write_config(&plan)?;
     run(&plan, &stages, std::process::id())
@@ -105,18 +113,19 @@ pub(super) fn run_on_host(work: &HookRun, init: Option<OwnedFd>) {
 /// Runs all hooks of a stage whose failures do not stop the container, and returns those failures.
 pub(crate) fn run_hooks(plan: &HookPlan, stage: HookStage, pid: u32) -> Vec<StartFailure> {
     plan.of(&[stage])
-        .filter_map(|hook| run_hook(plan, hook, pid).err())
+        .filter_map(|hook| run_and_check(plan, hook, pid).err())
         .collect()
 }
 
 /// Runs the hooks of `stages` in this process's namespaces, and stops at the first failure.
 pub(super) fn run(plan: &HookPlan, stages: &[HookStage], pid: u32) -> Result<(), StartFailure> {
-    plan.of(stages).try_for_each(|hook| run_hook(plan, hook, pid))
+    plan.of(stages).try_for_each(|hook| run_and_check(plan, hook, pid))
 }
 
-fn run_hook(plan: &HookPlan, hook: &Hook, pid: u32) -> Result<(), StartFailure> {
+/// Runs one hook. Fails with its output unless it succeeds in time.
+fn run_and_check(plan: &HookPlan, hook: &Hook, pid: u32) -> Result<(), StartFailure> {
     let name = || format!("{:?} hook {}", hook.stage, hook.path.display());
-    let (status, output) = execute(hook, &plan.state(hook.stage, pid)).at(Stage::Hook, name)?;
+    let (status, output) = spawn_and_wait(hook, &plan.state(hook.stage, pid)).at(Stage::Hook, name)?;
     let problem = match status {
         Some(status) if status.success() => return Ok(()),
         Some(status) => format!("failed ({status})"),
@@ -129,7 +138,7 @@ fn run_hook(plan: &HookPlan, hook: &Hook, pid: u32) -> Result<(), StartFailure> 
 }
 
 /// Returns the hook's exit status, or `None` if it timed out, and the beginning of its output.
-fn execute(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)> {
+fn spawn_and_wait(hook: &Hook, state: &str) -> io::Result<(Option<ExitStatus>, String)> {
     // Unlike pipes, files never block the hook, and need not be closed by the processes that it leaves behind.
     let memory_file = || memfd_create("hook", MemfdFlags::CLOEXEC).map(File::from);
     let mut input = memory_file()?;

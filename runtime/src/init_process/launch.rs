@@ -4,6 +4,9 @@
 //!
 //! The commands `create` and `start` are separate processes. Between them, the child is *detached* from its parent and
 //! waits at its *gate*, a listening socket to which `start` connects.
+//!
+//! A command calls [`launch`] or [`launch_exec`], then [`Launched::prepare`], and then either [`Launched::start`] or
+//! [`Launched::detach`]. [`start_created`] starts a detached child.
 
 use std::fs::File;
 use std::io;
@@ -42,7 +45,7 @@ pub(crate) struct Launched {
     pub(crate) pidfd: OwnedFd,
     channel: Channel,
     /// The child waits until the caller has moved it into its cgroup.
-    is_held: bool,
+    waits_for_cgroup: bool,
     /// The hooks, and the socket on which the child asks for those that run on the host.
     hooks: Option<(HookPlan, OwnedFd)>,
 }
@@ -55,7 +58,7 @@ struct Job {
     preserved: u32,
     /// The socket on which a detached child waits to be started.
     gate: Option<UnixListener>,
-    is_held: bool,
+    waits_for_cgroup: bool,
 }
 
 /// Forks a container's init process. With a `gate`, it can be detached and then started through that socket.
@@ -94,7 +97,7 @@ pub(crate) fn launch(
         descriptors,
         preserved,
         gate,
-        is_held: matches!(placement, Placement::ByCaller),
+        waits_for_cgroup: matches!(placement, Placement::ByCaller),
     };
     let launched = fork(single, job, flags, cgroup, pid_namespace.as_ref().map(AsFd::as_fd))
         .at(Stage::Clone, || "clone3".to_owned())?;
@@ -110,13 +113,16 @@ pub(crate) fn launch_exec(single: &SingleThread, plan: ExecPlan, container: Owne
             descriptors: vec![copy],
             preserved,
             gate: None,
-            is_held: false,
+            waits_for_cgroup: false,
         };
-        fork(single, job, 0, None, Some(container.as_fd()))
+        let clone_flags = 0;
+        let cgroup = None;
+        fork(single, job, clone_flags, cgroup, Some(container.as_fd()))
     });
     launched.at(Stage::Clone, || "clone3 in the container's PID namespace".to_owned())
 }
 
+/// Clones a child that performs `job`, with the `CLONE_NEW*` `flags`. Returns only in the parent.
 fn fork(
     single: &SingleThread,
     job: Job,
@@ -132,7 +138,7 @@ fn fork(
             pid,
             pidfd,
             channel: Channel::new(ours.into()),
-            is_held: job.is_held,
+            waits_for_cgroup: job.waits_for_cgroup,
             hooks: None,
         }),
         Cloned::Child => {
@@ -147,7 +153,7 @@ fn fork(
                 keep_open.push(gate.as_raw_fd().cast_unsigned());
             }
             run_child(theirs.into(), job.preserved, keep_open, |channel| {
-                if job.is_held {
+                if job.waits_for_cgroup {
                     channel.wait().at(Stage::Cgroup, || "waiting to be moved".to_owned())?;
                 }
                 perform(single, channel, job.work, job.descriptors.into_iter(), job.gate)
@@ -160,7 +166,8 @@ impl Launched {
     /// Runs the `prestart` and `createRuntime` hooks and waits until only the start is left. Returns the terminal's
     /// master. With a user namespace, `pid` and `pidfd` then refer to another child.
     pub(crate) fn prepare(&mut self) -> Result<Option<OwnedFd>, StartFailure> {
-        if self.is_held {
+        if self.waits_for_cgroup {
+            // This first `Go` only lets the setup begin. The command is executed after a second one.
             send(&self.channel, &ToChild::Go)?;
         }
         if let Some((plan, socket)) = self.hooks.take() {
@@ -177,12 +184,14 @@ impl Launched {
         loop {
             match receive(&mut self.channel)? {
                 Some((FromChild::Forked { pid }, Some(pidfd))) => {
+                    // The child exits, and the process that it has forked into the PID namespace takes its place.
                     let _reaped = waitid(WaitId::PidFd(self.pidfd.as_fd()), WaitIdOptions::EXITED);
                     self.pid = pid;
                     self.pidfd = pidfd;
                 }
                 Some((FromChild::HoldRoot, Some(root))) => {
-                    hold(root, &self.pidfd).at(Stage::Rootfs, || "starting the process that holds it".to_owned())?;
+                    spawn_root_holder(root, &self.pidfd)
+                        .at(Stage::Rootfs, || "starting the process that holds it".to_owned())?;
                 }
                 Some((FromChild::Built, master)) => return Ok(master),
                 _ => return Err(ended_early()),
@@ -208,8 +217,9 @@ impl Launched {
     }
 }
 
-/// Forks a process on the host that keeps `root` open until the process `pidfd` has exited.
-fn hold(root: OwnedFd, pidfd: &OwnedFd) -> io::Result<()> {
+/// Forks a process on the host that keeps `root` open until the process `pidfd` has exited. A container without a mount
+/// namespace of its own has a detached mount as its root, and the mounts below that exist only while it is open.
+fn spawn_root_holder(root: OwnedFd, pidfd: &OwnedFd) -> io::Result<()> {
     if let Cloned::Child = sys::clone_process(&SingleThread::prove()?, 0, None)? {
         // The holder must not keep the caller's streams or locks, or get the signals of its terminal.
         let _detached = setsid();
