@@ -15,7 +15,7 @@ use crate::init_process::copy_up::copy_up;
 use crate::init_process::detached::{attach, clone_path, is_directory, is_proc};
 use crate::init_process::failure::{AtStage, stage_failure};
 use crate::init_process::root::Root;
-use crate::plan::{PlannedFilesystem, PlannedKind, PlannedMount, StartPlan};
+use crate::plan::{PlannedBind, PlannedFilesystem, PlannedKind, PlannedMount, StartPlan};
 use crate::sys::{self, MountAttributes, SingleThread};
 
 /// The mounts whose `last_changes` are still to be applied. Such changes, like making a mount read-only, wait until the
@@ -25,7 +25,7 @@ pub(super) struct Unfinished<'a>(Vec<(&'a PlannedMount, OwnedFd)>);
 impl Unfinished<'_> {
     pub(super) fn finish(self) -> Result<(), StartFailure> {
         for (planned, mount) in &self.0 {
-            apply(planned, mount, &planned.last_changes)?;
+            apply_changes(planned, mount, &planned.last_changes)?;
         }
         Ok(())
     }
@@ -44,21 +44,11 @@ pub(super) fn mount_all<'a>(
             .take(index)
             .at(Stage::Mount, || planned.target.display().to_string())?;
         let mount = match (&planned.kind, source) {
-            (PlannedKind::Bind(planned_bind), opened) => {
-                let opened = match opened {
-                    Some(opened) => opened,
-                    None => sources.open_late(single, root, planned_bind)?,
-                };
-                let mut outcome = bind(root, &planned.target, opened);
-                // The kernel refuses a tree in which a mount namespace is mounted, so try again without those.
-                let has_namespace_loop = outcome.as_ref().is_err_and(|failure| failure.errno == libc::ELOOP);
-                if has_namespace_loop && let Some(reopened) = sources.reopen_without_namespaces(single, planned_bind) {
-                    outcome = bind(root, &planned.target, reopened?);
-                }
-                Some(outcome?)
+            (PlannedKind::Bind(bind), source) => {
+                Some(mount_bind(single, root, &sources, &planned.target, bind, source)?)
             }
             // An overlay mount or another container's `/dev/shm`, which is already open.
-            (_, Some(source)) => Some(bind(root, &planned.target, source)?),
+            (_, Some(source)) => Some(attach_source(root, &planned.target, source)?),
             (PlannedKind::Filesystem(filesystem), None) => {
                 mount_filesystem(root, planned, filesystem, plan.namespaces.user.is_some())?
             }
@@ -69,8 +59,9 @@ pub(super) fn mount_all<'a>(
             }
             _ => return Err(stage_failure(Stage::Protocol, "a planned bind mount has no source")),
         };
+        // There is no descriptor for a symlink, or for a file system that needs no changes.
         let Some(mount) = mount else { continue };
-        apply(planned, &mount, &planned.changes)?;
+        apply_changes(planned, &mount, &planned.changes)?;
         if !planned.last_changes.is_empty() {
             unfinished.push((planned, mount));
         }
@@ -78,7 +69,30 @@ pub(super) fn mount_all<'a>(
     Ok(Unfinished(unfinished))
 }
 
-fn apply(planned: &PlannedMount, mount: &OwnedFd, changes: &[MountAttributes]) -> Result<(), StartFailure> {
+/// Bind-mounts a source on `target` and returns the mount. The source is opened now, unless it was `opened_earlier`.
+fn mount_bind(
+    single: &SingleThread,
+    root: &Root,
+    sources: &BindSources,
+    target: &Path,
+    bind: &PlannedBind,
+    opened_earlier: Option<OwnedFd>,
+) -> Result<OwnedFd, StartFailure> {
+    let source = match opened_earlier {
+        Some(source) => source,
+        None => sources.open_late(single, root, bind)?,
+    };
+    let outcome = attach_source(root, target, source);
+    // The kernel refuses a source that has the file of a mount namespace mounted below it, such as snapd's in `/run`.
+    // Try again without those files.
+    let has_namespace_loop = outcome.as_ref().is_err_and(|failure| failure.errno == libc::ELOOP);
+    if has_namespace_loop && let Some(reopened) = sources.reopen_without_namespaces(single, bind) {
+        return attach_source(root, target, reopened?);
+    }
+    outcome
+}
+
+fn apply_changes(planned: &PlannedMount, mount: &OwnedFd, changes: &[MountAttributes]) -> Result<(), StartFailure> {
     let detail = || format!("the options of {}", planned.target.display());
     changes
         .iter()
@@ -98,7 +112,8 @@ fn mount_filesystem(
     let (target, data) = open_target(root, path, filesystem).at(Stage::Mount, detail)?;
     let target = checked_target(root, path, target)?;
     let flags = MountFlags::from_bits_retain(filesystem.flags as u32);
-    // The host's /proc is trusted, and leads to the target without a second lookup.
+    // mount(2) takes a path. Name the open target through `/proc/self/fd`, which is still the host's, so that the
+    // untrusted path is not resolved again.
     match rustix::mount::mount(
         &filesystem.source,
         shoal_fs::descriptor_path(&target),
@@ -115,6 +130,7 @@ fn mount_filesystem(
     if planned.changes.is_empty() && planned.last_changes.is_empty() && !filesystem.copy_up {
         return Ok(None);
     }
+    // `target` still refers to the covered directory, so open the path again to get the new mount.
     let mount = root.open(path, OFlags::PATH).at(Stage::Mount, detail)?;
     if filesystem.copy_up {
         copy_up(&target, &mount).at(Stage::Mount, || format!("copying {} into its tmpfs", path.display()))?;
@@ -162,8 +178,8 @@ fn bind_host_sysfs(target: &OwnedFd, flags: u64) -> io::Result<()> {
     attach(&mount, target)
 }
 
-/// Attaches `source` and returns it.
-fn bind(root: &Root, path: &Path, source: OwnedFd) -> Result<OwnedFd, StartFailure> {
+/// Attaches the detached mount `source` at `path`, which is created if it is missing. Returns the mount.
+fn attach_source(root: &Root, path: &Path, source: OwnedFd) -> Result<OwnedFd, StartFailure> {
     let detail = || format!("bind on {}", path.display());
     let is_directory = is_directory(&source).at(Stage::Mount, detail)?;
     let target = if path == Path::new("/proc") {

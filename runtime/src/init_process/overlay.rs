@@ -1,4 +1,8 @@
 //! Mounts overlay file systems: a container's root, and the layers of an overlay mount.
+//!
+//! An *overlay mount* shows another image at a path in the container. Such a mount, and a root whose layers need
+//! ID-mapped mounts, is assembled in a temporary tmpfs, the [`Scratch`]. The result is a detached clone, which outlives
+//! that tmpfs.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -32,7 +36,7 @@ impl Overlay<'_> {
     pub(super) fn mount(&self, mountpoint: &Path) -> io::Result<OwnedFd> {
         let mount = match self.detached() {
             // `lowerdir+` needs a recent kernel, so fall back to mount(2).
-            Err(Errno::INVAL | Errno::NOSYS) => return self.legacy(mountpoint),
+            Err(Errno::INVAL | Errno::NOSYS) => return self.mount_with_legacy_api(mountpoint),
             outcome => outcome?,
         };
         attach(&mount, open_directory(mountpoint)?)?;
@@ -43,27 +47,27 @@ impl Overlay<'_> {
     pub(super) fn open_remapped(&self, scratch: &Path, remap: Remap<'_>) -> io::Result<OwnedFd> {
         Scratch::with(scratch, Some(remap), |scratch| {
             // Overlayfs needs the upper and work directories on one mount, so their common ancestor is ID-mapped.
-            let shared = self
+            let ancestor = self
                 .upper
                 .ancestors()
                 .find(|parent| self.work.starts_with(parent))
                 .ok_or(Errno::INVAL)?;
-            let mapped = scratch.layer("writable", shared)?;
-            let below = |path: &Path| {
-                path.strip_prefix(shared)
-                    .map(|rest| mapped.join(rest))
+            let mapped_ancestor = scratch.id_mapped("writable", ancestor)?;
+            let mapped_path = |path: &Path| {
+                path.strip_prefix(ancestor)
+                    .map(|rest| mapped_ancestor.join(rest))
                     .map_err(io::Error::other)
             };
-            let lower = scratch.layers(self.lower)?;
-            let upper = below(self.upper)?;
-            let work = below(self.work)?;
+            let lower = scratch.id_mapped_layers(self.lower)?;
+            let upper = mapped_path(self.upper)?;
+            let work = mapped_path(self.work)?;
             let overlay = Overlay {
                 lower: &lower,
                 upper: &upper,
                 work: &work,
                 options: self.options,
             };
-            let mountpoint = scratch.directory("merged")?;
+            let mountpoint = scratch.create_directory("merged")?;
             let recursive = false;
             clone_mount(overlay.mount(&mountpoint)?, recursive)
         })
@@ -108,7 +112,7 @@ impl Overlay<'_> {
     }
 
     /// Mounts the file system with mount(2). Each directory is named by its descriptor's number in `/proc/self/fd`.
-    fn legacy(&self, mountpoint: &Path) -> io::Result<OwnedFd> {
+    fn mount_with_legacy_api(&self, mountpoint: &Path) -> io::Result<OwnedFd> {
         // Mount options must fit in one page. Descriptor numbers are short enough for overlayfs's maximum number of layers
         // and contain no colons or commas.
         let mut held: Vec<OwnedFd> = Vec::new();
@@ -153,16 +157,16 @@ impl Overlay<'_> {
 pub(super) fn open_layers(mount: &OverlayMount, scratch: &Path, remap: Option<Remap<'_>>) -> io::Result<OwnedFd> {
     let detached = Scratch::with(scratch, remap, |scratch| {
         // Even a read-only mount gets an upper directory, because overlayfs would otherwise need two layers.
-        let lower = scratch.layers(&mount.lower)?;
-        let upper = scratch.directory("upper")?;
-        let work = scratch.directory("work")?;
+        let lower = scratch.id_mapped_layers(&mount.lower)?;
+        let upper = scratch.create_directory("upper")?;
+        let work = scratch.create_directory("work")?;
         let overlay = Overlay {
             lower: &lower,
             upper: &upper,
             work: &work,
             options: &[],
         };
-        let mountpoint = scratch.directory("merged")?;
+        let mountpoint = scratch.create_directory("merged")?;
         let root = Root::new(overlay.mount(&mountpoint)?);
         let subpath = mount.subpath.as_deref().unwrap_or(Path::new("/"));
         let recursive = false;
@@ -182,8 +186,13 @@ struct Scratch<'a> {
 }
 
 impl<'a> Scratch<'a> {
-    /// Mounts the tmpfs on `path`, calls `work`, and unmounts it. With `remap`, `work` runs as the container's root.
-    fn with<T>(path: &'a Path, remap: Option<Remap<'a>>, work: impl FnOnce(&Self) -> io::Result<T>) -> io::Result<T> {
+    /// Mounts the tmpfs on `path`, calls `assemble`, and unmounts it. With `remap`, `assemble` creates files as the
+    /// container's root user.
+    fn with<T>(
+        path: &'a Path,
+        remap: Option<Remap<'a>>,
+        assemble: impl FnOnce(&Self) -> io::Result<T>,
+    ) -> io::Result<T> {
         let scratch = Self {
             path,
             tmpfs: Root::new(new_mount("tmpfs", &[], 0)?),
@@ -191,20 +200,20 @@ impl<'a> Scratch<'a> {
         };
         attach(&scratch.tmpfs, open_directory(path)?)?;
         let outcome = match remap {
-            Some(remap) => remap.as_root(|| work(&scratch))?,
-            None => work(&scratch)?,
+            Some(remap) => remap.as_root(|| assemble(&scratch))?,
+            None => assemble(&scratch)?,
         };
         unmount(path, UnmountFlags::DETACH)?;
         Ok(outcome)
     }
 
-    fn directory(&self, name: &str) -> io::Result<PathBuf> {
+    fn create_directory(&self, name: &str) -> io::Result<PathBuf> {
         self.tmpfs.directory(Path::new(name)).map(|_| self.path.join(name))
     }
 
     /// Returns a path at which `directory` has the container's IDs. That is an ID-mapped mount called `name` in the
     /// tmpfs or, if no IDs are remapped, the directory itself.
-    fn layer(&self, name: &str, directory: &Path) -> io::Result<PathBuf> {
+    fn id_mapped(&self, name: &str, directory: &Path) -> io::Result<PathBuf> {
         let Some(remap) = self.remap else {
             return Ok(directory.to_owned());
         };
@@ -216,11 +225,11 @@ impl<'a> Scratch<'a> {
         Ok(self.path.join(name))
     }
 
-    fn layers(&self, lower: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
+    fn id_mapped_layers(&self, lower: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
         lower
             .iter()
             .enumerate()
-            .map(|(index, layer)| self.layer(&index.to_string(), layer))
+            .map(|(index, layer)| self.id_mapped(&index.to_string(), layer))
             .collect()
     }
 }

@@ -18,7 +18,11 @@ use crate::plan::StartPlan;
 use crate::spec::Layers;
 use crate::sys::{self, MountAttributes, Propagate, SingleThread};
 
-/// Mounts the root on its mountpoint.
+// Whether an operation on a mount includes the mounts below it.
+const WITH_SUBMOUNTS: bool = true;
+const THIS_MOUNT_ONLY: bool = false;
+
+/// Mounts the root on its mountpoint. With `remap`, it is ID-mapped for the container's user namespace.
 pub(super) fn mount(plan: &StartPlan, remap: Option<Remap<'_>>) -> Result<Root, StartFailure> {
     let rootfs = &plan.rootfs;
     let mountpoint = &plan.rootfs.mountpoint;
@@ -65,12 +69,12 @@ pub(super) fn open_detached(plan: &StartPlan) -> Option<Root> {
 /// Returns a detached bind mount of a root directory. It is a slave, like all mounts of this namespace, unless the
 /// plan makes it private.
 fn clone_directory(path: &Path, plan: &StartPlan, remap: Option<Remap<'_>>) -> io::Result<OwnedFd> {
-    let mount = clone_path(path, true)?;
+    let mount = clone_path(path, WITH_SUBMOUNTS)?;
     if plan.root.propagation.propagation == Some(Propagate::Private) {
         sys::set_attributes(&mount, plan.root.propagation)?;
     }
     if let Some(remap) = remap {
-        sys::map_ids(&mount, remap.namespace, false)?;
+        sys::map_ids(&mount, remap.namespace, THIS_MOUNT_ONLY)?;
     }
     Ok(mount)
 }
@@ -81,7 +85,7 @@ pub(super) fn change_root(
     single: &SingleThread,
     channel: &Channel,
     plan: &StartPlan,
-    mut root: Root,
+    root: Root,
     namespace: Option<&OwnedFd>,
 ) -> Result<Root, StartFailure> {
     if plan.rootfs.read_only {
@@ -93,24 +97,12 @@ pub(super) fn change_root(
         sys::set_attributes(&root, change).at(Stage::Rootfs, || "making it read-only".to_owned())?;
     }
     if let Some(namespace) = namespace {
-        // Other processes use that namespace, so nothing may be mounted in it. Enter a detached copy of the root with
-        // chroot instead: it is invisible there, and cannot be left behind.
-        root = Root::new(clone_mount(&root, true).at(Stage::Rootfs, || "detaching the root".to_owned())?);
-        channel
-            .report(&FromChild::HoldRoot, Some(root.as_fd()))
-            .at(Stage::Protocol, || "reporting".to_owned())?;
-        sys::join_namespaces(single, namespace, libc::CLONE_NEWNS)
-            .at(Stage::Namespace, || "joining the mnt namespace".to_owned())?;
-        enter(&root).at(Stage::Rootfs, || "chroot".to_owned())?;
-        return Ok(root);
+        return chroot_in_existing_namespace(single, channel, root, namespace);
     }
     if plan.root.no_pivot {
         move_over_host_root(&root).at(Stage::Rootfs, || "moving the root".to_owned())?;
     } else {
-        fchdir(&root).at(Stage::Rootfs, || "entering the root".to_owned())?;
-        // With identical arguments, the old root ends up mounted over the new one and can be unmounted from there.
-        pivot_root(".", ".").at(Stage::Rootfs, || "pivot_root".to_owned())?;
-        unmount(".", UnmountFlags::DETACH).at(Stage::Rootfs, || "detaching the host's root".to_owned())?;
+        pivot_into(&root)?;
     }
     // These two kinds of propagation are set last, because pivot_root refuses a shared root, and read-only paths cannot
     // be bound from an unbindable one.
@@ -123,11 +115,40 @@ pub(super) fn change_root(
     Ok(root)
 }
 
+/// Joins a mount namespace, and enters a detached copy of the root with chroot. Returns that copy.
+///
+/// Other processes use the namespace, so nothing may be mounted in it. A detached mount is invisible there, and cannot
+/// be left behind.
+fn chroot_in_existing_namespace(
+    single: &SingleThread,
+    channel: &Channel,
+    mut root: Root,
+    namespace: &OwnedFd,
+) -> Result<Root, StartFailure> {
+    root = Root::new(clone_mount(&root, WITH_SUBMOUNTS).at(Stage::Rootfs, || "detaching the root".to_owned())?);
+    // The copy's submounts exist only while its descriptor is open, so ask the parent to keep it open after the exec.
+    channel
+        .report(&FromChild::HoldRoot, Some(root.as_fd()))
+        .at(Stage::Protocol, || "reporting".to_owned())?;
+    sys::join_namespaces(single, namespace, libc::CLONE_NEWNS)
+        .at(Stage::Namespace, || "joining the mnt namespace".to_owned())?;
+    enter(&root).at(Stage::Rootfs, || "chroot".to_owned())?;
+    Ok(root)
+}
+
+/// Changes the root with pivot_root, and unmounts the host's.
+fn pivot_into(root: &Root) -> Result<(), StartFailure> {
+    fchdir(root).at(Stage::Rootfs, || "entering the root".to_owned())?;
+    // With identical arguments, the old root ends up mounted over the new one and can be unmounted from there.
+    pivot_root(".", ".").at(Stage::Rootfs, || "pivot_root".to_owned())?;
+    unmount(".", UnmountFlags::DETACH).at(Stage::Rootfs, || "detaching the host's root".to_owned())
+}
+
 /// Changes the root without pivot_root, by mounting it over `/` and calling chroot.
 fn move_over_host_root(root: &Root) -> io::Result<()> {
     for path in ["/proc", "/sys"] {
-        // While the host's are in the namespace, a nested user namespace could mount unmasked ones. The unmount fails
-        // if the container has a user namespace itself, because these mounts are then locked.
+        // While the host's /proc and /sys stay mounted, the kernel lets a nested user namespace mount a procfs or sysfs
+        // without the masks. The unmount fails if the container has a user namespace itself, which locks these mounts.
         let _locked = unmount(path, UnmountFlags::DETACH);
     }
     attach(root, open_directory("/")?)?;
