@@ -3,6 +3,9 @@
 //!
 //! Opening and closing a cgroup file takes about four times as long as reading it, so files stay open between samples.
 //! Each costs a descriptor and a page of kernel memory. An open file does not keep its cgroup from being removed.
+//!
+//! A *full* sample ([`CgroupMeter::read`]) has every counter. A *main* sample ([`CgroupMeter::read_main`]) needs fewer
+//! descriptors: it skips some files, and closes others after each read.
 
 use std::fs::{self, File};
 use std::io;
@@ -108,7 +111,7 @@ impl KernelFile {
     }
 
     /// Reads a file, and closes it again unless `keep` is set or it was open before.
-    fn read_and_keep<'a>(&mut self, keep: bool, buffer: &'a mut Vec<u8>) -> io::Result<&'a str> {
+    fn read_and_keep_open_if<'a>(&mut self, keep: bool, buffer: &'a mut Vec<u8>) -> io::Result<&'a str> {
         let stays_open = keep || self.is_open();
         let text = self.read(buffer);
         if !stays_open {
@@ -186,24 +189,26 @@ impl CgroupMeter {
         })
     }
 
-    /// `buffer` is scratch space that can be shared by all meters.
+    /// Takes a full sample. `buffer` is scratch space that can be shared by all meters.
     ///
     /// # Errors
     /// Fails if the cgroup has been removed.
     pub fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
-        self.read_files(true, buffer)
+        let is_full = true;
+        self.read_files(is_full, buffer)
     }
 
     /// Like [`Self::read`], but keeps only four files open. It leaves `pids` and the CPU limit's quota and period
     /// zero, and on v1 also `reads`, `writes`, `cpu_user` and `cpu_kernel`.
     pub fn read_main(&mut self, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
-        self.read_files(false, buffer)
+        let is_full = false;
+        self.read_files(is_full, buffer)
     }
 
-    fn read_files(&mut self, all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
+    fn read_files(&mut self, is_full: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
         match &mut self.0 {
-            Files::V1(files) => read_v1(files, all, buffer),
-            Files::V2(files) => read_v2(files, all, buffer),
+            Files::V1(files) => read_v1(files, is_full, buffer),
+            Files::V2(files) => read_v2(files, is_full, buffer),
         }
     }
 
@@ -216,11 +221,11 @@ impl CgroupMeter {
     }
 }
 
-/// The quota and period that [`CgroupMeter::read_main`] reports for a cgroup with a CPU limit, whose size it skips.
+/// A main sample reports throttling without reading the CPU limit. These zeros stand in for its quota and period.
 const UNREAD_CPU_LIMIT: (u64, u64) = (0, 0);
 
-/// Samples a v1 cgroup. Without `all`, it reads only what [`CgroupMeter::read_main`] describes.
-fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
+/// Takes a full or a main sample of a v1 cgroup.
+fn read_v1(files: &mut [KernelFile; V1_FILES.len()], is_full: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
     let [
         memory,
         memory_stat,
@@ -236,19 +241,19 @@ fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec
     ] = files;
     let io_counts = |text: &str| [" Read ", " Write "].map(|marker| sum_over_devices(text, marker).unwrap_or(0));
     let [bytes_read, bytes_written] = io_counts(io_bytes.read(buffer)?);
-    let [reads, writes] = io_counts(io_operations.read_if(all, buffer)?);
+    let [reads, writes] = io_counts(io_operations.read_if(is_full, buffer)?);
     let [memory_cache, memory_anonymous, memory_inactive_file] = values(
         memory_stat.read(buffer)?,
         ["total_cache", "total_rss", "total_inactive_file"],
     );
     let [periods, throttled_periods, throttled_time] = values(
-        cpu_stat.read_and_keep(all, buffer)?,
+        cpu_stat.read_and_keep_open_if(is_full, buffer)?,
         ["nr_periods", "nr_throttled", "throttled_time"],
     );
     // Only a cgroup that has had a limit has periods.
     let limit = if periods == 0 {
         None
-    } else if all {
+    } else if is_full {
         let quota_us = number(quota.read(buffer)?);
         let period_us = number(period.read(buffer)?);
         quota_us.zip(period_us)
@@ -256,7 +261,7 @@ fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec
         Some(UNREAD_CPU_LIMIT)
     };
     let [cpu_user, cpu_kernel] =
-        values(cpu_modes.read_if(all, buffer)?, ["user", "system"]).map(|ticks| ticks * NANOS_PER_TICK);
+        values(cpu_modes.read_if(is_full, buffer)?, ["user", "system"]).map(|ticks| ticks * NANOS_PER_TICK);
     Ok(CgroupUsage {
         cpu_user,
         cpu_kernel,
@@ -271,20 +276,20 @@ fn read_v1(files: &mut [KernelFile; V1_FILES.len()], all: bool, buffer: &mut Vec
         memory_inactive_file,
         memory_anonymous,
         memory_cache,
-        oom_kills: keyed(oom.read_and_keep(all, buffer)?, "oom_kill").unwrap_or(0),
+        oom_kills: keyed(oom.read_and_keep_open_if(is_full, buffer)?, "oom_kill").unwrap_or(0),
         bytes_read,
         bytes_written,
         reads,
         writes,
-        pids: number(pids.read_if(all, buffer)?).unwrap_or(0),
+        pids: number(pids.read_if(is_full, buffer)?).unwrap_or(0),
         // Missing files read as zero. This file is required and is read last, so that a cgroup that was removed before
         // its other files were opened gives an error instead of a sample of zeros.
         cpu_total: number(cpu.read(buffer)?).ok_or(io::ErrorKind::NotFound)?,
     })
 }
 
-/// Samples a v2 cgroup. Without `all`, it reads only what [`CgroupMeter::read_main`] describes.
-fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
+/// Takes a full or a main sample of a v2 cgroup.
+fn read_v2(files: &mut [KernelFile; V2_FILES.len()], is_full: bool, buffer: &mut Vec<u8>) -> io::Result<CgroupUsage> {
     let [memory, memory_stat, memory_events, io_stat, pids, cpu_max, cpu_stat] = files;
     let io_stat = io_stat.read(buffer)?;
     let [bytes_read, bytes_written, reads, writes] =
@@ -292,9 +297,9 @@ fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec
     let [memory_anonymous, memory_cache, memory_inactive_file] =
         values(memory_stat.read(buffer)?, ["anon", "file", "inactive_file"]);
     let memory_usage = number(memory.read(buffer)?).unwrap_or(0);
-    let oom_kills = keyed(memory_events.read_and_keep(all, buffer)?, "oom_kill").unwrap_or(0);
-    let pids = number(pids.read_if(all, buffer)?).unwrap_or(0);
-    let cpu_max = cpu_max.read_if(all, buffer)?.split_once(' ');
+    let oom_kills = keyed(memory_events.read_and_keep_open_if(is_full, buffer)?, "oom_kill").unwrap_or(0);
+    let pids = number(pids.read_if(is_full, buffer)?).unwrap_or(0);
+    let cpu_max = cpu_max.read_if(is_full, buffer)?.split_once(' ');
     let mut limit = cpu_max.and_then(|(quota, period)| number(quota).zip(number(period)));
     // This file is read last, to detect a removed cgroup as `read_v1` does. It exists even without the CPU controller.
     let cpu_stat = cpu_stat.read(buffer)?;
@@ -310,7 +315,8 @@ fn read_v2(files: &mut [KernelFile; V2_FILES.len()], all: bool, buffer: &mut Vec
     );
     let total_us = keyed(cpu_stat, "usage_usec").ok_or(io::ErrorKind::NotFound)?;
     let throttled_time = throttled_us * NANOS_PER_MICRO;
-    if !all && periods > 0 {
+    let has_had_limit = periods > 0;
+    if !is_full && has_had_limit {
         limit = Some(UNREAD_CPU_LIMIT);
     }
     Ok(CgroupUsage {

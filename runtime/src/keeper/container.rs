@@ -3,6 +3,9 @@
 //!
 //! The event loop moves a container through its [`Phase`]s. The state of stops, pauses and the cgroup is private to
 //! this module.
+//!
+//! The keeper is upgraded by executing a new binary in place. The *previous program* passes its descriptors and timers
+//! to the *next program* in a *handover*. Everything else is recovered from the container's [`Record`] on disk.
 
 mod cgroup;
 mod freeze;

@@ -29,7 +29,7 @@ pub(super) struct Log {
     /// The file ends inside an entry, so the next write must start with a newline.
     torn: bool,
     /// Bytes after the last newline, for each stream.
-    partial: [Vec<u8>; 2],
+    partial_lines: [Vec<u8>; 2],
 }
 
 impl Log {
@@ -48,18 +48,18 @@ impl Log {
             file,
             size,
             torn,
-            partial: [Vec::new(), Vec::new()],
+            partial_lines: [Vec::new(), Vec::new()],
         })
     }
 
     /// The bytes after the last newline of stdout and of stderr, which are not written yet.
     pub(super) fn partial_lines(&self) -> [Vec<u8>; 2] {
-        self.partial.clone()
+        self.partial_lines.clone()
     }
 
-    /// Restores `partial_lines` after a takeover.
+    /// Restores `partial_lines` after the keeper has executed a new binary.
     pub(super) fn set_partial_lines(&mut self, lines: [Vec<u8>; 2]) {
-        self.partial = lines;
+        self.partial_lines = lines;
     }
 
     /// Appends a stream's output.
@@ -67,24 +67,25 @@ impl Log {
     /// # Errors
     /// Fails if the write fails, in which case the output is lost.
     pub(super) fn append(&mut self, stream: Stream, bytes: &[u8], at: Timestamp) -> io::Result<()> {
-        let mut pending = std::mem::take(&mut self.partial[stream as usize]);
+        let mut pending = std::mem::take(&mut self.partial_lines[stream as usize]);
         pending.extend_from_slice(bytes);
         let mut rest = pending.as_slice();
         let mut entries = Vec::new();
-        while let Some((length, is_partial)) = next_entry(rest) {
-            entries.push((&rest[..length], is_partial));
+        while let Some((length, line_continues)) = next_entry(rest) {
+            entries.push((&rest[..length], line_continues));
             rest = &rest[length..];
         }
-        self.partial[stream as usize] = rest.to_vec();
+        self.partial_lines[stream as usize] = rest.to_vec();
         self.write(stream, &entries, at)
     }
 
     /// Writes any final partial lines after the streams have closed.
     pub(super) fn finish(&mut self, at: Timestamp) -> io::Result<()> {
         for stream in [Stream::Stdout, Stream::Stderr] {
-            let rest = std::mem::take(&mut self.partial[stream as usize]);
+            let rest = std::mem::take(&mut self.partial_lines[stream as usize]);
             if !rest.is_empty() {
-                self.write(stream, &[(rest.as_slice(), false)], at)?;
+                let line_continues = false;
+                self.write(stream, &[(rest.as_slice(), line_continues)], at)?;
             }
         }
         Ok(())
@@ -98,7 +99,7 @@ impl Log {
         };
         let end = format!("{},\"time\":\"{at}\"}}\n", self.attributes);
         let mut text = Vec::new();
-        for (bytes, is_partial) in entries {
+        for (bytes, line_continues) in entries {
             let size = self.size + text.len() as u64;
             let is_full = self.spec.max_size.is_some_and(|max| max > 0 && size >= max);
             if is_full {
@@ -108,7 +109,7 @@ impl Log {
             text.extend_from_slice(b"{\"log\":");
             serde_json::to_writer(&mut text, &String::from_utf8_lossy(bytes))?;
             text.extend_from_slice(stream_field);
-            if *is_partial {
+            if *line_continues {
                 text.extend_from_slice(b",\"partial\":true");
             }
             text.extend_from_slice(end.as_bytes());
@@ -149,10 +150,10 @@ impl Log {
         // inode.
         rename_if_exists(path, &numbered(path, 1))?;
         let next = open(path)?;
-        let link = Timestamp::now().as_nanos().to_le_bytes();
+        let rotation_id = Timestamp::now().as_nanos().to_le_bytes();
         // On a file system without extended attributes, readers cannot check for gaps.
-        let _unsupported = fsetxattr(&next, LogSpec::START_ATTRIBUTE, &link, XattrFlags::empty())
-            .and_then(|()| fsetxattr(&self.file, LogSpec::END_ATTRIBUTE, &link, XattrFlags::empty()));
+        let _unsupported = fsetxattr(&next, LogSpec::START_ATTRIBUTE, &rotation_id, XattrFlags::empty())
+            .and_then(|()| fsetxattr(&self.file, LogSpec::END_ATTRIBUTE, &rotation_id, XattrFlags::empty()));
         self.file = next;
         self.size = 0;
         self.torn = false;

@@ -1,10 +1,14 @@
 //! The end of a container: reaps its init process, records the exit, removes the cgroup and deletes the container.
+//!
+//! An exit passes through `try_reap`, `reaped`, `record_exit` and `clean_up`. The container then stays in the table as
+//! exited until a client deletes it. One whose creation failed is *discarded*: it is dropped once its cgroup is gone.
 
 use std::time::Duration;
 
 use super::Keeper;
 use crate::cgroup;
 use crate::failure::{Failure, Stage};
+use crate::keeper::base::Base;
 use crate::keeper::clients::ReplyTo;
 use crate::keeper::container::{Container, Phase};
 use crate::keeper::poll::{Interest, Serial};
@@ -100,15 +104,8 @@ impl Keeper {
     /// Records the exit status and notifies the clients. A container whose creation failed is discarded instead.
     fn record_exit(&mut self, container: &mut Container, mut termination: Termination) {
         let base = &mut self.base;
-        // A container without a limit can still be OOM-killed if the host runs out of memory, so the counter is also
-        // read after a SIGKILL. Any OOM kill causes an event, but the exit status reports it only if the container has
-        // a memory limit.
-        let may_be_oom_killed = container.record.memory_limited || termination.code() == 128 + libc::SIGKILL;
-        let oom_kills = if may_be_oom_killed {
-            cgroup::oom_kills(&container.cgroup(base))
-        } else {
-            0
-        };
+        let oom_kills = oom_kills_at_exit(base, container, termination);
+        // Any OOM kill causes an event, but the exit status reports it only if the container has a memory limit.
         let oom_killed = container.record.memory_limited && oom_kills > 0;
         container.kill_members_in_shared_pid_namespace(base);
         self.background
@@ -146,7 +143,8 @@ impl Keeper {
         if let Err(error) = base.records.mark_exited(&id, &status) {
             eprintln!("failed to record the exit of {id}: {error}");
         }
-        if oom_kills > container.oom_kills {
+        let has_unreported_oom_kill = oom_kills > container.oom_kills;
+        if has_unreported_oom_kill {
             base.broadcast(&Event::OomKilled { id: id.clone() });
         }
         base.broadcast(&Event::Exited { id, status });
@@ -176,7 +174,19 @@ impl Keeper {
     }
 }
 
-/// Attributes the silent exit of a child that was OOM-killed to its memory limit. Other failures stay as they are.
+/// Reads the cgroup's count of OOM kills if the container has a memory limit, or if SIGKILL ended it, as happens when
+/// the whole host runs out of memory. Otherwise returns 0.
+fn oom_kills_at_exit(base: &Base, container: &Container, termination: Termination) -> u64 {
+    let was_killed = termination.code() == 128 + libc::SIGKILL;
+    if container.record.memory_limited || was_killed {
+        cgroup::oom_kills(&container.cgroup(base))
+    } else {
+        0
+    }
+}
+
+/// A child that is OOM-killed exits without a report, which shows as a failure at `Stage::Protocol`. This makes such a
+/// failure name the memory limit. Other failures stay as they are.
 fn attribute_to_oom(failure: &mut Failure) {
     if let Failure::Start(start) = failure
         && start.stage == Stage::Protocol
