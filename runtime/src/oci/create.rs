@@ -18,6 +18,7 @@ use crate::oci::store::StateDirectory;
 use crate::oci::{bundle, log};
 use crate::plan::StartPlan;
 use crate::plan::oci::{Options, start_plan};
+use crate::spec::ContainerId;
 use crate::sys::SingleThread;
 
 /// What happens once the container exists.
@@ -67,6 +68,7 @@ struct Creation<'a> {
     global: &'a Global,
     options: &'a Create,
     mode: Mode,
+    /// The content of `config.json`.
     config: Vec<u8>,
     record: Record,
     cgroup: NewCgroup,
@@ -83,14 +85,10 @@ impl<'a> Creation<'a> {
         let mut warnings = Vec::new();
         let config = bundle::read(&path)?;
         let mut spec: Spec = bundle::parse(&path, &config, &mut warnings)?;
-        match spec.process_mut() {
-            Some(process) if activated > 0 => {
-                let variables = [format!("LISTEN_FDS={activated}"), "LISTEN_PID=1".to_owned()];
-                process.env_mut().get_or_insert_default().extend(variables);
-            }
-            None if mode != Mode::WaitForStart => return Err(Error::refused(NO_PROCESS)),
-            _ => {}
+        if spec.process().is_none() && mode != Mode::WaitForStart {
+            return Err(Error::refused(NO_PROCESS));
         }
+        add_socket_activation_variables(&mut spec, activated);
         let id = &options.target.id;
         let cgroup = NewCgroup::plan(global, id, &spec)?;
         let location = cgroup.location().clone();
@@ -153,15 +151,7 @@ impl<'a> Creation<'a> {
             cgroup,
             plan,
         } = self;
-        let directory = StateDirectory::create(&global.root, &options.target.id)?;
-        let recorded = cgroup.check_unused().and_then(|()| {
-            fs::write(directory.config(), config).context("copy config.json to the state directory")?;
-            directory.write_record(&record)
-        });
-        if let Err(error) = recorded {
-            let _removed = directory.remove();
-            return Err(error);
-        }
+        let directory = create_state_directory(global, &options.target.id, &cgroup, config, &record)?;
         let mut container = Container::new(options.target.id.clone(), directory, record)?;
         let spawn = || -> Result<Launched> {
             let start_socket = match mode {
@@ -171,8 +161,8 @@ impl<'a> Creation<'a> {
             Ok(launch(single, plan, cgroup.create()?, start_socket)?)
         };
         let mut process = spawn().inspect_err(|_| clean_up(global, &container))?;
-        let prepared = prepare(&mut container, &cgroup, &mut process, options);
-        match prepared.and_then(|master| release(&container, &mut process, master, mode)) {
+        let prepared = wait_for_setup(&mut container, &cgroup, &mut process, options);
+        match prepared.and_then(|master| start_or_detach(&container, &mut process, master, mode)) {
             Ok(foreground) => {
                 global.debug(format_args!(
                     "created process {} in the cgroup {}",
@@ -191,6 +181,37 @@ impl<'a> Creation<'a> {
     }
 }
 
+/// Claims the ID, and stores the configuration and the record. Returns the locked directory. After a failure it removes
+/// only that directory, because the cgroup may be another container's.
+fn create_state_directory(
+    global: &Global,
+    id: &ContainerId,
+    cgroup: &NewCgroup,
+    config: Vec<u8>,
+    record: &Record,
+) -> Result<StateDirectory> {
+    let directory = StateDirectory::create(&global.root, id)?;
+    let recorded = cgroup.check_unused().and_then(|()| {
+        fs::write(directory.config(), config).context("copy config.json to the state directory")?;
+        directory.write_record(record)
+    });
+    if let Err(error) = recorded {
+        let _removed = directory.remove();
+        return Err(error);
+    }
+    Ok(directory)
+}
+
+/// Tells the container's process how many sockets it inherits from systemd, if any; see sd_listen_fds(3).
+fn add_socket_activation_variables(spec: &mut Spec, sockets: u16) {
+    if sockets > 0
+        && let Some(process) = spec.process_mut()
+    {
+        let variables = [format!("LISTEN_FDS={sockets}"), "LISTEN_PID=1".to_owned()];
+        process.env_mut().get_or_insert_default().extend(variables);
+    }
+}
+
 fn creates_pid_namespace(spec: &Spec) -> bool {
     let Some(linux) = spec.linux() else { return false };
     linux.namespaces().iter().flatten().any(|namespace| {
@@ -206,9 +227,9 @@ fn has_late_hooks(spec: &Spec) -> bool {
     stages.into_iter().flatten().any(|hooks| !hooks.is_empty())
 }
 
-/// Waits until the init process has set up the container, and records it. Returns the terminal's master if this process
-/// must relay it.
-fn prepare(
+/// Waits until the init process has set up the container, and records it. Then delivers the PID file and the
+/// descriptors that the command line asks for. Returns the terminal's master if this process must relay it.
+fn wait_for_setup(
     container: &mut Container,
     cgroup: &NewCgroup,
     process: &mut Launched,
@@ -224,7 +245,7 @@ fn prepare(
 
 /// Lets the prepared init process go on, either to wait for `start` or to execute its command, and unlocks the
 /// container. Returns a `Foreground` only in foreground mode.
-fn release(
+fn start_or_detach(
     container: &Container,
     process: &mut Launched,
     master: Option<OwnedFd>,

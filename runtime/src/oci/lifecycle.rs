@@ -45,10 +45,10 @@ pub(super) fn kill(container: &Container, signal: &str, all: bool) -> Result<()>
         "0" => None,
         name => Some(Signal::parse(name).map_err(|error| Error::refused(format!("unknown signal: {error}")))?),
     };
-    let may_have_processes = is_alive || !container.record.own_pid_namespace;
+    // In a shared PID namespace, other processes can outlive the init process.
+    let shares_pid_namespace = !container.record.own_pid_namespace;
+    let may_have_processes = is_alive || shares_pid_namespace;
     match signal {
-        // In a shared PID namespace, other processes can outlive the init process, so there may be some to kill.
-        Some(Signal::KILL) if !container.record.own_pid_namespace => return container.kill(),
         Some(Signal::KILL) => container.kill()?,
         Some(signal) if all && may_have_processes => {
             cgroup::signal_all(&container.record.cgroup, signal);
@@ -56,7 +56,8 @@ pub(super) fn kill(container: &Container, signal: &str, all: bool) -> Result<()>
         Some(signal) if is_alive => container.signal(signal)?,
         _ => {}
     }
-    if is_alive || all {
+    let succeeds_without_init = all || (shares_pid_namespace && signal == Some(Signal::KILL));
+    if is_alive || succeeds_without_init {
         Ok(())
     } else {
         Err(Error::NotRunning)

@@ -32,7 +32,7 @@ pub(super) struct MountContext<'a> {
 impl MountContext<'_> {
     /// Plans the mount at position `index`. A cgroup mount becomes several.
     pub(super) fn plan(&self, index: usize, mount: &Mount) -> Result<Vec<PlannedMount>, Failure> {
-        let field = |name: &str| format!("mounts[{index}].{name}");
+        let field = |name: &str| field_name(index, name);
         let target = normalize_target(Path::new("/").join(mount.destination())).ok_or_else(|| {
             Failure::invalid(
                 field("destination"),
@@ -75,15 +75,29 @@ impl MountContext<'_> {
             .filter(|source| !source.as_os_str().is_empty());
         if is_bind {
             let source = source.ok_or_else(|| Failure::invalid(field("source"), "", "specify the path to bind"))?;
-            let bind = PlannedKind::Bind(self.bind(source, &options, id_map));
+            let bind = PlannedKind::Bind(self.plan_bind(source, &options, id_map));
             return Ok(vec![PlannedMount {
                 changes: options.propagation,
                 ..PlannedMount::new(target, bind)
             }]);
         }
+        self.plan_filesystem(index, kind, source, target, options)
+    }
+
+    /// Plans the mount at position `index` if it is not a bind mount: a new file system, a remount or the cgroup.
+    fn plan_filesystem(
+        &self,
+        index: usize,
+        kind: &str,
+        source: Option<&Path>,
+        target: PathBuf,
+        options: MountOptions<'_>,
+    ) -> Result<Vec<PlannedMount>, Failure> {
+        let flags = options.flags.set;
+        let is_remount = flags & libc::MS_REMOUNT != 0;
         if kind.is_empty() && !is_remount {
             return Err(Failure::invalid(
-                field("type"),
+                field_name(index, "type"),
                 "",
                 "specify a file system type, or the option bind",
             ));
@@ -99,7 +113,7 @@ impl MountContext<'_> {
             // The kernel truncates longer data without an error.
             if plain.data.len() >= PAGE_BYTES {
                 return Err(Failure::invalid(
-                    field("options"),
+                    field_name(index, "options"),
                     plain.data,
                     "use less than 4096 bytes",
                 ));
@@ -122,7 +136,7 @@ impl MountContext<'_> {
     }
 
     /// Plans a bind mount. As with mount(8), the flags and data of a file system have no effect on it.
-    fn bind(&self, source: &Path, options: &MountOptions<'_>, id_map: Option<IdMap>) -> PlannedBind {
+    fn plan_bind(&self, source: &Path, options: &MountOptions<'_>, id_map: Option<IdMap>) -> PlannedBind {
         let source = self.bundle.join(source);
         // A source inside the root file system is looked up in the container, where it shows the earlier mounts. An
         // ID-mapped mount always takes its source from the host.
@@ -194,6 +208,11 @@ impl MountContext<'_> {
         }
         cgroup
     }
+}
+
+/// Names a field of the mount at position `index`, for an error message.
+fn field_name(index: usize, name: &str) -> String {
+    format!("mounts[{index}].{name}")
 }
 
 pub(super) fn plan_device(device: &LinuxDevice) -> Result<PlannedDevice, Failure> {
