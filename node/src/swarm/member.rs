@@ -1,4 +1,7 @@
 //! The state of a node that is in a swarm: its credentials and, if it is a manager, the running manager.
+//!
+//! A manager's *data key* encrypts its Raft log. With autolock, the swarm's *unlock key* encrypts the data key. When
+//! the unlock key changes, the manager *relocks*: it rotates the data key too, and re-encrypts the log.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -32,6 +35,7 @@ pub(super) struct Member {
     pub(super) manager: Option<Manager>,
     /// Replies to discovery queries while this node is a manager.
     responder: Option<Responder>,
+    /// Accepts the connections over which other nodes fetch images and data.
     peer_port: PeerPort,
     pub(super) keystore: Keystore,
     directory: PathBuf,
@@ -40,8 +44,9 @@ pub(super) struct Member {
     authority: Authority,
     /// After a failed unlock key change, the time of the next attempt.
     relock_at: Option<Instant>,
+    /// When the certificate was last renewed.
     renewed_at: Option<Instant>,
-    /// A renewal was attempted and failed.
+    /// A certificate renewal was attempted and failed.
     pub(super) renewal_pending: bool,
     /// This node's manager was removed from Raft, so its log is stale.
     removed_from_raft: bool,
@@ -128,12 +133,13 @@ impl Member {
     /// Starts the manager.
     pub(super) async fn start_manager(&mut self, start: StartMode) -> Result<(), SwarmError> {
         let config = self.manager_config()?;
+        // The manager binds the address on which this node may still listen as a worker.
         self.peer_port.release().await;
         // The node was promoted again before it learned of its demotion, so it still has a stale log.
         if matches!(start, StartMode::Join) && self.removed_from_raft {
             self.remove_log().await;
         }
-        let is_member = Manager::is_member(&config.data_dir).map_err(ManagerError::from)?;
+        let is_raft_member = Manager::is_member(&config.data_dir).map_err(ManagerError::from)?;
         let manager = match start {
             StartMode::Bootstrap(init) => Manager::bootstrap(config, *init).await?,
             StartMode::Restore(source) => {
@@ -141,7 +147,7 @@ impl Member {
                 Manager::restore(config, &backup, parameters).await?
             }
             StartMode::Recover => Manager::recover(config).await?,
-            StartMode::Resume if is_member => Manager::start(config).await?,
+            StartMode::Resume if is_raft_member => Manager::start(config).await?,
             StartMode::Join | StartMode::Resume => Manager::join(config, &self.state.managers).await?,
         };
         let responder = Responder::open(manager.handle(), manager.listen_address().port()).await;
@@ -236,7 +242,7 @@ impl Member {
     }
 
     /// If a rotation is in progress, re-encrypts the Raft log with the new data key and then records that in the
-    /// keystore. The data key encrypts the log, and the unlock key encrypts the data key.
+    /// keystore.
     async fn finish_key_rotation(&mut self) -> Result<(), SwarmError> {
         let (Some(manager), Some(key)) = (&self.manager, self.keystore.pending_key()) else {
             return Ok(());
