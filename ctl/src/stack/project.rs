@@ -239,11 +239,11 @@ impl ProjectFlags {
         };
         if files.compose_file.is_empty() {
             let start = self.search_start()?;
-            let start_env_files = self.env_files(&start);
+            let start_env_files = env_files(&self.env_file, &start, &environment())?;
             let variables = Reader::default().variables(&start_env_files, &environment())?;
             match variables.get("COMPOSE_FILE").filter(|list| !list.is_empty()) {
                 Some(list) => {
-                    files.compose_file = list.split(':').map(PathBuf::from).collect();
+                    files.compose_file = list.split(path_separator(&variables)).map(PathBuf::from).collect();
                     files.env_file = start_env_files;
                 }
                 None => files.compose_file = default_files(&start),
@@ -254,7 +254,7 @@ impl ProjectFlags {
         }
         // The project directory's variables go first, so that those from the file that set `COMPOSE_FILE` override
         // them.
-        let project_env_files = self.env_files(&files.directory()?);
+        let project_env_files = env_files(&self.env_file, &files.directory()?, &environment())?;
         files.env_file.splice(0..0, project_env_files);
         Ok(Some(files))
     }
@@ -264,16 +264,46 @@ impl ProjectFlags {
         let directory = self.project_directory.as_deref().unwrap_or(Path::new("."));
         directory.canonicalize().map_err(Error::file("open", directory))
     }
+}
 
-    /// Returns the files of `--env-file`, or else the `.env` in `directory` if there is one.
-    fn env_files(&self, directory: &Path) -> Vec<PathBuf> {
-        let default = directory.join(".env");
-        if self.env_file.is_empty() && default.is_file() {
-            vec![default]
-        } else {
-            self.env_file.clone()
-        }
+/// Returns the files of `--env-file`, or else those of `COMPOSE_ENV_FILES`, or else the `.env` in `directory` unless
+/// `COMPOSE_DISABLE_ENV_FILE` is true.
+fn env_files(from_flags: &[PathBuf], directory: &Path, variables: &Variables) -> Result<Vec<PathBuf>, Error> {
+    if !from_flags.is_empty() {
+        return Ok(from_flags.to_vec());
     }
+    let list = variables.get("COMPOSE_ENV_FILES").map_or("", String::as_str);
+    let listed: Vec<PathBuf> = list
+        .split(',')
+        .filter(|path| !path.is_empty())
+        .map(PathBuf::from)
+        .collect();
+    if !listed.is_empty() {
+        return Ok(listed);
+    }
+    let is_disabled = match variables
+        .get("COMPOSE_DISABLE_ENV_FILE")
+        .filter(|word| !word.is_empty())
+    {
+        Some(word) => shoal_syntax::boolean::parse(word).ok_or_else(|| {
+            Error::usage(
+                format!("invalid COMPOSE_DISABLE_ENV_FILE {word:?}"),
+                "set it to true or false",
+            )
+        })?,
+        None => false,
+    };
+    let default = directory.join(".env");
+    if is_disabled || !default.is_file() {
+        return Ok(Vec::new());
+    }
+    Ok(vec![default])
+}
+
+/// Returns the separator of the paths in `COMPOSE_FILE`.
+fn path_separator(variables: &Variables) -> &str {
+    let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|text| !text.is_empty());
+    separator.map_or(":", String::as_str)
 }
 
 /// Replaces the variables in `parent[key]`, if that exists. An error names `file`.
@@ -356,4 +386,28 @@ fn normalized(name: &str) -> String {
         .filter(|character| character.is_ascii_alphanumeric() || matches!(character, '-' | '_'))
         .collect();
     kept.trim_start_matches(['-', '_']).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_choose_the_env_files_unless_a_flag_does() {
+        let directory = tempfile::TempDir::new().unwrap();
+        let default = directory.path().join(".env");
+        std::fs::write(&default, "").unwrap();
+        let chosen = |flags: &[PathBuf], list: &str, disable: &str| {
+            let variables = Variables::from([
+                ("COMPOSE_ENV_FILES".to_owned(), list.to_owned()),
+                ("COMPOSE_DISABLE_ENV_FILE".to_owned(), disable.to_owned()),
+            ]);
+            env_files(flags, directory.path(), &variables).ok()
+        };
+        assert_eq!(chosen(&[], "", "0"), Some(vec![default]));
+        assert_eq!(chosen(&[], "", "1"), Some(Vec::new()));
+        assert_eq!(chosen(&[], "", "yes"), None);
+        assert_eq!(chosen(&[], "a,b,", "1").unwrap(), ["a", "b"].map(PathBuf::from));
+        assert_eq!(chosen(&[PathBuf::from("c")], "a", "1").unwrap(), [PathBuf::from("c")]);
+    }
 }
