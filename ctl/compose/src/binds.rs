@@ -12,6 +12,10 @@ use crate::mounts::parse_short_syntax;
 use crate::paths::{Base, make_absolute};
 use crate::scope::{Dialect, service_name};
 
+/// Marks a volume that `run --volume` has created, and that the files do not declare. In Compose, such a volume belongs
+/// to no project. Here it has the stack's label, because a deployer may mount only the stack's volumes.
+pub const RUN_VOLUME_LABEL: &str = "com.docker.compose.oneoff";
+
 /// One bind mount in a project's files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclaredBind {
@@ -61,7 +65,7 @@ pub fn add_mounts(document: &mut Value, service: &str, mounts: &[String], base: 
     for (source, _) in mounts.iter().filter_map(|mount| mount.split_once(':')) {
         let is_path = source.starts_with(['/', '.', '~']);
         if !is_path && document["volumes"].get(source).is_none() {
-            addition["volumes"][source] = json!({"name": source});
+            addition["volumes"][source] = json!({"name": source, "labels": {RUN_VOLUME_LABEL: "True"}});
         }
     }
     *document = merge_projects(document.take(), addition);

@@ -44,7 +44,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_api::types::{DecodeError, NetworkCreateRequest, OneOffSpec, SecretSpec, ServiceSpec, decode_exact};
 
-pub use binds::{DeclaredBind, add_mounts, declared_binds};
+pub use binds::{DeclaredBind, RUN_VOLUME_LABEL, add_mounts, declared_binds};
 pub use build::{Build, built_images, default_image_name};
 use convert::convert;
 pub use document::{services, take, texts};

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use shoal_api::types::{Mount, MountType, NodeVolume, Service, ServiceSpec, VolumeRecord};
-use shoal_compose::STACK_LABEL;
+use shoal_compose::{RUN_VOLUME_LABEL, STACK_LABEL};
 use shoal_syntax::label::{self, ANONYMOUS, FILL_FROM, ONE_OFF_OF, Value};
 use shoal_syntax::template_name;
 
@@ -79,7 +79,7 @@ pub struct DeclaredVolume {
 /// What becomes of one copy of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is another project's, or no flag asks for its kind.
+    /// It is another project's and the command does not name it, or no flag asks for its kind.
     Unrelated,
     Keep(KeepReason),
     Delete,
@@ -93,6 +93,10 @@ pub enum Fate {
 pub enum KeepReason {
     External,
     NotInFiles,
+    /// The Compose files declare it, but it has another project's label, as after a rename of the project.
+    OtherProject,
+    /// `run --volume` has created it.
+    CreatedByRun,
     InUse,
     ProjectPath,
     /// It also holds paths that the Compose files do not mount. See [`crate::NamedPaths::cover`].
@@ -174,8 +178,17 @@ impl Down {
     #[must_use]
     pub fn fate(&self, volume: &NodeVolume, removed: &[Service], remaining: &[Service]) -> Fate {
         let kind = self.kind(volume, removed);
-        if !self.owns(volume, kind) || !self.concerns(kind) {
+        if !self.concerns(kind) {
             return Fate::Unrelated;
+        }
+        if !self.owns(volume, kind) {
+            let is_asked_for =
+                kind == Kind::Named && self.declares(volume) && self.reason_to_keep_named(volume).is_none();
+            return if is_asked_for {
+                Fate::Keep(KeepReason::OtherProject)
+            } else {
+                Fate::Unrelated
+            };
         }
         if self.declaration(volume).is_some_and(|declared| declared.is_external) {
             return Fate::Keep(KeepReason::External);
@@ -254,19 +267,21 @@ impl Down {
             return *project == self.stack;
         }
         let Some(files) = &self.files else { return false };
-        // A declared template does not count, because it fits the names of other projects too.
-        let is_declared = files
-            .volumes
-            .iter()
-            .any(|declared| !declared.is_external && declared.name == volume.name);
         let is_lost_by_project = |record: &VolumeRecord| {
             let is_lost = record.node_removed || record.missing;
             is_lost && files.services.contains(&record.service)
         };
         match kind {
-            Kind::Named => is_declared,
+            Kind::Named => self.declares(volume),
             Kind::Anonymous | Kind::ProjectPath => volume.unlisted && volume.records.iter().any(is_lost_by_project),
         }
+    }
+
+    /// Returns whether the Compose files declare the volume as their own. A template does not count, because it fits the
+    /// names of other projects too.
+    fn declares(&self, volume: &NodeVolume) -> bool {
+        let mut declarations = self.files.iter().flat_map(|files| &files.volumes);
+        declarations.any(|declared| !declared.is_external && declared.name == volume.name)
     }
 
     /// Returns the Compose files' declaration of the volume. If several fit, an external one wins, and then a selected
@@ -279,6 +294,9 @@ impl Down {
     }
 
     fn reason_to_keep_named(&self, volume: &NodeVolume) -> Option<KeepReason> {
+        if self.files.is_none() && volume.labels.contains_key(RUN_VOLUME_LABEL) {
+            return Some(KeepReason::CreatedByRun);
+        }
         let is_asked_for = match (&self.files, &self.target) {
             (None, _) => true,
             (Some(_), Target::Stack) => self.declaration(volume).is_some(),

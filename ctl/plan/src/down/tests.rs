@@ -193,7 +193,18 @@ fn a_named_volume_goes_if_the_files_declare_it_and_nothing_uses_it() {
     );
     let mut foreign = volume("shop_data", None, "");
     foreign.labels.insert(STACK_LABEL.to_owned(), "other".to_owned());
+    assert_eq!(compose.fate(&foreign, &[], &[]), Fate::Keep(KeepReason::OtherProject));
+    foreign.name = "other_data".to_owned();
     assert_eq!(compose.fate(&foreign, &[], &[]), Fate::Unrelated);
+}
+
+#[test]
+fn a_volume_of_run_goes_only_if_the_files_declare_it() {
+    let dump = volume("shop_data", Some(RUN_VOLUME_LABEL), "");
+    let mut command = down(project(&[], false), VOLUMES);
+    assert_eq!(command.fate(&dump, &[], &[]), Fate::Delete);
+    command.files = None;
+    assert_eq!(command.fate(&dump, &[], &[]), Fate::Keep(KeepReason::CreatedByRun));
 }
 
 #[test]

@@ -195,6 +195,10 @@ fn explain(reason: KeepReason) -> &'static str {
     match reason {
         KeepReason::External => "which is external",
         KeepReason::NotInFiles => "which belongs to no service that the files select",
+        KeepReason::OtherProject => {
+            "which was created under another project name; `shoal volume rm` on that node deletes it"
+        }
+        KeepReason::CreatedByRun => "which `run --volume` created; `shoal volume rm` on that node deletes it",
         KeepReason::InUse => "which a remaining service uses",
         KeepReason::ProjectPath => "which holds paths of the project; `down --project-files` deletes it",
         KeepReason::OtherPaths => {
