@@ -3,6 +3,8 @@
 //! Throughout, `stack` has all that the files define, `part` only the selected services, and `known` the stack's
 //! objects in the swarm. *Edits* are local changes to mounted files of which the swarm has a copy.
 
+mod tmpfs;
+
 use std::collections::BTreeSet;
 
 use shoal_api::types::{ReleaseOptions, ReleaseRequest, Service};
@@ -72,6 +74,10 @@ impl Preparation<'_> {
             .services
             .retain(|service| !request.keep.contains(&service.spec.name));
         request.prune = self.prune;
+        // A service that is left stopped does not need its jobs yet. The command that starts it runs them.
+        if intent.leaves_stopped {
+            request.rerun = false;
+        }
         let orphans = known
             .orphans(&request)
             .map(|service| service.spec.name.clone())
@@ -86,6 +92,11 @@ impl Preparation<'_> {
             self.complete_without_plan(&stack, &part, &mut prepared).await?;
             return Ok(prepared);
         }
+        note_all(&tmpfs::check(
+            &prepared.request,
+            &prepared.known.services,
+            intent.meaning,
+        )?);
         let (swarm, _) = facts::gather(client, &stack, intent, prepared.known.services.clone()).await?;
         // A plan needs *homes*, which keep each service on the node that has its data. Old nodes do not support them.
         let has_homes = swarm.nodes_before(HOMES_VERSION).is_empty();
@@ -180,13 +191,13 @@ impl Preparation<'_> {
         if can_claim && let Some(claims) = plan.new_claims() {
             facts::store_claims(client, &stack.name, &claims).await?;
         }
+        if !is_dry_run {
+            note_all(&plan.describe_restarts());
+        }
         // `run`, `start` and `restart` hide the release's progress. An edit overwrites a file, so they report it
         // anyway.
         let hides_release = intent.one_off.is_some() || !intent.started.is_empty();
         let must_report_edits = hides_release && !is_dry_run;
-        if must_report_edits {
-            note_all(&plan.describe_restarts());
-        }
         sender.send_edits(edits, quiet && !must_report_edits).await
     }
 
