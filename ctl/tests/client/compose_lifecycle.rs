@@ -26,6 +26,8 @@ struct Swarm {
     /// The status of each service's next task, if that is not simply running.
     next_status: Value,
     is_node_down: bool,
+    /// A release keeps the task of `web`, which meanwhile exits with this code.
+    exit_during_release: Option<u8>,
     changes: Vec<String>,
     release: Value,
 }
@@ -163,7 +165,10 @@ impl Swarm {
             ("POST", [.., "revisions"]) => {
                 self.release = request.json();
                 self.start("db");
-                self.start("web");
+                match self.exit_during_release {
+                    Some(code) => self.end("web", &exited(code)),
+                    None => self.start("web"),
+                }
                 json!({"Stack": "shop", "State": "succeeded"})
             }
             ("DELETE", [.., name]) => {
@@ -573,4 +578,42 @@ fn an_attached_up_ends_with_its_containers_or_stops_them_on_ctrl_c() {
     );
     assert_eq!(child.wait().unwrap().code(), Some(130));
     assert_eq!(project.changes(), "stop web, stop db");
+}
+
+#[test]
+fn an_attached_up_returns_the_code_of_a_kept_container_that_exits_during_the_release() {
+    let project = Project::with(|swarm| swarm.exit_during_release = Some(3));
+    let outcome = project.try_run("up --exit-code-from web web");
+    assert_eq!(outcome.code, 3, "{}", outcome.stderr);
+}
+
+#[test]
+fn a_release_that_starts_nothing_reruns_no_job() {
+    for (command, rerun) in [("up -d", json!(true)), ("up --no-start", Value::Null)] {
+        let project = Project::new();
+        project.run(command);
+        assert_eq!(project.swarm.lock().unwrap().release["Rerun"], rerun, "{command}");
+    }
+}
+
+#[test]
+fn restart_runs_a_scheduled_job_last() {
+    let project = Project::with(|swarm| swarm.services[3]["Spec"]["Labels"]["shoal.schedule"] = json!("0 3 * * *"));
+    assert_eq!(project.run("restart db web").changes, "stop db, start db, force web");
+}
+
+#[test]
+fn start_warns_that_the_running_replicas_restart_too() {
+    let project = Project::with(|swarm| {
+        let mut second = swarm.tasks[0].clone();
+        second["ID"] = json!("second");
+        second["Slot"] = json!(2);
+        swarm.end("db", &exited(1));
+        swarm.tasks.push(second);
+    });
+    let stderr = project.run("start db").stderr;
+    assert!(
+        stderr.contains("the running replicas of shop_db restart too"),
+        "{stderr}"
+    );
 }

@@ -203,12 +203,9 @@ impl<'a> Session<'a> {
             has_prefix: !flags.no_log_prefix,
             has_timestamps: flags.timestamps,
         };
-        let preexisting_tasks = Snapshot::fetch(client, stack)
-            .await?
-            .tasks
-            .into_iter()
-            .map(|task| task.id)
-            .collect();
+        let tasks = Snapshot::fetch(client, stack).await?.tasks;
+        let preexisting_tasks = tasks.iter().map(|task| task.id.clone()).collect();
+        let finished_tasks = tasks.into_iter().filter(has_ended).map(|task| task.id).collect();
         Ok(Self {
             client,
             stack,
@@ -218,7 +215,7 @@ impl<'a> Session<'a> {
             logs: Logs::new(client, format),
             preexisting_tasks,
             followed_tasks: BTreeSet::new(),
-            finished_tasks: BTreeSet::new(),
+            finished_tasks,
             abort_code: None,
             chosen_service_code: None,
         })
@@ -279,18 +276,19 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Marks the old tasks that are already over as finished, so that their exits are not reported. Then announces the
-    /// containers whose logs will be printed.
+    /// Marks the old tasks that the release has ended as finished, so that their exits are not reported. Then announces
+    /// the containers whose logs will be printed.
     fn begin(&mut self, services: &[Service], snapshot: &Snapshot) -> Result<(), Error> {
-        // The release has replaced these, or they had ended before it.
-        let is_over = |task: &&Task| has_ended(task) || task.desired_state >= TaskState::Shutdown;
-        let old = snapshot
-            .tasks
-            .iter()
-            .filter(|task| self.preexisting_tasks.contains(&task.id))
-            .filter(is_over);
-        self.finished_tasks.extend(old.map(|task| task.id.clone()));
         let mut containers = snapshot.containers(services);
+        for task in &snapshot.tasks {
+            let is_over = has_ended(task) || task.desired_state >= TaskState::Shutdown;
+            // A container that the release has left running may have exited since. That exit counts.
+            let has_exited = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
+            let is_last_exit = has_exited && containers.iter().any(|container| container.task.id == task.id);
+            if self.preexisting_tasks.contains(&task.id) && is_over && !is_last_exit {
+                self.finished_tasks.insert(task.id.clone());
+            }
+        }
         containers.retain(|container| self.services.attached.contains(&container.service.spec.name));
         let names: Vec<String> = containers
             .iter()

@@ -113,13 +113,15 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
     report_missing(&deployed);
     let mut services = deployed.selected();
     // A cron job has nothing to restart. Naming it runs it outside its schedule.
-    let cron_jobs: Vec<Service> = services.extract_if(.., |service| is_cron_job(service)).collect();
-    if !keys.is_empty() {
-        for job in &cron_jobs {
-            change(client, job, &start_with_new_tasks).await?;
-        }
+    let mut cron_jobs: Vec<Service> = services.extract_if(.., |service| is_cron_job(service)).collect();
+    if keys.is_empty() {
+        cron_jobs.clear();
     }
-    let names = services.iter().map(|service| service.spec.name.clone()).collect();
+    let names = services
+        .iter()
+        .chain(&cron_jobs)
+        .map(|service| service.spec.name.clone())
+        .collect();
     edits::check(client, project, &names).await?;
     end_services(client, &deployed.stack, services, Ending::Stop, timeout).await?;
     edits::send(client, project, &names).await?;
@@ -128,6 +130,10 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
         None => false,
     };
     start_in_order(client, &deployed.stack, &names, &awaits).await?;
+    // The jobs run last, so that they have their edits and find the restarted services running.
+    for job in &cron_jobs {
+        change(client, job, &start_with_new_tasks).await?;
+    }
     Ok(EXIT_SUCCESS)
 }
 
@@ -221,6 +227,12 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
             await_dependencies(client, stack, all, std::slice::from_ref(&service), &awaits_all).await?;
         }
         Screen::on_stderr(false).print_line(&format!("Starting service {}", service.spec.name))?;
+        if has_exited && containers.iter().any(|container| container.state == State::Running) {
+            note(&format!(
+                "WARNING: the running replicas of {} restart too, because an exited replica cannot be started alone",
+                service.spec.name
+            ));
+        }
         if replaces_tasks {
             change(client, &service, &start_with_new_tasks).await?;
         } else {
