@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use shoal_api::types::{FloatingStatus, SwarmSpec};
+use shoal_api::types::{FloatingStatus, Node, SwarmSpec};
 use shoal_console::error::{Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::screen::Screen;
@@ -14,7 +14,11 @@ use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_ROUTED};
 
 use crate::Client;
 use crate::limits::FLOATING_PROBE_TIME;
+use crate::nodes::list_nodes;
 use crate::swarm::fetch_swarm;
+
+/// The first format version whose nodes probe an address.
+const PROBES_VERSION: u32 = 17;
 
 pub async fn fetch_floating(client: &Client) -> Result<FloatingStatus, Error> {
     let call = client.get("/shoal/swarm/addresses", "read the floating addresses");
@@ -47,6 +51,11 @@ pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) 
         };
         let fault = &entry.fault;
         if !entry.in_use {
+            if let Some(holder) = &entry.holder
+                && !earlier.contains(&address)
+            {
+                warn_if_unprobed(client, address, &holder.id).await;
+            }
             if !fault.is_empty() {
                 note(&format!("WARNING: {address} is not served yet: {fault}"));
             }
@@ -67,6 +76,21 @@ pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) 
         }
     }
     Error::all(failures)
+}
+
+/// A probe needs the support of the holder and of all managers.
+async fn warn_if_unprobed(client: &Client, address: IpAddr, holder_id: &str) {
+    // The address has been added, so a failure here must not fail the command.
+    let nodes: Vec<Node> = list_nodes(client).await.unwrap_or_default();
+    let mut involved = nodes
+        .iter()
+        .filter(|node| node.id == holder_id || node.manager_status.is_some());
+    if let Some(old) = involved.find(|node| node.description.engine.format_version < PROBES_VERSION) {
+        note(&format!(
+            "WARNING: {address} was not probed, because {} runs an earlier release; check that no other machine has it",
+            old.description.hostname
+        ));
+    }
 }
 
 fn still_listed(address: IpAddr, fault: &str) -> Error {

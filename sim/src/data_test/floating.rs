@@ -233,6 +233,16 @@ fn the_last_node_that_can_serve_keeps_the_address_and_older_nodes_get_none() {
     assert_eq!(lan.settle(), [HostId(3)]);
 }
 
+#[test]
+fn a_new_address_goes_to_a_node_that_can_probe_it() {
+    for (earlier, current) in [(HostId(3), HostId(4)), (HostId(4), HostId(3))] {
+        let mut lan = Lan::new(0);
+        lan.label(PROXY_NODES, "node.role==worker").unwrap();
+        lan.describe(earlier, |description| description.format_version = FormatVersion::V16);
+        assert_eq!(lan.float("2001:db8::9"), [current]);
+    }
+}
+
 /// Returns a LAN whose hosts all have the subnet of [`ADDRESS`], and its leader, which finds that address in use.
 fn in_use_at_the_leader(command: &str) -> (Lan, HostId) {
     let mut lan = Lan::new(0);

@@ -18,7 +18,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{FLOATING_ROUTED, PUBLIC_ADDRESS};
 
-use super::reach::{hold_terms, is_answer_a_fault, is_on_link, routing_warning};
+use super::reach::{can_probe, hold_terms, is_answer_a_fault, is_on_link, routing_warning};
 use super::runs::Runs;
 use super::{advertised_address, command, published_hosts, records, settings};
 use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER, PROBE_REPORT_TIME, SILENT_HOLDER_PATIENCE};
@@ -159,15 +159,17 @@ impl Controller {
         !awaits_probe && !self.is_untaken(Some(record))
     }
 
-    /// Returns the step for a record whose holder must not have the address. The record of a taken address outlasts a
-    /// pause, because a host of the swarm from before a restore may still answer a probe for it.
+    /// Returns the step for a record whose holder must not have the address. With a command, the record of a taken
+    /// address outlasts a pause: a host from before a restore may answer a probe until the command moves the address.
+    /// Without one, the address is probed again, because another machine may have got it meanwhile.
     fn release(&self, tables: &Tables, record: &FloatingAddress) -> Option<Step> {
         let settings = settings(tables);
         let is_listed = settings.addresses.contains(&record.address);
         if is_listed && record.is_released {
             return None;
         }
-        if is_listed && settings.is_paused && self.is_taken(record) && can_store(tables, FormatVersion::V17) {
+        let outlasts_pause = is_listed && settings.is_paused && settings.command.is_some();
+        if outlasts_pause && self.is_taken(record) && can_store(tables, FormatVersion::V17) {
             return Some(Step::SetFloatingAddress(Box::new(FloatingAddress {
                 previous: None,
                 terms: HoldTerms::NONE,
@@ -216,7 +218,17 @@ impl Controller {
         for &address in &settings.addresses {
             let holder = holders.get(&address).copied();
             let candidates = candidates_for(tables, &serving, address, settings.command.is_some());
-            let successors = self.successors(&candidates, holder);
+            let id = floating_id(address);
+            let stored: Option<&FloatingAddress> = tables.floating_address(id).map(AsRef::as_ref);
+            let mut successors = self.successors(&candidates, holder);
+            if self.is_untaken(stored) && can_probe(tables, address) {
+                // An earlier node takes the address without a probe. It may do so only if no other node can take the
+                // address, and no probe has found it in use.
+                let is_in_use = stored.is_some();
+                if is_in_use || successors.iter().any(|node| supports_probes(tables, *node)) {
+                    successors.retain(|node| supports_probes(tables, *node));
+                }
+            }
             let must_move = !successors.is_empty();
             if must_move && let Some(holder) = holder {
                 self.leaving.insert(holder);
@@ -224,8 +236,6 @@ impl Controller {
             let has_holder_failed = holder.is_some_and(|node| self.errors.contains_key(&node));
             self.is_waiting |= must_move || has_holder_failed;
             let next = self.best_successor(successors, &holders, contact);
-            let id = floating_id(address);
-            let stored: Option<&FloatingAddress> = tables.floating_address(id).map(AsRef::as_ref);
             let is_routed = settings.routed.contains(&address);
             if let Some(next) = next {
                 // The record of a removed holder counts too, because its host may still have the address.
@@ -516,6 +526,12 @@ fn candidates_for<'a>(tables: &Tables, serving: &[&'a Node], address: IpAddr, ha
         candidates.retain(|node| is_on_link(node, address));
     }
     candidates
+}
+
+fn supports_probes(tables: &Tables, id: NodeId) -> bool {
+    tables
+        .node(id)
+        .is_some_and(|node| node.description.format_version >= FormatVersion::V17)
 }
 
 fn router_advice() -> String {

@@ -184,6 +184,7 @@ pub(crate) fn restore(host: &mut TestHost) {
 #[test]
 fn a_restored_swarm_is_paused() {
     let mut host = swarm();
+    try_label(&mut host, FLOATING_COMMAND, "true").unwrap();
     try_label(&mut host, FLOATING_ADDRESSES, "192.168.1.9").unwrap();
     assert_eq!(host.plane.tables().floating_addresses().count(), 1);
     restore(&mut host);
@@ -192,4 +193,16 @@ fn a_restored_swarm_is_paused() {
     try_label(&mut host, FLOATING_PAUSED, "false").unwrap();
     let record = host.plane.tables().floating_addresses().next().unwrap();
     assert!(!record.is_released && !record.terms.probes_first, "{record:?}");
+}
+
+#[test]
+fn without_a_command_an_address_is_probed_again_after_a_pause() {
+    let mut host = swarm();
+    try_label(&mut host, FLOATING_ADDRESSES, "192.168.1.9").unwrap();
+    restore(&mut host);
+    host.open_with(current());
+    assert_eq!(host.plane.tables().floating_addresses().count(), 0);
+    try_label(&mut host, FLOATING_PAUSED, "false").unwrap();
+    let record = host.plane.tables().floating_addresses().next().unwrap();
+    assert!(record.terms.probes_first, "{record:?}");
 }
