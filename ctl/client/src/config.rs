@@ -96,6 +96,14 @@ impl SwarmContext {
         }
     }
 
+    /// Returns whether all managers that the context knows, including the learned ones, are among `hosts`.
+    #[must_use]
+    pub fn reaches_only(&self, hosts: &[DaemonAddress]) -> bool {
+        // A learned manager has several addresses, of which `hosts` needs only one.
+        let learned_count = hosts.iter().filter(|host| self.learned.has_host(host)).count();
+        learned_count >= self.learned.nodes.len() && self.managers.iter().all(|manager| hosts.contains(manager))
+    }
+
     pub(crate) fn reconnect_hint(&self) -> String {
         format!(
             "connect again through one of the swarm's hosts with `shoal context connect --name {} HOST`",
@@ -264,16 +272,22 @@ impl ConfigDir {
         Ok(self.context(name)?.and_then(|context| context.of_swarm(name)))
     }
 
-    /// Creates or replaces the context in Docker's context store.
+    /// Creates or replaces the context in Docker's context store. It keeps its description if its swarm is the same.
     pub fn save_swarm_context(&self, context: &SwarmContext) -> Result<(), Error> {
         let managers: Vec<String> = context.managers.iter().map(DaemonAddress::to_string).collect();
-        let meta = json!({
+        let mut meta = json!({
             "Name": context.name,
             "Metadata": {"Description": "Shoal swarm", "ShoalSwarm": context.swarm, "ShoalManagers": managers},
             "Endpoints": {"docker": {"Host": managers.first(), "SkipTLSVerify": false}},
         });
         let directory = self.context_directory("meta", &context.name);
         let path = directory.join("meta.json");
+        if let Ok(Some(earlier)) = read_json::<Value>(&path)
+            && earlier["Metadata"]["ShoalSwarm"] == context.swarm
+            && let Some(description) = earlier["Metadata"]["Description"].as_str()
+        {
+            meta["Metadata"]["Description"] = description.into();
+        }
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
         created
             .and_then(|()| replace(&path, &meta.to_string()))
@@ -353,5 +367,31 @@ mod tests {
         context.learned = learned(&["own", "retired", "kept"]);
         assert!(context.forget_former_managers(&learned(&["kept"])));
         assert_eq!(context.managers, ["own", "kept", "alias"].map(address));
+    }
+
+    #[test]
+    fn a_context_also_reaches_its_learned_managers() {
+        let hosts = ["ssh://first", "ssh://second"].map(|text| DaemonAddress::parse(text).unwrap());
+        let mut context = SwarmContext::new("prod".to_owned(), "id".to_owned(), hosts[..1].to_vec());
+        assert!(context.reaches_only(&hosts[..1]));
+        context.learned = LearnedManagers {
+            nodes: vec!["id-second".to_owned()],
+            addresses: vec!["ssh://second".to_owned(), "ssh://192.0.2.2".to_owned()],
+        };
+        assert!(!context.reaches_only(&hosts[..1]));
+        assert!(context.reaches_only(&hosts));
+    }
+
+    #[test]
+    fn saving_a_context_keeps_its_description() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = ConfigDir(directory.path().to_owned());
+        let context = SwarmContext::new("prod".to_owned(), "id".to_owned(), Vec::new());
+        config.save_swarm_context(&context).unwrap();
+        let mut stored = config.load_context("prod").unwrap();
+        stored.meta["Metadata"]["Description"] = "Production".into();
+        config.store_context(&stored).unwrap();
+        config.save_swarm_context(&context).unwrap();
+        assert_eq!(config.load_context("prod").unwrap().meta, stored.meta);
     }
 }

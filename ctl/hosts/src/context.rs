@@ -4,6 +4,7 @@
 use shoal_client::host::DaemonAddress;
 use shoal_client::{Client, ConfigDir, Destination, SwarmContext};
 use shoal_console::error::Error;
+use shoal_console::streams::note;
 
 /// Fails if a context has this name, unless it was made for this swarm or for these hosts and so may be replaced.
 pub(crate) fn check_free(
@@ -13,9 +14,9 @@ pub(crate) fn check_free(
     hosts: &[Destination],
     flag: &str,
 ) -> Result<(), Error> {
-    let is_given = |manager: &DaemonAddress| hosts.iter().any(|host| host.daemon() == *manager);
+    let given: Vec<DaemonAddress> = hosts.iter().map(Destination::daemon).collect();
     let is_free = match config.swarm_context(name)? {
-        Some(context) => context.swarm == swarm_id || context.managers.iter().all(is_given),
+        Some(context) => context.swarm == swarm_id || context.reaches_only(&given),
         None => !config.has_context(name),
     };
     if is_free {
@@ -49,4 +50,19 @@ pub(crate) fn change_managers(client: &Client, change: impl FnOnce(&mut Vec<Daem
         endpoint.config.save_swarm_context(&context)?;
     }
     Ok(())
+}
+
+/// Warns if the context's first host has changed since `client` has connected.
+pub(crate) fn note_new_first_host(client: &Client) {
+    let endpoint = client.endpoint();
+    if let Some(selected) = endpoint.swarm_context()
+        && let Ok(Some(saved)) = endpoint.config.swarm_context(&selected.name)
+        && let Some(first) = saved.managers.first()
+        && selected.managers.first() != Some(first)
+    {
+        note(&format!(
+            "WARNING: the context {:?} now points at {first}, so commands such as `volume prune` act on that host",
+            saved.name
+        ));
+    }
 }

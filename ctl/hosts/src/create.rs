@@ -12,10 +12,11 @@ use shoal_syntax::label::FLOATING_ADDRESSES;
 
 use crate::context;
 use crate::locate::Locator;
-use crate::plan::SetupRequest;
+use crate::plan::{SetupRequest, is_part_of_finished_swarm};
 use crate::runner::{self, wait_until};
 use crate::setup::{Setup, SetupOptions};
 use crate::ssh::Ssh;
+use crate::survey::SurveyedHost;
 
 /// The swarm that the user has asked for.
 #[derive(Debug)]
@@ -60,6 +61,9 @@ impl<'a> Creation<'a> {
         };
         let mut setup = Setup::survey(ssh, &destinations, options, request).await?;
         setup.resume().await?;
+        if let Err(problem) = check_resumption(&setup, selection, &context) {
+            setup.problems.push(problem);
+        }
         // A swarm that does not exist yet has no ID, so the empty string matches no context.
         let swarm_id = setup.existing.as_ref().map_or("", |existing| &existing.cluster.id);
         if let Err(problem) =
@@ -73,6 +77,17 @@ impl<'a> Creation<'a> {
             selection,
             context,
         })
+    }
+
+    /// Returns the plan, or `None` if no host could be surveyed.
+    #[must_use]
+    pub fn describe(&self) -> Option<String> {
+        let mut text = self.setup.describe()?;
+        if let Some(existing) = &self.setup.existing {
+            let id = &existing.cluster.id;
+            text += &format!("This continues the existing swarm {id}, and creates no new one.\n");
+        }
+        Some(text)
     }
 
     /// Creates the swarm, and selects its context.
@@ -128,6 +143,27 @@ impl<'a> Creation<'a> {
         ));
         Ok(())
     }
+}
+
+/// Fails if the hosts are only a part of a finished swarm, unless `context` names that swarm. The user wants a new one.
+fn check_resumption(setup: &Setup<'_>, selection: &Selection, context: &str) -> Result<(), Error> {
+    let Some(existing) = &setup.existing else {
+        return Ok(());
+    };
+    let id = &existing.cluster.id;
+    let saved = selection.config_dir().swarm_context(context)?;
+    let is_named = saved.is_some_and(|saved| saved.swarm == *id);
+    let names: Vec<&str> = setup.hosts.iter().map(SurveyedHost::name).collect();
+    if is_named || !is_part_of_finished_swarm(existing, &names) {
+        return Ok(());
+    }
+    Err(Error::usage(
+        format!(
+            "{}: already in the swarm {id}, which was created with other hosts too",
+            names.join(", ")
+        ),
+        "to use that swarm from here, run `shoal context connect HOST`; to free a host, retire it there",
+    ))
 }
 
 /// Adds those of the addresses that the swarm lacks.

@@ -96,6 +96,21 @@ pub(crate) fn is_resumed_on(host: &Facts, hosts: &[&Facts]) -> bool {
     hosts.iter().all(|host| founders.contains(&host.name.as_str()))
 }
 
+/// Returns whether the swarm's creation has finished, and `names` lacks some of the hosts that it was created with. A
+/// founder without a node is not unfinished: it may have been retired, and no node is finished before all have joined.
+pub(crate) fn is_part_of_finished_swarm(swarm: &ExistingSwarm, names: &[&str]) -> bool {
+    let Some(label) = swarm.cluster.spec.labels.get(CREATED_WITH) else {
+        return false;
+    };
+    let founders: Vec<&str> = label.split(',').collect();
+    let is_finished = swarm
+        .nodes
+        .iter()
+        .filter(|node| founders.contains(&node.description.hostname.as_str()))
+        .all(|node| node.spec.labels.contains_key(SSH));
+    is_finished && founders.iter().any(|founder| !names.contains(founder))
+}
+
 /// Decides for all hosts. What stands in the way is in the plan's findings.
 pub(crate) fn plan(request: &SetupRequest, existing: Option<&ExistingSwarm>, hosts: &[&Facts]) -> Plan {
     let nodes: &[Node] = existing.map_or(&[], |existing| &existing.nodes);

@@ -7,7 +7,7 @@ mod losses;
 mod obstacles;
 mod paths;
 
-use shoal_api::types::{LocalNodeState, Move, Node, NodeAvailability, NodeRole, NodeState, SystemInfo};
+use shoal_api::types::{BackupStatus, LocalNodeState, Move, Node, NodeAvailability, NodeRole, NodeState, SystemInfo};
 use shoal_client::drain::wait_for_drain;
 use shoal_client::nodes::{list_nodes, resolve_for_change};
 use shoal_client::{Client, moves};
@@ -27,13 +27,15 @@ use facts::{DataFacts, DrainFacts};
 use losses::LocalVolumes;
 use paths::MountedPaths;
 
+pub(crate) use losses::anonymous_problems;
+
 const ACTION: &str = "retire the node";
 
 /// What the user has asked for.
 #[derive(Debug)]
 pub struct RetireOptions {
     pub moves_volumes: bool,
-    /// The paths and read-only volumes of the host whose data may be left behind.
+    /// The paths, read-only volumes, images and standby copies of the host that may be left behind.
     pub abandoned: Vec<String>,
     pub locator: Locator,
 }
@@ -49,8 +51,13 @@ pub struct Retirement<'a> {
     nodes: Vec<Node>,
     /// `None` if the node is down, and its host cannot be reached.
     login: Option<NodeLogin>,
+    /// The host's daemon is still this node, so it has to leave the swarm.
+    is_member: bool,
+    /// The name of the user's context, if the node is its first host.
+    own_context: Option<String>,
+    backups: Vec<BackupStatus>,
     volumes: LocalVolumes,
-    /// The paths and read-only volumes that the user has given up.
+    /// The values of `--abandon`.
     abandoned: Vec<String>,
     /// The paths with data that stays on the host.
     left_paths: MountedPaths,
@@ -92,8 +99,10 @@ impl<'a> Retirement<'a> {
                 None
             }
         };
+        let mut is_member = false;
         if let Some(login) = &login {
             let info: SystemInfo = login.daemon.get("/info", ACTION).fetch().await?;
+            is_member = info.swarm.node_id == node.id;
             if info.swarm.local_node_state == LocalNodeState::Locked {
                 let message = format!("{} is locked, so it cannot leave the swarm", node.description.hostname);
                 problems.push(Error::usage(message, "first run `shoal swarm unlock` on that host"));
@@ -104,6 +113,7 @@ impl<'a> Retirement<'a> {
         problems.extend(obstacles::lost_data(&node, &data, volumes, &abandoned));
         problems.extend(obstacles::stranded_services(&node, &data, &drain));
         Error::all(problems)?;
+        let own_context = context_starting_at(client, &locator, &node).await?;
         Ok(Self {
             ssh,
             client,
@@ -111,6 +121,9 @@ impl<'a> Retirement<'a> {
             node,
             nodes,
             login,
+            is_member,
+            own_context,
+            backups: data.backups,
             volumes,
             abandoned,
             left_paths: data.host.paths_with_data,
@@ -131,12 +144,23 @@ impl<'a> Retirement<'a> {
         if self.node.spec.role == NodeRole::Manager {
             lines.push("  demote it".to_owned());
         }
-        if let Some(login) = &self.login {
+        if let Some(login) = self.member_login() {
             lines.push(format!("  have {} leave the swarm", login.connection.destination));
         }
         lines.push("  remove the node".to_owned());
+        if let Some(name) = &self.own_context {
+            lines.push(format!(
+                "  point the context {name:?} at another manager, also for commands that act on one host"
+            ));
+        }
+        for status in self.backups.iter().filter(|status| status.standby_node == self.name()) {
+            lines.push(format!("  give up its standby copy of {}", status.subject));
+        }
         for (path, service) in &self.left_paths {
-            lines.push(format!("  leave the files of service {service} in {path} behind"));
+            lines.push(format!(
+                "  leave the files of {} in {path} behind",
+                paths::describe_user(service)
+            ));
         }
         for (path, service) in &self.unchecked_paths {
             lines.push(format!(
@@ -152,7 +176,7 @@ impl<'a> Retirement<'a> {
         self.maintenance.lock_warning()
     }
 
-    /// Returns whether the host could be reached. Only then is it searched for data, and told to leave the swarm.
+    /// Returns whether the host could be reached. Only then is it searched for data.
     #[must_use]
     pub fn has_checked_host(&self) -> bool {
         self.login.is_some()
@@ -171,6 +195,10 @@ impl<'a> Retirement<'a> {
         self.node.spec.role == NodeRole::Manager && other_managers.count() == 2
     }
 
+    fn member_login(&self) -> Option<&NodeLogin> {
+        if self.is_member { self.login.as_ref() } else { None }
+    }
+
     fn other_nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.id != self.node.id)
     }
@@ -184,6 +212,7 @@ impl<'a> Retirement<'a> {
         // The login on another manager must last until the run has ended.
         let mut successor = None;
         let outcome = self.take_steps(&mut successor).await;
+        context::note_new_first_host(self.client);
         self.maintenance.end(outcome, self.client).await
     }
 
@@ -207,14 +236,33 @@ impl<'a> Retirement<'a> {
             &self.abandoned,
         ))?;
         let steps = async {
+            self.confirm(self.client).await?;
             // If the client is connected to the retiring node, the remaining requests must go to another manager.
             *successor = self.leave_context().await?;
             let manager = successor.as_ref().map_or(self.client, |login| &login.daemon);
             self.maintenance.work_with(manager).await?;
             self.demote(manager).await?;
+            self.confirm(manager).await?;
             self.remove(manager).await
         };
         runner::apply(Operation::Steps, steps).await
+    }
+
+    /// Fails unless the node is still granted and drained. While this process was suspended, someone may have cancelled
+    /// its run and put the node back in service.
+    async fn confirm(&mut self, manager: &Client) -> Result<(), Error> {
+        self.maintenance.ask_for(&self.node).await?;
+        let is_drained = async || {
+            if inspect_node(manager, &self.node.id).await?.spec.availability == NodeAvailability::Drain {
+                return Ok(true);
+            }
+            Err(Error::Task {
+                message: format!("{} is no longer drained, so it stays in the swarm", self.name()),
+                hint: "if it should still be retired, run the command again".to_owned(),
+            })
+        };
+        // The demotion may have caused an election.
+        wait_until("the managers answer", is_drained).await
     }
 
     /// Moves the tasks away.
@@ -274,8 +322,14 @@ impl<'a> Retirement<'a> {
         }
         ensure_access(&self.client.endpoint().config, &successor.connection.destination).await?;
         context::change_managers(self.client, |managers| {
-            managers.retain(|manager| manager.to_string() != current && *manager != next);
-            managers.insert(0, next);
+            let is_first = managers.first().is_some_and(|first| first.to_string() == current);
+            managers.retain(|manager| manager.to_string() != current);
+            if is_first {
+                managers.retain(|manager| *manager != next);
+                managers.insert(0, next);
+            } else if !managers.contains(&next) {
+                managers.push(next);
+            }
         })
     }
 
@@ -283,7 +337,7 @@ impl<'a> Retirement<'a> {
     async fn demote(&self, manager: &Client) -> Result<(), Error> {
         set_node(manager, &self.node.id, |spec| spec.role = NodeRole::Worker).await?;
         let is_demoted = async || {
-            if let Some(login) = &self.login {
+            if let Some(login) = self.member_login() {
                 let info: SystemInfo = login.daemon.get("/info", ACTION).fetch().await?;
                 if info.swarm.control_available {
                     return Ok(false);
@@ -297,7 +351,7 @@ impl<'a> Retirement<'a> {
 
     /// Tells the host to leave the swarm, if it can be reached, and then deletes the node.
     async fn remove(&self, manager: &Client) -> Result<(), Error> {
-        if let Some(login) = &self.login {
+        if let Some(login) = self.member_login() {
             login.daemon.post("/swarm/leave", "leave the swarm").done().await?;
         }
         let path = format!("/nodes/{}", self.node.id);
@@ -313,7 +367,27 @@ impl<'a> Retirement<'a> {
     }
 }
 
-/// Logs in to the node's host. Returns `None` if the node is down, and its host is dead or has left in an earlier run.
+/// Returns the name of the client's context, if the node is its first host.
+async fn context_starting_at(client: &Client, locator: &Locator, node: &Node) -> Result<Option<String>, Error> {
+    let Some(context) = client.endpoint().swarm_context() else {
+        return Ok(None);
+    };
+    let info: SystemInfo = client.get("/info", ACTION).fetch().await?;
+    let address = if info.swarm.node_id == node.id {
+        client.endpoint().address()
+    } else if let Ok(destination) = locator.destination(client, node) {
+        destination.daemon().to_string()
+    } else {
+        return Ok(None);
+    };
+    let is_first = context
+        .managers
+        .first()
+        .is_some_and(|first| first.to_string() == address);
+    Ok(is_first.then(|| context.name.clone()))
+}
+
+/// Logs in to the node's host. Returns `None` if the node is down, and its host is dead or has become another node.
 async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> Result<Option<NodeLogin>, Error> {
     let error = match locator.connect(ssh, client, node).await {
         Ok(login) => return Ok(Some(login)),
@@ -322,7 +396,20 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
     };
     let name = &node.description.hostname;
     let is_only_daemon_down = match locator.search(ssh, client, node).await {
-        HostSearch::Found(connection) => connection.ask_daemon().await.is_err() && connection.has_shoal().await?,
+        HostSearch::Found(connection) => {
+            let answer = connection.ask_daemon().await;
+            match answer {
+                Ok((_, info)) if info.swarm.local_node_state == LocalNodeState::Active => false,
+                // The daemon has left the swarm or cannot read its state, but the host still has its data.
+                Ok((daemon, _)) => {
+                    return Ok(Some(NodeLogin {
+                        connection: *connection,
+                        daemon,
+                    }));
+                }
+                Err(_) => connection.has_shoal().await?,
+            }
+        }
         HostSearch::Gone => false,
         HostSearch::Refused => return Err(refused_login(node, &error)),
     };

@@ -106,7 +106,7 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
     };
     let mut creation = Creation::gather(&ssh, selection, swarm, &options).await?;
     let unfinished = |error| confirm.unfinished(error);
-    if let Some(plan) = creation.setup.describe() {
+    if let Some(plan) = creation.describe() {
         print(&format!(
             "{plan}The context {context:?} becomes the current one.\n\
              `docker` switches to it too, but fails unless the hosts have `docker`; `shoal context use` switches back.\n"

@@ -302,3 +302,17 @@ fn beside_docker_the_roles_are_the_same_and_the_ports_and_the_pool_are_not() {
     assert_eq!((plan.network.ports.node, plan.network.ports.data), (2379, 4809));
     assert_eq!(plan.network.pool, "10.0.0.0/9");
 }
+
+#[test]
+fn some_of_the_founders_continue_only_an_unfinished_swarm() {
+    for (roles, is_finished) in [("MMM", true), ("MM", true), ("Mw", false)] {
+        let mut existing = swarm(&mut lan(3), roles);
+        existing
+            .cluster
+            .spec
+            .labels
+            .insert(CREATED_WITH.to_owned(), "h1,h2,h3".to_owned());
+        assert_eq!(is_part_of_finished_swarm(&existing, &["h1"]), is_finished, "{roles}");
+        assert!(!is_part_of_finished_swarm(&existing, &["h1", "h2", "h3"]));
+    }
+}

@@ -1,7 +1,8 @@
 //! Gathers the facts that decide whether a node can retire. It judges nothing, and changes nothing.
 
 use shoal_api::types::{
-    ContainerSummary, DiskUsage, FloatingStatus, Forecast, Home, Node, PlanRequest, Service, Task, Volume, VolumeRecord,
+    BackupStatus, ContainerSummary, DiskUsage, FloatingStatus, Forecast, Home, Node, PlanRequest, Service, Survival,
+    Task, Volume, VolumeRecord,
 };
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
@@ -18,6 +19,9 @@ pub(super) struct DataFacts {
     pub(super) nodes: Vec<Node>,
     pub(super) services: Vec<Service>,
     pub(super) records: Vec<VolumeRecord>,
+    pub(super) backups: Vec<BackupStatus>,
+    /// The images that are in no registry and on no other node, each as `IMAGE of SERVICE`.
+    pub(super) sole_images: Vec<String>,
     /// Empty if the host cannot be reached.
     pub(super) host: HostContents,
 }
@@ -27,17 +31,28 @@ impl DataFacts {
         let records = fetch_records(client, ACTION).await?;
         let services: Vec<Service> = client.get("/services", ACTION).fetch().await?;
         let nodes = list_nodes(client).await?;
+        let backups: Option<Vec<BackupStatus>> = client.get("/shoal/protection", ACTION).fetch_if_found().await?;
+        let backups = backups.unwrap_or_default();
         let host = match login {
-            Some(login) => HostContents::gather(client, node, login, &services).await?,
+            Some(login) => HostContents::gather(client, node, login, &services, &backups).await?,
             None => HostContents::default(),
         };
         Ok(Self {
             nodes,
             services,
             records,
+            backups,
+            sole_images: sole_images(client, node).await?,
             host,
         })
     }
+}
+
+async fn sole_images(client: &Client, node: &Node) -> Result<Vec<String>, Error> {
+    let survival: Option<Survival> = client.get("/shoal/survive", ACTION).fetch_if_found().await?;
+    let mut domains = survival.unwrap_or_default().domains.into_iter();
+    let own = domains.find(|domain| domain.hosts.iter().any(|host| host.node_id == node.id));
+    Ok(own.unwrap_or_default().images)
 }
 
 /// What is on the retiring host. The managers do not know this, so the host itself is asked.
@@ -49,13 +64,19 @@ pub(super) struct HostContents {
 }
 
 impl HostContents {
-    async fn gather(client: &Client, node: &Node, login: &NodeLogin, services: &[Service]) -> Result<Self, Error> {
+    async fn gather(
+        client: &Client,
+        node: &Node,
+        login: &NodeLogin,
+        services: &[Service],
+        backups: &[BackupStatus],
+    ) -> Result<Self, Error> {
         let NodeLogin { connection, daemon } = login;
         let containers = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
         let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
         // A daemon from before format version 17 cannot list the homes of all stacks.
         let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
-        let candidates = paths::mounted_paths(node, services, &homes.unwrap_or_default());
+        let candidates = paths::mounted_paths(node, services, &homes.unwrap_or_default(), backups);
         Ok(Self {
             containers,
             volumes: usage.volumes.unwrap_or_default(),

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{
-    ContainerSummary, FloatingStatus, Forecast, Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeRecord,
+    BackupStatus, ContainerSummary, FloatingStatus, Forecast, Node, NodeAvailability, NodeState, Service, Task, Volume,
+    VolumeRecord,
 };
 use shoal_client::volume_records::describe as describe_record;
 use shoal_console::error::Error;
@@ -101,6 +102,47 @@ pub(super) fn data_problems(
         };
         let message = format!("{host} has the last copy of volume {}", describe_record(record));
         problems.push(Error::usage(message, hint));
+    }
+    problems
+}
+
+/// Names the host's standby copies whose originals are unavailable, unless the user has `abandoned` them.
+pub(super) fn standby_problems(host: &str, backups: &[BackupStatus], abandoned: &[String]) -> Vec<Error> {
+    let mut problems = Vec::new();
+    for status in backups.iter().filter(|status| status.standby_node == host) {
+        let slot = &status.subject;
+        let has_original = status.node_up && !status.data_missing;
+        if !has_original && !abandoned.contains(slot) {
+            problems.push(Error::usage(
+                format!(
+                    "{host} has the standby copy of {slot}, whose data on {} is unavailable",
+                    status.node
+                ),
+                format!(
+                    "bring that data back, run `shoal service failover {}`, or add --abandon {slot}",
+                    status.service
+                ),
+            ));
+        }
+    }
+    problems
+}
+
+/// Names the images that only this node has, unless the user has `abandoned` them. Each entry is `IMAGE of SERVICE`.
+pub(super) fn image_problems(node: &Node, sole_images: &[String], abandoned: &[String]) -> Vec<Error> {
+    let mut problems = Vec::new();
+    // No other node can fetch an image from a node that is down.
+    if node.status.state == NodeState::Down {
+        return problems;
+    }
+    for entry in sole_images {
+        let image = entry.split(' ').next().unwrap_or_default();
+        if !abandoned.iter().any(|named| named == image) {
+            problems.push(Error::usage(
+                format!("{} has the last copy of image {entry}", node.description.hostname),
+                format!("wait until another node has fetched it, or save it and add --abandon {image}"),
+            ));
+        }
     }
     problems
 }
@@ -291,7 +333,7 @@ pub(super) fn standalone_problems(host: &str, containers: &[ContainerSummary]) -
 }
 
 /// Names the anonymous volumes in which running tasks have data. Their replacements would start with empty ones.
-pub(super) fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Volume]) -> Vec<Error> {
+pub(crate) fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Volume]) -> Vec<Error> {
     let with_data: BTreeSet<&String> = volumes
         .iter()
         .filter(|volume| is_anonymous(volume) && has_data(volume))
@@ -542,5 +584,29 @@ mod tests {
         };
         assert_eq!(volumes(LocalVolumes::Stay), ["db", "old", "global", "disk"]);
         assert_eq!(volumes(LocalVolumes::Move), ["old", "global", "disk"]);
+    }
+
+    #[test]
+    fn a_standby_copy_is_needed_while_its_original_is_unavailable() {
+        for (node_up, data_missing, expected) in [(true, false, 0), (false, false, 1), (true, true, 1)] {
+            let backups = [BackupStatus {
+                subject: "db.1".to_owned(),
+                standby_node: "a".to_owned(),
+                node_up,
+                data_missing,
+                ..BackupStatus::default()
+            }];
+            assert_eq!(standby_problems("a", &backups, &[]).len(), expected);
+            assert!(standby_problems("a", &backups, &["db.1".to_owned()]).is_empty());
+            assert!(standby_problems("b", &backups, &[]).is_empty());
+        }
+    }
+
+    #[test]
+    fn the_last_copy_of_an_image_must_be_named() {
+        let node = node("a", "reachable");
+        let images = ["app:1 of web".to_owned()];
+        assert_eq!(image_problems(&node, &images, &[]).len(), 1);
+        assert!(image_problems(&node, &images, &["app:1".to_owned()]).is_empty());
     }
 }

@@ -13,6 +13,8 @@ pub(super) fn lost_data(node: &Node, data: &DataFacts, volumes: LocalVolumes, ab
         nodes,
         services,
         records,
+        backups,
+        sole_images,
         host,
     } = data;
     let mut problems = losses::data_problems(node, records, services, volumes);
@@ -21,6 +23,8 @@ pub(super) fn lost_data(node: &Node, data: &DataFacts, volumes: LocalVolumes, ab
         problems.extend(losses::target_problems(node, nodes, records, services));
     }
     let name = &node.description.hostname;
+    problems.extend(losses::standby_problems(name, backups, abandoned));
+    problems.extend(losses::image_problems(node, sole_images, abandoned));
     problems.extend(losses::standalone_problems(name, &host.containers));
     problems.extend(losses::anonymous_problems(name, &host.containers, &host.volumes));
     problems.extend(losses::unrecorded_problems(node, &host.volumes, records));

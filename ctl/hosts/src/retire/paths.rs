@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use shoal_api::types::{Home, Mount, MountType, Node, Service};
+use shoal_api::types::{BackupStatus, Home, Mount, MountType, Node, Service};
 use shoal_console::error::Error;
 
 use crate::connection::Connection;
@@ -45,11 +45,17 @@ const READ_HOST_TREES: [&str; 8] = [
     "/var/log",
 ];
 
-/// Maps a host path to the name of a service that mounts it, or once did.
+/// Maps a host path to the name of a service that uses it, or once did. The name is empty for the swarm's own backups.
 pub(super) type MountedPaths = BTreeMap<String, String>;
 
-/// Lists the paths that services mount on any node, and those that the managers remember on this one.
-pub(super) fn mounted_paths(node: &Node, services: &[Service], homes: &[Home]) -> MountedPaths {
+/// Lists the paths that services mount on any node, the backup repositories, and the paths that
+/// the managers remember on this one.
+pub(super) fn mounted_paths(
+    node: &Node,
+    services: &[Service],
+    homes: &[Home],
+    backups: &[BackupStatus],
+) -> MountedPaths {
     let mut paths = MountedPaths::new();
     for home in homes.iter().filter(|home| home.node_id == node.id) {
         paths.extend(home.paths.iter().map(|path| (path.clone(), home.service.clone())));
@@ -63,6 +69,9 @@ pub(super) fn mounted_paths(node: &Node, services: &[Service], homes: &[Home]) -
                 .replace("{{.Service.Name}}", &service.spec.name);
             paths.insert(path, service.spec.name.clone());
         }
+    }
+    for status in backups.iter().filter(|status| status.repository.starts_with('/')) {
+        paths.insert(status.repository.clone(), status.service.clone());
     }
     paths.retain(|path, _| !belongs_to_host(Path::new(path)));
     paths
@@ -117,6 +126,15 @@ pub(super) async fn with_data(connection: &Connection, paths: MountedPaths) -> R
         .collect())
 }
 
+/// Describes a value of [`MountedPaths`] for a message.
+pub(super) fn describe_user(service: &str) -> String {
+    if service.is_empty() {
+        "the swarm's backup".to_owned()
+    } else {
+        format!("service {service}")
+    }
+}
+
 /// Returns an error for each path that the user has not named with `--abandon`.
 pub(super) fn problems(host: &str, paths: &MountedPaths, abandoned: &[String]) -> Vec<Error> {
     let mut errors = Vec::new();
@@ -124,7 +142,7 @@ pub(super) fn problems(host: &str, paths: &MountedPaths, abandoned: &[String]) -
         let is_abandoned = abandoned.iter().any(|named| Path::new(named) == Path::new(path));
         if !is_abandoned {
             errors.push(Error::usage(
-                format!("{host} has files in {path}, which service {service} uses"),
+                format!("{host} has files in {path}, which {} uses", describe_user(service)),
                 format!("save what you need, and add --abandon {path}"),
             ));
         }
@@ -143,7 +161,7 @@ mod tests {
         let mount = |source| json!({"Type": "bind", "Source": source, "ReadOnly": true});
         let container = json!({"Mounts": [mount("/etc/ssl"), mount("/srv/{{.Node.ID}}")]});
         let service = from_value(json!({"Spec": {"TaskTemplate": {"ContainerSpec": container}}})).unwrap();
-        let paths = mounted_paths(&from_value(json!({"ID": "a"})).unwrap(), &[service], &[]);
+        let paths = mounted_paths(&from_value(json!({"ID": "a"})).unwrap(), &[service], &[], &[]);
         assert_eq!(paths.keys().collect::<Vec<_>>(), ["/srv/a"]);
     }
 
@@ -185,7 +203,7 @@ mod tests {
         let home = |node: &str, path: &str| json!({"Service": "removed", "NodeID": node, "Paths": [path]});
         let homes: Vec<Home> = from_value(json!([home("a", "/srv/shop/data"), home("b", "/srv/other")])).unwrap();
         let node: Node = from_value(json!({"ID": "a"})).unwrap();
-        let paths = mounted_paths(&node, &services, &homes);
+        let paths = mounted_paths(&node, &services, &homes, &[]);
         assert_eq!(
             paths.keys().collect::<Vec<_>>(),
             ["/srv/cache", "/srv/old", "/srv/shop/data"]
@@ -195,5 +213,15 @@ mod tests {
             refused.iter().map(Error::to_string).collect::<Vec<_>>(),
             ["a has files in /srv/shop/data, which service removed uses"]
         );
+    }
+
+    #[test]
+    fn a_backup_repository_counts_if_it_is_a_path() {
+        let backups = ["/srv/restic", "s3:bucket"].map(|repository| BackupStatus {
+            repository: repository.to_owned(),
+            ..BackupStatus::default()
+        });
+        let paths = mounted_paths(&Node::default(), &[], &[], &backups);
+        assert_eq!(paths.keys().collect::<Vec<_>>(), ["/srv/restic"]);
     }
 }
