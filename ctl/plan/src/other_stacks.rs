@@ -94,8 +94,61 @@ pub(crate) fn check(
     path: &Path,
     others: &[OtherCopy],
 ) -> Result<Option<String>, Refusal> {
-    if let Some(copy) = find_written_copy(input, path, others) {
+    match find_writer(input, uses, path, others) {
+        Some(other) => report_written_copy(input, path, other),
+        None => check_readers(input, uses, path, others),
+    }
+}
+
+/// Checks one path that is sent with the release. Source code and settings often have a writable mount that nothing
+/// writes to, so this refuses only a path whose files all come from the other stack's services. Otherwise it warns.
+pub(crate) fn check_immutable(
+    input: Input<'_>,
+    uses: &Uses<'_>,
+    path: &Path,
+    others: &[OtherCopy],
+) -> Result<Option<String>, Refusal> {
+    if input.intent.uses_checkout {
+        return Ok(None);
+    }
+    if input.intent.meaning == Meaning::Compose
+        && let Some(copy) = find_written_copy(input, path, others)
+        && is_in_service_data(&copy.record, &origins_of(input, path))
+    {
         return report_written_copy(input, path, &copy.stack);
+    }
+    let Some(other) = find_writer(input, uses, path, others) else {
+        return Ok(None);
+    };
+    let relative = Directory::of(input.stack).relative(path).display().to_string();
+    Ok(Some(format!(
+        "WARNING: {relative} is sent from here, without what stack {other} may have written to its own copy; \
+         `shoal compose -p {other} fetch {relative}` brings that"
+    )))
+}
+
+/// Returns whether the local path with these `origins` is at or below a written path to which no content was sent.
+fn is_in_service_data(record: &SentRecord, origins: &[String]) -> bool {
+    record.paths.iter().any(|(inner, mounted)| {
+        let mut recorded = mounted.origins.iter();
+        let contains_path = recorded.any(|origin| origins.iter().any(|own| Path::new(own).starts_with(origin)));
+        mounted.is_written && contains_path && !has_sent_content(record, inner)
+    })
+}
+
+/// Returns whether a file with content was sent to the mounted path. A `.gitignore` only keeps its directory in Git.
+fn has_sent_content(record: &SentRecord, mounted: &str) -> bool {
+    record.files.iter().any(|(inner, file)| {
+        let path = Path::new(inner);
+        let has_content = file.sent.as_ref().is_some_and(|sent| sent.state.size > 0);
+        has_content && path.starts_with(mounted) && !path.ends_with(".gitignore")
+    })
+}
+
+/// Finds another stack whose services could write to a copy of the local path.
+fn find_writer<'a>(input: Input<'a>, uses: &Uses<'_>, path: &Path, others: &'a [OtherCopy]) -> Option<&'a str> {
+    if let Some(copy) = find_written_copy(input, path, others) {
+        return Some(&copy.stack);
     }
     for record in &input.swarm.volumes {
         if let Some(other) = stack_of_copy(&record.name)
@@ -105,10 +158,10 @@ pub(crate) fn check(
                 .at_or_below(path)
                 .any(|used| seems_old_copy_of(input, used, other, record))
         {
-            return report_written_copy(input, path, other);
+            return Some(other);
         }
     }
-    check_readers(input, uses, path, others)
+    None
 }
 
 /// Returns whether the volume's record says which local paths it was copied from.

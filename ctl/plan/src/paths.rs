@@ -117,7 +117,7 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
 }
 
 /// Returns the paths of which the deployed services have immutable copies.
-fn deployed_as_immutable(input: Input<'_>, directory: &Directory) -> BTreeSet<PathBuf> {
+pub(crate) fn deployed_as_immutable(input: Input<'_>, directory: &Directory) -> BTreeSet<PathBuf> {
     let mut paths = BTreeSet::new();
     for service in input.swarm.deployed_services() {
         for sent in sent_paths(input, &service.spec).into_values() {

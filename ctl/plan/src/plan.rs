@@ -158,7 +158,15 @@ impl<'a> Plan<'a> {
     /// Returns whether [`Self::check_other_stacks`] has any path to check.
     #[must_use]
     pub fn needs_other_stacks(&self) -> bool {
-        self.new_paths().next().is_some() || !self.resumed_paths().is_empty()
+        self.new_paths().next().is_some() || !self.resumed_paths().is_empty() || !self.new_immutable_paths().is_empty()
+    }
+
+    /// Returns the paths that are sent with the release, and that no deployed service has yet.
+    fn new_immutable_paths(&self) -> Vec<&PathBuf> {
+        let deployed = paths::deployed_as_immutable(self.input, &Directory::of(self.input.stack));
+        let trees = self.transfers.trees.iter().map(|tree| &tree.root);
+        let sent = trees.chain(self.transfers.inline_files.keys());
+        sent.filter(|path| !deployed.contains(*path)).collect()
     }
 
     /// Returns the paths whose copies `shoal compose` uses again after `down`, each with its copy's record.
@@ -225,6 +233,12 @@ impl<'a> Plan<'a> {
             match other_stacks::check(self.input, &self.uses, path, &others.readable) {
                 Ok(Some(warning)) => warnings.push(warning),
                 Ok(None) => {}
+                Err(refusal) => refusals.push(refusal),
+            }
+        }
+        for path in self.new_immutable_paths() {
+            match other_stacks::check_immutable(self.input, &self.uses, path, &others.readable) {
+                Ok(warning) => warnings.extend(warning),
                 Err(refusal) => refusals.push(refusal),
             }
         }

@@ -195,3 +195,32 @@ fn a_read_only_or_known_parent_does_not_hide_an_old_volume_silently() {
         assert!(world.says("./pg does not show the data"), "{after}");
     }
 }
+
+#[test]
+fn a_reader_in_the_same_directory_is_told_of_another_stacks_data() {
+    for (path, sent_bytes, is_refused, warns) in [
+        ("./data", 0, true, false),
+        ("./data/uploads", 0, true, false),
+        ("./data", 1, false, true),
+        (".", 0, false, true),
+        ("./conf", 0, false, false),
+    ] {
+        let mut shop = World::elsewhere();
+        shop.up(&db("./data"));
+        let mut record = shop.swarm.copies[0].record.clone().unwrap();
+        let file = record.files.get_mut("files/data").unwrap();
+        file.sent.as_mut().unwrap().state.size = sent_bytes;
+        let others = [OtherCopy {
+            stack: "shop".to_owned(),
+            volume: shop.swarm.copies[0].volume.clone(),
+            record,
+        }];
+        let mut world = World::elsewhere();
+        world.name = "backup";
+        let stack = world.read(&format!("backup: {{volumes: ['{path}:/d:ro']}}"));
+        assert_eq!(world.plan(&stack, &others).is_err(), is_refused, "{path}");
+        assert_eq!(world.says("without what stack shop may have written"), warns, "{path}");
+        world.intent.uses_checkout = true;
+        world.plan(&stack, &others).unwrap();
+    }
+}
