@@ -13,6 +13,7 @@
 //! 4. Otherwise, it becomes a part of the *stack's copy*: a volume that gets the edits of the local checkout.
 
 mod checkouts;
+mod node_data;
 mod placement;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use shoal_api::types::ServiceSpec;
 use shoal_values::refusal::Refusal;
 
 use self::checkouts::Verdict;
+use self::node_data::NodeData;
 use self::placement::Placement;
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, normalize, overlap};
@@ -80,6 +82,7 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
         held,
         directory,
         deployed_as_immutable,
+        node_data: node_data::find(input, uses, held),
         decisions: Decisions::new(),
     };
     let mut problems = Vec::new();
@@ -95,6 +98,7 @@ pub(crate) fn decide(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Res
     }
     // The immutable paths come last, because they leave out the paths below them that live elsewhere.
     for (path, reason) in immutable_paths {
+        decider.keep_node_data_below(path);
         match decider.complete_immutable(path, reason) {
             Ok(storage) => {
                 decider.decisions.insert(path.to_owned(), storage);
@@ -144,6 +148,7 @@ struct Decider<'a> {
     held: &'a HeldBinds,
     directory: Directory,
     deployed_as_immutable: BTreeSet<PathBuf>,
+    node_data: Vec<NodeData>,
     /// The decisions so far.
     decisions: Decisions,
 }
@@ -223,6 +228,9 @@ impl Decider<'_> {
                 return Ok(Storage::Copy(copy));
             }
         }
+        if !was_made_immutable && let Some(storage) = self.part_of_node_data(path) {
+            return Ok(storage);
+        }
         let is_in_project = path.starts_with(&self.directory.path);
         if is_in_project && !self.uses.is_partly_written(path) {
             return Ok(immutable(ImmutableReason::NobodyWrites));
@@ -238,6 +246,29 @@ impl Decider<'_> {
             self.new_copy(path)
         } else {
             Ok(immutable(ImmutableReason::CannotBeShared))
+        }
+    }
+
+    /// Returns the bind for a path inside a directory that services write to on another machine.
+    fn part_of_node_data(&self, path: &Path) -> Option<Storage> {
+        for data in &self.node_data {
+            if let Ok(below) = path.strip_prefix(&data.path)
+                && self.placement(path).fits_node(&data.node)
+            {
+                let place = normalize(&data.place.join(below));
+                return Some(self.kept_bind(&place, Some(data.node.clone())));
+            }
+        }
+        None
+    }
+
+    /// Adds binds for what services write below an immutable directory on another machine. They are mounted over it.
+    fn keep_node_data_below(&mut self, directory: &Path) {
+        for data in &self.node_data {
+            if data.path.starts_with(directory) && self.placement(directory).fits_node(&data.node) {
+                let storage = self.kept_bind(&data.place, Some(data.node.clone()));
+                self.decisions.insert(data.path.clone(), storage);
+            }
         }
     }
 

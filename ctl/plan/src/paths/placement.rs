@@ -28,6 +28,12 @@ impl<'a> Placement<'a> {
         self.swarm.client_node.is_some() && self.specs.iter().all(|spec| can_run_on_client_node(spec, self.swarm))
     }
 
+    /// Returns whether all tasks of these services may run on the node. Their constraints are not evaluated.
+    pub(super) fn fits_node(&self, node: &str) -> bool {
+        let needs_several_nodes = self.specs.iter().any(|spec| is_spread(spec) || refuses_home(spec));
+        !needs_several_nodes && self.homes().iter().all(|home| *home == node)
+    }
+
     /// Returns whether these services can use one volume that gets the checkout's edits.
     pub(super) fn can_share_copy(&self) -> bool {
         let mut constraints = self.constraints();

@@ -224,3 +224,19 @@ fn a_reader_in_the_same_directory_is_told_of_another_stacks_data() {
         world.plan(&stack, &others).unwrap();
     }
 }
+
+#[test]
+fn a_reader_on_another_machine_gets_the_data_in_the_nodes_checkout() {
+    for (path, expected) in [
+        ("./data/uploads", "/p/shop/data/uploads"),
+        (".", "immutable /p/shop/data"),
+        ("./conf", "immutable"),
+    ] {
+        let mut world = World::on_node();
+        world.add_checkout("/q/shop");
+        world.up(&db("./data"));
+        world.swarm.client_node = None;
+        world.directory = "/q/shop";
+        assert_eq!(world.up(&format!("backup: {{volumes: ['{path}:/d:ro']}}")), expected);
+    }
+}
