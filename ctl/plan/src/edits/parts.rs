@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::copies::CopyVolume;
-use crate::directory::overlap;
+use crate::directory::{normalize, overlap};
 use crate::facts::{Input, SwarmFacts};
 use crate::sent_record::MountedPath;
 use crate::transfers::CopyUpdate;
@@ -22,7 +22,7 @@ pub fn parts_of(input: Input<'_>, volumes: &[CopyVolume], path: &Path) -> Vec<Co
         for part in mounted_parts(volume, input.swarm, path) {
             let is_in_nested_volume = left_out.iter().any(|root| part.starts_with(root));
             if !is_in_nested_volume {
-                let is_written = has_writable_mount(volume, input.swarm, &part);
+                let is_written = may_have_writer(input, volume, &part);
                 paths.insert(
                     part,
                     MountedPath {
@@ -65,9 +65,14 @@ fn mounted_parts(volume: &CopyVolume, swarm: &SwarmFacts, path: &Path) -> Vec<Pa
     mounted_paths
 }
 
-/// Returns whether a deployed service can write to the local path in the volume, or to something below it.
-fn has_writable_mount(volume: &CopyVolume, swarm: &SwarmFacts, path: &Path) -> bool {
-    volume
-        .deployed_mounts(swarm)
-        .any(|mount| !mount.read_only && overlap(path, &volume.mounted_path(mount)))
+/// Returns `false` only if the deployed services show that the local path has become read-only, and the Compose files
+/// agree. After `down`, the path has no mount, but its writer will return.
+fn may_have_writer(input: Input<'_>, volume: &CopyVolume, path: &Path) -> bool {
+    let deployed: Vec<_> = volume
+        .deployed_mounts(input.swarm)
+        .filter(|mount| overlap(path, &volume.mounted_path(mount)))
+        .collect();
+    let mut declared = input.stack.binds.iter();
+    let is_declared_writable = declared.any(|bind| bind.is_writable && overlap(path, &normalize(&bind.source)));
+    is_declared_writable || deployed.is_empty() || deployed.iter().any(|mount| !mount.read_only)
 }

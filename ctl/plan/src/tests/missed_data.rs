@@ -5,7 +5,8 @@ use std::path::Path;
 use shoal_api::types::{HostPath, NodeHostPaths, VolumeRecord};
 
 use super::fake::World;
-use crate::{Directory, Found, Meaning, OtherCopy, stack_of_copy};
+use crate::edits::parts_of;
+use crate::{Directory, Found, Input, Meaning, OtherCopy, Questions, stack_of_copy};
 
 fn db(path: &str) -> String {
     format!("db: {{volumes: ['{path}:/d']}}")
@@ -239,4 +240,27 @@ fn a_reader_on_another_machine_gets_the_data_in_the_nodes_checkout() {
         world.directory = "/q/shop";
         assert_eq!(world.up(&format!("backup: {{volumes: ['{path}:/d:ro']}}")), expected);
     }
+}
+
+#[test]
+fn a_path_that_is_replaced_after_down_stays_written() {
+    let reader = "db: {volumes: [./data:/d:ro]}";
+    let stays_written = |world: &World| {
+        let stack = world.read(reader);
+        let input = Input {
+            stack: &stack,
+            intent: &world.intent,
+            swarm: &world.swarm,
+            disk: &world.disk,
+        };
+        let path = Path::new("/p/shop/data");
+        let updates = parts_of(input, &Questions::new(input).copies, path);
+        updates[0].paths[path].is_written
+    };
+    let mut world = World::elsewhere();
+    world.up(&db("./data"));
+    world.down();
+    assert!(stays_written(&world));
+    world.up(reader);
+    assert!(!stays_written(&world));
 }
