@@ -15,6 +15,7 @@ use crate::directory::{Directory, overlap};
 use crate::disk::Found;
 use crate::facts::Input;
 use crate::life_cycle::keeps_definition;
+use crate::sent_record::SentRecord;
 use crate::spec::mounts;
 use crate::transfers::CopyUpdate;
 use crate::uses::Uses;
@@ -29,7 +30,9 @@ pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], n
     let directory = Directory::of(input.stack);
     // A path that does not exist cannot be the result of a rename.
     if input.disk.find(new) != Found::Nothing
-        && let Some(old) = volumes.iter().find_map(|volume| vanished_path(input, uses, volume))
+        && let Some(old) = volumes
+            .iter()
+            .find_map(|volume| vanished_path(input, uses, volume, new))
     {
         return Some(refuse_renamed(&directory, &old, new));
     }
@@ -163,7 +166,7 @@ fn refuse_restored(input: Input<'_>, lacking: &Path) -> Refusal {
 }
 
 /// Finds a written path that a checkout has had, and that this one neither mounts nor has.
-fn vanished_path(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> Option<PathBuf> {
+fn vanished_path(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume, new: &Path) -> Option<PathBuf> {
     let record = volume.record(input.swarm)?;
     for (inner, mounted) in &record.paths {
         let path = volume.local_path(inner);
@@ -171,9 +174,23 @@ fn vanished_path(input: Input<'_>, uses: &Uses<'_>, volume: &CopyVolume) -> Opti
         let was_in_checkout = sent.is_some_and(|sent| !sent.checkout.is_empty());
         let is_gone = input.disk.find(&path) == Found::Nothing || input.disk.resolve(&path) != path;
         let is_mounted = uses.all.iter().any(|used| overlap(&used.path, &path));
-        if mounted.is_written && was_in_checkout && is_gone && !is_mounted {
+        let has_vanished = mounted.is_written && is_gone && !is_mounted;
+        if has_vanished && (was_in_checkout || has_fetched_file(input, record, Path::new(inner), new)) {
             return Some(path);
         }
     }
     None
+}
+
+/// Returns whether a file that was fetched from the volume's directory `old` is where it would be after `mv old new`.
+/// A fetch alone shows no rename, because the user may have deleted the download.
+fn has_fetched_file(input: Input<'_>, record: &SentRecord, old: &Path, new: &Path) -> bool {
+    let moved_inside = new.join(old.file_name().unwrap_or_default());
+    record.files.iter().any(|(inner, file)| {
+        let Ok(below) = Path::new(inner).strip_prefix(old) else {
+            return false;
+        };
+        let is_in = |directory: &Path| input.disk.file(&directory.join(below)).is_some();
+        !file.own.is_empty() && (is_in(new) || is_in(&moved_inside))
+    })
 }

@@ -6,7 +6,7 @@ use shoal_api::types::{HostPath, NodeHostPaths, VolumeRecord};
 
 use super::fake::World;
 use crate::edits::parts_of;
-use crate::{Directory, Found, Input, Meaning, OtherCopy, Questions, stack_of_copy};
+use crate::{Directory, Found, Input, Meaning, OtherCopy, Questions, Version, stack_of_copy};
 
 fn db(path: &str) -> String {
     format!("db: {{volumes: ['{path}:/d']}}")
@@ -263,4 +263,23 @@ fn a_path_that_is_replaced_after_down_stays_written() {
     assert!(stays_written(&world));
     world.up(reader);
     assert!(!stays_written(&world));
+}
+
+#[test]
+fn a_directory_that_only_a_fetch_has_created_is_not_renamed_silently() {
+    for (file, is_refused) in [("rows", true), ("pg/rows", true), ("unrelated", false)] {
+        let mut world = World::elsewhere();
+        world.up(&db("./pg"));
+        let record = world.swarm.copies[0].record.as_mut().unwrap();
+        let fetched = record.files.entry("files/pg/rows".to_owned()).or_default();
+        fetched.own.insert("laptop".to_owned(), Some(Version::default()));
+        world.down();
+        world.put(&format!("/p/shop/data/{file}"), Found::OtherFile);
+        let outcome = world.up(&db("./data"));
+        assert_eq!(
+            outcome.contains("./pg, which is no longer here"),
+            is_refused,
+            "{outcome}"
+        );
+    }
 }
