@@ -14,6 +14,7 @@
 //!
 //! In these modules, `path` is a path in the volume, and `found` is its present state in the copy.
 
+mod attributes;
 mod changes;
 mod conflicts;
 mod fetch;

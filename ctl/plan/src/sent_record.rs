@@ -9,9 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use shoal_api::types::{FileState, Timestamp};
+use shoal_api::types::{FileKind, FileState, Timestamp};
 
 use crate::limits::FETCHING_CHECKOUTS_MAX;
+
+/// The mode with which Docker creates the missing source of a bind mount.
+const NEW_DIRECTORY_MODE: u32 = 0o755;
 
 /// What checkouts have sent to a copy, and fetched from it. The keys of its maps are paths in the volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,7 +126,20 @@ pub struct Version {
 }
 
 impl Version {
-    /// Returns a placeholder for a file that may have been sent, and whose content is unknown.
+    /// Returns the version of the directory that a copy gets for a mounted path which the checkout lacks.
+    pub(crate) fn placeholder() -> Self {
+        let state = FileState {
+            kind: FileKind::Directory,
+            mode: NEW_DIRECTORY_MODE,
+            ..FileState::default()
+        };
+        Self {
+            state,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the version of a file that may have been sent, and whose content is unknown.
     pub(crate) fn unknown() -> Self {
         Self::default()
     }

@@ -186,8 +186,13 @@ impl Comparison<'_> {
             && self.is_same(file, sent)
         {
             sent.is_superseded = false;
-            if sent.checkout == *checkout {
+            // A download belongs to whoever ran the fetch, which must not look like a `chown`.
+            let is_downloaded = !is_same_content(self.local.get(path).map(|before| &before.state), Some(found));
+            let has_unsent_owner = !is_downloaded && self.has_new_owner(path);
+            if sent.checkout == *checkout && !has_unsent_owner {
                 sent.stamp.clone_from(&file.stamp);
+                sent.state.uid = file.state.uid;
+                sent.state.gid = file.state.gid;
             }
             known.own.remove(checkout);
         } else {

@@ -11,6 +11,7 @@ use std::path::Path;
 use shoal_api::types::{FileEdit, FileKind, FileState};
 use shoal_values::refusal::Refusal;
 
+use super::attributes::has_same_owner;
 use super::{Comparison, LocalFile, Outcome, RemoteFiles};
 use crate::sent_record::SentRecord;
 
@@ -83,11 +84,13 @@ impl Comparison<'_> {
         let owners = self.service_owners(remote);
         for (path, file) in self.local.iter().filter(|(path, _)| self.covers(path)) {
             let found = remote.get(path);
-            let mut state = file.state.clone();
-            if self.may_have_service_data(path, file) {
-                state = owners.adopt(path, state);
-            }
-            let new = self.with_owner(path, &state, found);
+            let new = if self.may_have_service_data(path, file) {
+                self.with_owner(path, &owners.adopt(path, file.state.clone()), found)
+            } else if self.sends_owner(path, found) {
+                file.state.clone()
+            } else {
+                self.with_owner(path, &file.state, found)
+            };
             self.overwrite_file(path, file, found, &new, &mut outcome);
         }
         let has_writer = self.update.paths.values().any(|mounted| mounted.is_written);
@@ -167,6 +170,14 @@ impl Comparison<'_> {
         let needs_mode = replaces_mode && found.is_some_and(|found| found.mode != new.mode);
         if needs_content || needs_mode {
             outcome.edits.push(self.edit(path, found, new.clone()));
+        } else if let Some(in_copy) = found
+            && !has_same_owner(in_copy, new)
+        {
+            let with_kept_mode = FileState {
+                mode: in_copy.mode,
+                ..new.clone()
+            };
+            outcome.edits.push(self.edit(path, found, with_kept_mode));
         }
 
         let checkout = &self.update.checkout;

@@ -11,14 +11,12 @@ use std::path::Path;
 use shoal_api::types::{FileEdit, FileKind, FileState};
 use shoal_values::refusal::Refusal;
 
+use super::attributes::has_same_owner;
 use super::changes::Change;
 use super::{ALL_EXECUTE, Comparison, LocalFile, OWNER_EXECUTES, Outcome, RemoteFiles};
 use crate::intent::Meaning;
 use crate::limits::ORIGINS_MAX;
 use crate::sent_record::{SentRecord, Version};
-
-/// The mode with which Docker creates the missing source of a bind mount.
-const NEW_DIRECTORY_MODE: u32 = 0o755;
 
 impl Comparison<'_> {
     /// Returns the paths whose state in the copy [`Self::send`] needs.
@@ -27,6 +25,7 @@ impl Comparison<'_> {
         let mut paths: BTreeSet<String> = self.edited_paths().into_iter().cloned().collect();
         paths.extend(self.update.paths.keys().map(|path| self.update.volume.key(path)));
         paths.extend(self.local.keys().filter(|path| self.is_rewritten(path)).cloned());
+        paths.extend(self.local.keys().filter(|path| self.has_new_owner(path)).cloned());
         paths.into_iter().collect()
     }
 
@@ -87,6 +86,9 @@ impl Comparison<'_> {
                     // A script that generates the file before each `shoal up`, or only sets its owner, must keep working.
                     Meaning::Compose | Meaning::Swarm => outcome.overridden.push(path.clone()),
                 },
+                Change::None if self.has_new_attributes(path, found) => {
+                    self.apply_edit(path, &self.local[path], found, &mut outcome);
+                }
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
                 Change::Missing => {}
@@ -145,13 +147,18 @@ impl Comparison<'_> {
 
     /// Adds the edit of one file to the outcome, unless the copy already has that state, and records the new version.
     fn apply_edit(&self, path: &str, file: &LocalFile, found: Option<&FileState>, outcome: &mut Outcome) {
-        let mut new = self.with_owner(path, &file.state, found);
+        let mut new = if self.sends_owner(path, found) {
+            file.state.clone()
+        } else {
+            self.with_owner(path, &file.state, found)
+        };
         if let Some(found) = found
             && found.kind == new.kind
         {
             new.mode = self.merge_modes(path, file.state.mode, found.mode);
         }
-        let is_up_to_date = found.is_some_and(|found| found.has_same_content(&new) && found.mode == new.mode);
+        let is_up_to_date = found
+            .is_some_and(|found| found.has_same_content(&new) && found.mode == new.mode && has_same_owner(found, &new));
         if !is_up_to_date {
             outcome.edits.push(self.edit(path, found, new.clone()));
         }
@@ -243,17 +250,9 @@ impl Comparison<'_> {
             if remote.contains_key(&path) || is_sent || is_volume_root {
                 continue;
             }
-            let state = FileState {
-                kind: FileKind::Directory,
-                mode: NEW_DIRECTORY_MODE,
-                ..FileState::default()
-            };
-            outcome.edits.push(self.edit(&path, None, state.clone()));
+            let sent = Version::placeholder();
+            outcome.edits.push(self.edit(&path, None, sent.state.clone()));
             // With the directory on record, a file that the user puts there later is an edit, and no conflict.
-            let sent = Version {
-                state,
-                ..Version::default()
-            };
             let known = outcome.record.files.entry(path).or_default();
             known.sent.get_or_insert(sent);
         }

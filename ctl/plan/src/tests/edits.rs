@@ -864,3 +864,48 @@ fn a_file_that_was_fetched_from_another_layout_is_not_deleted_after_a_rename() {
         assert_eq!(renamed.files, files("conf=1 db=rows"), "{key}");
     }
 }
+
+fn owned_by(text: &str, uid: u32) -> LocalFiles {
+    let mut checkout = local(&files(text));
+    checkout.values_mut().for_each(|file| file.state.uid = uid);
+    checkout
+}
+
+#[test]
+fn a_new_owner_is_sent_unless_a_service_has_set_one() {
+    for (name, in_copy, count) in [("first", 0, 2), ("first", 999, 0), ("second", 0, 0)] {
+        let mut copy = Copy::filled_with("a=1");
+        copy.use_checkout(name);
+        let mut remote = states(&copy.files);
+        remote.values_mut().for_each(|file| file.uid = in_copy);
+        let checkout = owned_by("a=1", 472);
+        let comparison = copy.compare(&checkout);
+        for outcome in [comparison.send(&remote).unwrap(), comparison.replace(&remote)] {
+            assert_eq!(outcome.edits.len(), count, "{name} {in_copy}");
+            assert!(outcome.edits.iter().all(|edit| edit.new.as_ref().unwrap().uid == 472));
+        }
+    }
+}
+
+#[test]
+fn the_owner_of_a_download_is_not_sent() {
+    let mut copy = Copy::filled_with("a=1");
+    let remote = states(&copy.files);
+    let download = owned_by("a=1", 1000);
+    copy.record = copy.compare(&LocalFiles::new()).after_fetch(&remote, &download);
+    assert_eq!(copy.compare(&download).send(&remote).unwrap().edits, []);
+}
+
+#[test]
+fn a_directory_that_is_created_later_sends_its_mode_unless_a_service_has_set_one() {
+    for (in_copy, expected) in [(0o755, Some(0o777)), (0o700, None)] {
+        let mut copy = Copy::filled_with("");
+        copy.record.files.get_mut("files/data").unwrap().sent = Some(Version::placeholder());
+        let mut checkout = local(&files(""));
+        checkout.get_mut("files/data").unwrap().state.mode = 0o777;
+        let mut remote = states(&copy.files);
+        remote.get_mut("files/data").unwrap().mode = in_copy;
+        let edits = copy.compare(&checkout).send(&remote).unwrap().edits;
+        assert_eq!(edits.first().map(|edit| edit.new.as_ref().unwrap().mode), expected);
+    }
+}
