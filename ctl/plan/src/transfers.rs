@@ -199,7 +199,9 @@ impl Transfers {
 
     /// Sends a path within the release if it is a small file, and otherwise as an image.
     fn add_immutable(&mut self, input: Input<'_>, uses: &Uses<'_>, path: &Path, left_out: &[PathBuf]) {
-        if let Some(info) = input.disk.file(path) {
+        if let Some(info) = input.disk.file(path)
+            && !is_only_for_one_off(input, uses, path)
+        {
             // A file with a read-write mount is immutable too if its services cannot share a volume. It gets another
             // name, because only the name shows a later command how the file was mounted.
             let is_mounted_read_write = uses.all.iter().any(|used| used.is_writable && used.path == path);
@@ -223,6 +225,17 @@ impl Transfers {
         let has_room = bytes + info.size <= INLINE_FILES_BYTES_MAX && self.inline_files.len() < INLINE_FILES_MAX;
         fits_config && has_room && name.len() <= SECRET_OR_CONFIG_NAME_LENGTH_MAX
     }
+}
+
+/// Returns whether the command sends the path only for the template of `compose run`. Such a file must not become the
+/// latest version of a config, which the services of another checkout would get with their next release.
+fn is_only_for_one_off(input: Input<'_>, uses: &Uses<'_>, path: &Path) -> bool {
+    let Some(template) = &input.intent.one_off else {
+        return false;
+    };
+    let mut of_path = uses.deployed_by_command().filter(|used| used.path == path);
+    // Older managers take no template, so the task needs the same mounts as the deployed service.
+    input.swarm.is_current() && of_path.all(|used| used.spec.is_some_and(|spec| spec.name == *template))
 }
 
 /// Returns whether the command deploys a service that mounts the path. If services write to the path, a mount of a

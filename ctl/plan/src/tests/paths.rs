@@ -603,3 +603,22 @@ fn an_anonymous_volume_in_place_of_a_named_one_must_be_asked_for() {
     assert_ne!(world.up("db: {volumes: [/d]}"), "shop_named");
     assert!(world.says("in place of shop_named, which keeps its data"));
 }
+
+#[test]
+fn a_one_off_task_of_a_second_checkout_makes_no_version_of_a_services_config() {
+    let services = "app: {volumes: [./app.conf:/a:ro]}";
+    for (directory, configs) in [("/p/shop", 1), ("/q/shop", 0)] {
+        let mut world = World::elsewhere();
+        world.add_checkout(directory);
+        world.put("/q/shop/app.conf", Found::TextFile);
+        world.up(services);
+        world.directory = directory;
+        let mut stack = world.read(services);
+        world.intent.one_off = one_off::add_template(&mut stack, "shop_app", "0");
+        world.intent.selected = Some(world.intent.one_off.iter().cloned().collect());
+        world.plan(&stack, &[]).unwrap();
+        let template = spec::container(world.spec("app-run-0")).unwrap();
+        assert_eq!(template.configs.len(), configs, "{directory}");
+        assert_eq!(template.mounts.len(), 1 - configs, "{directory}");
+    }
+}
