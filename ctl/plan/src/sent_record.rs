@@ -79,10 +79,14 @@ pub struct FileRecord {
 }
 
 impl FileRecord {
-    /// Returns whether the checkout has probably had a version that another has fetched. Once two checkouts have had
-    /// it, the file is taken to be under version control, and so in all of them.
+    /// Returns whether the checkout has probably had a version that another has fetched.
     pub(crate) fn was_also_in(&self, checkout: &String) -> bool {
-        self.also_in.len() > 1 || self.also_in.contains(checkout)
+        self.is_under_version_control() || self.also_in.contains(checkout)
+    }
+
+    /// Returns whether two checkouts have had a version that another has fetched. One may be a mere duplicate of it.
+    pub(crate) fn is_under_version_control(&self) -> bool {
+        self.also_in.len() > 1
     }
 
     /// Marks the versions that differ from what a checkout has just `sent` as superseded, and clears that mark on the
@@ -117,7 +121,7 @@ pub struct Version {
     /// Encodes the local file's inode, size and change time. While it is the same, the file need not be read.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stamp: String,
-    /// Another checkout has since sent other content, which this version must not overwrite unasked.
+    /// Another checkout has since sent or committed other content, which this version must not overwrite unasked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_superseded: bool,
     /// The user has fetched or replaced this file by its own name, and so treats it apart from its directory's data.

@@ -143,6 +143,14 @@ impl Comparison<'_> {
         if is_of_other_checkout && !known.was_also_in(&self.update.checkout) {
             known.also_in.push(self.update.checkout.clone());
         }
+        // Once the fetched version is committed, a checkout with the sent one has reverted it or is out of date.
+        if is_of_other_checkout
+            && known.is_under_version_control()
+            && let Some(sent) = &mut known.sent
+            && !sent.state.has_same_content(&file.state)
+        {
+            sent.is_superseded = true;
+        }
     }
 
     /// Adds the edit of one file to the outcome, unless the copy already has that state, and records the new version.

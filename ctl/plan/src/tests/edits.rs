@@ -909,3 +909,23 @@ fn a_directory_that_is_created_later_sends_its_mode_unless_a_service_has_set_one
         assert_eq!(edits.first().map(|edit| edit.new.as_ref().unwrap().mode), expected);
     }
 }
+
+#[test]
+fn reverting_a_fetched_and_committed_file_causes_a_warning() {
+    let warns = |copy: &mut Copy| {
+        copy.use_checkout("fresh");
+        let outcome = copy.compare(&local(&files("a=1"))).send(&states(&copy.files)).unwrap();
+        !outcome.overridden.is_empty()
+    };
+    let mut copy = Copy::filled_with("a=1");
+    copy.files = files("a=9");
+    copy.fetch(&mut files("a=1"));
+    for clone in ["second", "third"] {
+        assert!(!warns(&mut copy));
+        copy.use_checkout(clone);
+        copy.up(&files("a=9")).unwrap();
+    }
+    assert!(warns(&mut copy));
+    copy.replace(&files("a=1"));
+    assert!(!warns(&mut copy));
+}
