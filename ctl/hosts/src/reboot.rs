@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use std::io;
 
 use futures_util::future::join_all;
-use shoal_api::types::{ContainerInspect, ContainerSummary, Node, NodeState, Service, Task, TaskState, Timestamp};
+use shoal_api::types::{
+    ContainerInspect, ContainerSummary, DiskUsage, Node, NodeState, Service, Task, TaskState, Timestamp,
+};
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
 use shoal_console::error::{Error, Operation};
@@ -27,6 +29,7 @@ use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
 use crate::monitor::Next;
 use crate::nodes::{inspect_node, is_task, list_services, set_node, task_history};
+use crate::retire::anonymous_problems;
 use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::spare::{Restart, absence, fails_on_node, is_down_since, is_in_maintenance};
 use crate::ssh::Ssh;
@@ -35,6 +38,8 @@ use crate::{runner, script};
 
 /// The kernel's random ID of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+const LIST_CONTAINERS: &str = "list the host's containers";
 
 const RUN_COMMAND: &str = include_str!("../scripts/run-command.sh");
 const FIND_COMMAND: &str = include_str!("../scripts/find-command.sh");
@@ -92,7 +97,11 @@ impl Reboot {
                 }
             } else {
                 host.work = Some(describe_work(command.as_deref()));
-                host.notes = describe_standalone(&host.daemon).await?;
+                let containers: Vec<ContainerSummary> =
+                    host.daemon.get("/containers/json", LIST_CONTAINERS).fetch().await?;
+                let mut notes = describe_standalone(&host.daemon, &containers).await?;
+                notes.extend(describe_anonymous_volumes(host, &containers).await);
+                host.notes = notes;
             }
         }
         if !is_resumed && let Some(began) = rollout.maintenance.unfinished_since() {
@@ -174,8 +183,13 @@ pub async fn check_command_has_ended(client: &Client, node: &Node, without_login
             return Err(Error::Task { message, hint });
         }
     };
+    check_no_command(&login.connection, name).await
+}
+
+/// Fails unless the host `name` confirms that no reboot's command is running there.
+pub(crate) async fn check_no_command(connection: &Connection, name: &str) -> Result<(), Error> {
     let script = script::render(FIND_COMMAND, &[]);
-    let answer = login.connection.run("look for a running command", &script).await?;
+    let answer = connection.run("look for a running command", &script).await?;
     if answer.trim().is_empty() {
         return Ok(());
     }
@@ -235,12 +249,10 @@ fn describe_work(command: Option<&str>) -> String {
 }
 
 /// Says what becomes of each running container on the host that belongs to no task.
-async fn describe_standalone(daemon: &Client) -> Result<Vec<String>, Error> {
-    const ACTION: &str = "list the host's containers";
-    let containers: Vec<ContainerSummary> = daemon.get("/containers/json", ACTION).fetch().await?;
+async fn describe_standalone(daemon: &Client, containers: &[ContainerSummary]) -> Result<Vec<String>, Error> {
     let mut notes = Vec::new();
     for summary in containers.iter().filter(|container| !is_task(container)) {
-        let call = daemon.get(format!("/containers/{}/json", summary.id), ACTION);
+        let call = daemon.get(format!("/containers/{}/json", summary.id), LIST_CONTAINERS);
         let Some(container) = call.fetch_if_found::<ContainerInspect>().await? else {
             continue;
         };
@@ -252,6 +264,19 @@ async fn describe_standalone(daemon: &Client) -> Result<Vec<String>, Error> {
         notes.push(format!("the standalone container {name} {fate}"));
     }
     Ok(notes)
+}
+
+/// Names the anonymous volumes in which the host's tasks have data.
+async fn describe_anonymous_volumes(host: &RolloutHost, containers: &[ContainerSummary]) -> Vec<String> {
+    let call = host.daemon.get("/system/df", "measure the volumes");
+    let usage: DiskUsage = match call.query("type", "volume").fetch().await {
+        Ok(usage) => usage,
+        Err(error) => return vec![format!("its anonymous volumes were not checked: {error}")],
+    };
+    anonymous_problems(host.name(), containers, &usage.volumes.unwrap_or_default())
+        .iter()
+        .map(|problem| format!("{problem}; its replacement starts with an empty one"))
+        .collect()
 }
 
 /// Fails if a manager's format version is too old for the maintenance label. Such a manager would store the label, but
@@ -324,25 +349,26 @@ async fn take_down(turn: &mut Turn<'_>, command: Option<&str>, earlier_boot: &st
 /// ends its maintenance.
 async fn abandon(turn: &mut Turn<'_>, earlier_boot: &str, error: Error) -> Result<(), Error> {
     if !is_still_up(turn, earlier_boot).await {
-        note(&format!("{} is away, so it stays in maintenance.", turn.host().name()));
+        note(&format!(
+            "{} is away or still runs the command, so it stays in maintenance.",
+            turn.host().name()
+        ));
         return Err(error);
     }
     let mut failures = vec![error];
+    // The managers let a client remove this label only while the node has the grant.
+    failures.extend(remove_label(turn.rollout, turn.host(), REBOOT_FROM).await.err());
     failures.extend(turn.release().await.err());
-    for key in [MAINTENANCE, REBOOT_FROM] {
-        if let Err(failure) = remove_label(turn.rollout, turn.host(), key).await {
-            failures.push(failure);
-        }
-    }
+    failures.extend(remove_label(turn.rollout, turn.host(), MAINTENANCE).await.err());
     Error::all(failures)
 }
 
-/// Returns whether the host has not rebooted, and its node is healthy. The user's command may have failed because it
-/// has shut the host down, or has broken its daemon.
+/// Returns whether the host has not rebooted, the user's command has ended, and the node is healthy. That command may
+/// have shut the host down or broken its daemon, and it outlives a dropped connection.
 async fn is_still_up(turn: &Turn<'_>, earlier_boot: &str) -> bool {
     let host = turn.host();
     let is_same_boot = boot_id(&host.connection).await.is_ok_and(|boot| boot == earlier_boot);
-    if !is_same_boot {
+    if !is_same_boot || check_no_command(&host.connection, host.name()).await.is_err() {
         return false;
     }
     let nodes = list_nodes(turn.manager()).await.unwrap_or_default();
@@ -439,6 +465,10 @@ async fn finish(rollout: &mut Rollout) -> Result<(), Error> {
     // The last host has only now got its tasks back. If this fails, the labels let the same command resume the run.
     rollout.check_finished(Next::Success).await?;
     rollout.note_joined_nodes().await?;
+    // Managers that record the run remove the labels when it ends, and let no client do so.
+    if rollout.maintenance.has_begun() {
+        return Ok(());
+    }
     for host in &rollout.hosts {
         remove_label(rollout, host, REBOOT_FROM).await?;
     }

@@ -19,6 +19,7 @@ use crate::connection::Connection;
 use crate::locate::Locator;
 use crate::maintenance::Maintenance;
 use crate::package::Packages;
+use crate::reboot::check_no_command;
 use crate::ssh::Ssh;
 use crate::upgrade::check_is_newer;
 use crate::upload::Upload;
@@ -83,7 +84,7 @@ impl Repair {
             }
         }
         let mut hosts = Vec::new();
-        for (login, release) in logins {
+        for (login, mut release) in logins {
             // The upgrade itself reports the hosts that cannot be reached.
             let Ok(connection) = login else { continue };
             let daemon_answers = connection.ask_daemon().await.is_ok();
@@ -94,8 +95,14 @@ impl Repair {
                 // The daemon may be down for a colleague's run.
                 Maintenance::inspect(client, MaintenancePurpose::Upgrade, &[]).await?;
             }
+            let name = connection.destination.to_string();
+            // The command of an abandoned reboot may have stopped the daemon.
+            check_no_command(&connection, &name).await?;
+            if release.is_empty() {
+                release = installed_release(&connection).await?;
+            }
             let upload = Upload::send(&Packages::find(packages)?, &connection).await?;
-            check_is_newer(&upload.package, &release, &connection.destination.to_string())?;
+            check_is_newer(&upload.package, &release, &name)?;
             if !upload.is_installed(&connection).await? {
                 hosts.push((connection, upload));
             }
@@ -138,6 +145,13 @@ impl Repair {
         };
         runner::apply(Operation::Steps, steps).await
     }
+}
+
+/// Returns the version of the host's `shoald`, which is empty if that program is too broken to print it.
+async fn installed_release(connection: &Connection) -> Result<String, Error> {
+    let script = "timeout 10 shoald --version 2>/dev/null || true";
+    let output = connection.run("read the installed version", script).await?;
+    Ok(output.split_whitespace().nth(1).unwrap_or_default().to_owned())
 }
 
 async fn await_daemon(connection: &Connection, limit: Duration) -> Result<(), Error> {

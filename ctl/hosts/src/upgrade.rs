@@ -39,6 +39,8 @@ pub struct Upgrade {
     rollout: Rollout,
     /// The packages on the hosts that are not current, by their nodes' IDs.
     uploads: BTreeMap<String, Upload>,
+    /// The same for the current hosts, which are compared again once the run has begun.
+    current: BTreeMap<String, Upload>,
     /// Where the swarm's backup goes.
     backup: PathBuf,
 }
@@ -59,12 +61,15 @@ impl Upgrade {
             .collect()
             .await;
         let mut uploads = BTreeMap::new();
+        let mut current = BTreeMap::new();
         for (host, outcome) in rollout.hosts.iter_mut().zip(outcomes) {
             match outcome {
-                Ok(Preparation::Current) if rollout.maintenance.has_stopped_at(&host.node) => {
-                    host.work = Some("check it after its installation".to_owned());
+                Ok(Preparation::Current(upload)) => {
+                    if rollout.maintenance.has_stopped_at(&host.node) {
+                        host.work = Some("check it after its installation".to_owned());
+                    }
+                    current.insert(host.node.id.clone(), *upload);
                 }
-                Ok(Preparation::Current) => {}
                 Ok(Preparation::Uploaded(upload)) => {
                     let version = &host.node.description.engine.engine_version;
                     host.work = Some(format!("install {} over {version}", upload.package.name));
@@ -84,6 +89,7 @@ impl Upgrade {
             client: client.clone(),
             rollout,
             uploads,
+            current,
             backup,
         })
     }
@@ -128,6 +134,7 @@ impl Upgrade {
             client,
             mut rollout,
             mut uploads,
+            current,
             backup,
         } = self;
         let directory = client.endpoint().config.backups();
@@ -143,6 +150,7 @@ impl Upgrade {
         };
         let steps = async {
             rollout.begin(0).await?;
+            check_still_current(&rollout.hosts, current).await?;
             rollout.run(upgrade_host).await?;
             rollout.check_finished(Next::Success).await?;
             rollout.note_joined_nodes().await
@@ -155,7 +163,7 @@ impl Upgrade {
 /// What a host needs.
 enum Preparation {
     /// The host already runs the package's programs.
-    Current,
+    Current(Box<Upload>),
     /// The package is on the host, and accepts its settings.
     Uploaded(Box<Upload>),
 }
@@ -165,7 +173,7 @@ async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Preparation,
     let connection = &host.connection;
     let upload = Upload::send(packages, connection).await?;
     if is_current(host, &upload).await? {
-        return Ok(Preparation::Current);
+        return Ok(Preparation::Current(Box::new(upload)));
     }
     check_is_newer(
         &upload.package,
@@ -186,6 +194,21 @@ async fn prepare(host: &RolloutHost, packages: &Packages) -> Result<Preparation,
 
 async fn is_current(host: &RolloutHost, upload: &Upload) -> Result<bool, Error> {
     Ok(runs_installed_program(host).await? && upload.is_installed(&host.connection).await?)
+}
+
+/// Fails if a host that the plan counts as done has changed. Nothing kept other clients out while the user read it.
+async fn check_still_current(hosts: &[RolloutHost], uploads: BTreeMap<String, Upload>) -> Result<(), Error> {
+    for host in hosts {
+        if let Some(upload) = uploads.get(&host.node.id)
+            && !is_current(host, upload).await?
+        {
+            return Err(Error::Task {
+                message: format!("the programs on {} have changed since the plan was made", host.name()),
+                hint: "run the command again for a new plan".to_owned(),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the package may be older than the release that the host has `installed`.

@@ -64,7 +64,7 @@ pub(crate) struct RetireArgs {
     /// Move tasks with their local volumes to other nodes
     #[arg(long)]
     move_volumes: bool,
-    /// A path or a read-only volume of the host whose files may be left behind
+    /// A path, read-only volume, image or standby copy of the host that may be left behind
     #[arg(long, value_name = "path")]
     abandon: Vec<String>,
     #[command(flatten)]
@@ -114,6 +114,10 @@ async fn connect_after_repair(args: &UpgradeArgs, endpoint: Endpoint) -> Result<
 }
 
 pub(crate) async fn reboot(args: RebootArgs, client: &Client) -> Result<u8, Error> {
+    // `--all=false` satisfies the parser, and an empty list would select every node.
+    if !args.all && args.nodes.is_empty() {
+        return Err(Error::usage("no node to reboot", "name the nodes, or add --all"));
+    }
     let mut reboot = Reboot::gather(client, &args.nodes, args.run, args.rolling.options()).await?;
     let unfinished = |error| args.rolling.confirm.unfinished(error);
     print_plan(&reboot.plan().await?).map_err(unfinished)?;

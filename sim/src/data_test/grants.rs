@@ -375,6 +375,8 @@ fn a_run_cannot_be_cancelled_while_its_host_may_be_shutting_down() {
     set_label(&mut swarm, HostId(1), REBOOT_FROM, Some("boot")).unwrap();
     stop(&mut swarm, "alice");
     assert!(refusal(maintain(&mut swarm, MaintenanceRequest::Cancel)).contains("may be shutting down"));
+    let replacement = begin_for(&mut swarm, "bob", MaintenancePurpose::Upgrade);
+    assert!(refusal(replacement).contains("may be shutting down"));
 
     swarm.run_for(seconds(181));
     maintain(&mut swarm, MaintenanceRequest::Cancel).unwrap();
@@ -444,4 +446,40 @@ fn an_earlier_client_can_neither_continue_nor_finish_an_abandoned_reboot() {
 
     maintain(&mut swarm, MaintenanceRequest::Cancel).unwrap();
     set_label(&mut swarm, HostId(4), MAINTENANCE, Some("true")).unwrap();
+}
+
+#[test]
+fn a_running_reboot_keeps_the_labels_of_its_finished_hosts_until_it_ends() {
+    let mut swarm = Swarm::form(7, FormatVersion::CURRENT, "live run");
+    begin(&mut swarm, "alice").unwrap();
+    ask_for(&mut swarm, "alice", HostId(3)).unwrap();
+    for boot in [Some("boot"), None, Some("boot")] {
+        set_label(&mut swarm, HostId(3), REBOOT_FROM, boot).unwrap();
+    }
+    let token = "alice".to_owned();
+    maintain(&mut swarm, MaintenanceRequest::Release { token: token.clone() }).unwrap();
+    assert!(refusal(set_label(&mut swarm, HostId(4), MAINTENANCE, Some("true"))).contains("wait until"));
+    assert!(refusal(set_label(&mut swarm, HostId(3), REBOOT_FROM, None)).contains("wait until"));
+
+    maintain(&mut swarm, MaintenanceRequest::Finish { token }).unwrap();
+    assert!(
+        swarm
+            .tables()
+            .unwrap()
+            .nodes()
+            .all(|node| !node.spec.labels.contains_key(REBOOT_FROM))
+    );
+}
+
+#[test]
+fn a_manager_that_has_announced_its_shutdown_does_not_count_towards_the_quorum() {
+    let mut swarm = Swarm::form(8, FormatVersion::CURRENT, "announced shutdown");
+    begin(&mut swarm, "alice").unwrap();
+    let leader = swarm.world.leader().unwrap();
+    let follower = HostId((leader.0 + 1) % MANAGERS);
+    swarm.world.feed_agent(follower, shoal_worker_core::Input::HostShutdown);
+    swarm.run_until("the shutdown is announced", |tables| {
+        tables.nodes().any(|node| node.status.is_shutting_down())
+    });
+    assert!(refusal(ask_for(&mut swarm, "alice", leader)).contains("would lose their quorum"));
 }

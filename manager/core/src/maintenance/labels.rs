@@ -49,7 +49,7 @@ pub(crate) fn check_update(
     }
     let finishes_reboot = reboot_from.is_none() && node.spec.labels.contains_key(REBOOT_FROM);
     if begins_maintenance || finishes_reboot {
-        check_no_abandoned_reboot(tables, now)?;
+        check_no_unfinished_reboot(tables, node, now)?;
     }
     if begins_maintenance || is_about_to_reboot {
         spare::check(tables, members, node, MaintenancePurpose::Reboot, now)?;
@@ -57,19 +57,24 @@ pub(crate) fn check_update(
     Ok(())
 }
 
-/// Fails if a current client's abandoned run has marked nodes as rebooted. An earlier client skips those whatever its
-/// command is, and would report success. A current client resumes or replaces the run before it changes a label.
-fn check_no_abandoned_reboot(tables: &Tables, now: Timestamp) -> Result<(), ControlError> {
+/// Fails if a current client's unfinished run has marked nodes as rebooted. An earlier client skips those whatever its
+/// command is, and would report success. The run's own client changes only the labels of the node that it has in
+/// maintenance.
+fn check_no_unfinished_reboot(tables: &Tables, node: &Node, now: Timestamp) -> Result<(), ControlError> {
     let Some(run) = tables.current_run() else {
         return Ok(());
     };
-    let is_abandoned = run.driver != RunDriver::EarlierClient && state(run, now) == RunState::Abandoned;
-    if !is_abandoned || !tables.has_rebooted_nodes() {
+    if run.driver == RunDriver::EarlierClient || !tables.has_rebooted_nodes() {
         return Ok(());
     }
+    let has_turn = run.granted == Some(node.id) && is_in_maintenance(node);
+    let advice = match state(run, now) {
+        RunState::Running if run.purpose == MaintenancePurpose::Reboot && !has_turn => "wait until it has finished",
+        RunState::Abandoned => "with a current client, resume it or run `shoal swarm maintenance --cancel`",
+        RunState::Running | RunState::Expired => return Ok(()),
+    };
     let text = format!(
-        "{} is unfinished, and an earlier client would skip the hosts that it has rebooted; with a current client, \
-         resume it or run `shoal swarm maintenance --cancel`",
+        "{} is unfinished, and an earlier client would skip the hosts that it has rebooted; {advice}",
         describe(run)
     );
     Err(ControlError::new(ControlErrorKind::Conflict, text))

@@ -137,6 +137,10 @@ fn begin(
     }
     // The stored run has no client that is known to be alive, so the new run replaces it.
     check_no_installation(pending, &stored)?;
+    let granted = stored.granted.and_then(|id| pending.tables().node(id));
+    if let Some(node) = granted.filter(|node| node.status.state == NodeState::Ready) {
+        check_no_shutdown(&stored, node, now)?;
+    }
     delete(pending, &stored);
     pending.put(new);
     Ok(())

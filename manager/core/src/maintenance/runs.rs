@@ -56,10 +56,15 @@ pub(super) fn may_be_installing(run: &MaintenanceRun, now: Timestamp) -> bool {
     run.purpose == MaintenancePurpose::Upgrade && run.granted.is_some() && now.since(run.renewed_at) < INSTALLATION_TIME
 }
 
-/// Returns the nodes that may go down at any moment: those with the label of maintenance, and the one with a grant.
+/// Returns the nodes that may go down at any moment: those with the label of maintenance, the one with a grant, and
+/// the managers that have announced their shutdown but may still vote.
 pub(super) fn nodes_in_maintenance(tables: &Tables, now: Timestamp) -> BTreeSet<NodeId> {
     let labelled = tables.nodes().filter(|node| is_in_maintenance(node));
     let mut nodes: BTreeSet<NodeId> = labelled.map(|node| node.id).collect();
+    let departing = tables
+        .nodes()
+        .filter(|node| node.manager.is_some() && node.status.is_shutting_down());
+    nodes.extend(departing.map(|node| node.id));
     if let Some(run) = tables.current_run()
         && run.driver != RunDriver::EarlierClient
         && (state(run, now) == RunState::Running || may_be_installing(run, now))
@@ -88,10 +93,12 @@ pub(crate) fn members_during_run(tables: &Tables, members: &MembersView, now: Ti
     as_unreachable(tables, members, nodes)
 }
 
-/// Returns whether the node's reboot may have just been announced. A label has no time, so the node's last change
-/// stands in for it.
+/// Returns whether the node has announced its shutdown, or a client may have just announced its reboot. A label has no
+/// time, so the node's last change stands in for it.
 fn may_be_shutting_down(node: &Node, now: Timestamp) -> bool {
-    node.spec.labels.contains_key(REBOOT_FROM) && now.since(node.meta.updated_at) < SHUTDOWN_TIME
+    let is_just_labelled =
+        node.spec.labels.contains_key(REBOOT_FROM) && now.since(node.meta.updated_at) < SHUTDOWN_TIME;
+    is_just_labelled || node.status.is_shutting_down()
 }
 
 fn as_unreachable(tables: &Tables, members: &MembersView, nodes: BTreeSet<NodeId>) -> MembersView {
