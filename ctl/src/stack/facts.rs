@@ -15,8 +15,8 @@ use shoal_compose::{STACK_LABEL, Stack};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_plan::{
-    Claim, CopyOnNode, CopyVolume, HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SwarmFacts,
-    UnreachableCopy, normalize, stack_of_copy,
+    Claim, CopyOnNode, CopyVolume, HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SentRecord,
+    SwarmFacts, UnreachableCopy, normalize, stack_of_copy,
 };
 use tokio::net::UnixStream;
 use tokio::try_join;
@@ -148,6 +148,29 @@ async fn find_host_paths(client: &Client, stack: &str, paths: &[PathBuf]) -> Res
         }
         answers => answers,
     }
+}
+
+/// Reads the records of the stack's copies that its Compose files no longer lead to, as after a path is renamed.
+pub(super) async fn earlier_records(client: &Client, stack: &str, swarm: &SwarmFacts) -> Vec<SentRecord> {
+    let mut records = Vec::new();
+    if !swarm.is_current() {
+        return records;
+    }
+    for volume in &swarm.volumes {
+        let is_in_use = volume.current && !volume.node_removed;
+        let is_described = swarm.copies.iter().any(|copy| copy.volume == volume.name);
+        if stack_of_copy(&volume.name) == Some(stack) && is_in_use && !is_described {
+            let copy = RemoteCopy {
+                client,
+                stack,
+                volume: &volume.name,
+                node: &volume.node_id,
+            };
+            let described = copy.describe(swarm).await;
+            records.extend(described.and_then(|described| described.record));
+        }
+    }
+    records
 }
 
 /// Reads the records of the other stacks' copies, skipping those that the user may not read. Also lists the stacks that

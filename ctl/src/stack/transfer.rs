@@ -22,6 +22,7 @@ use shoal_syntax::project_files::SENT_RECORD_PATH;
 
 use super::copy::{RemoteCopy, encode};
 use super::disk::LocalDisk;
+use super::facts::earlier_records;
 use super::tree::{Archive, Owner, Times, Tree, append_directory, append_file, send_image};
 
 /// Sends one project's files.
@@ -84,7 +85,7 @@ impl<'a> Sender<'a> {
         } else {
             remote.examine(comparison.paths_to_examine()).await?
         };
-        let mut outcome = comparison.send(&in_copy)?;
+        let mut outcome = self.plan_edits(&comparison, &in_copy).await?;
         // The plan has passed, so the user has chosen this copy over its successors.
         for other in self.other_copies {
             if other.record.is_successor_of(&record, self.stack()) {
@@ -108,6 +109,15 @@ impl<'a> Sender<'a> {
             outcome,
             summary,
         })
+    }
+
+    async fn plan_edits(&self, comparison: &Comparison<'_>, in_copy: &RemoteFiles) -> Result<Outcome, Error> {
+        let earlier = if comparison.has_new_path() {
+            earlier_records(self.client, self.stack(), self.swarm).await
+        } else {
+            Vec::new()
+        };
+        Ok(comparison.send_with_earlier(in_copy, &earlier)?)
     }
 
     /// Says which data stopped services start with. The user may have stopped them to put a backup back, and a
@@ -213,7 +223,7 @@ impl<'a> Sender<'a> {
             local: &local,
         };
         // The record is the one that sending all files to an empty volume would leave.
-        let mut record = comparison.send(&RemoteFiles::new())?.record;
+        let mut record = self.plan_edits(&comparison, &RemoteFiles::new()).await?.record;
         for other in self.other_copies {
             let earlier = other.record_for(&self.disk.directory, update);
             record.keep_fetched(&earlier, &other.stack, &update.checkout);

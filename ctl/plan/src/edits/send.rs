@@ -14,6 +14,7 @@ use shoal_values::refusal::Refusal;
 use super::attributes::has_same_owner;
 use super::changes::Change;
 use super::{ALL_EXECUTE, Comparison, LocalFile, OWNER_EXECUTES, Outcome, RemoteFiles};
+use crate::copies::TOP;
 use crate::intent::Meaning;
 use crate::limits::ORIGINS_MAX;
 use crate::sent_record::{SentRecord, Version};
@@ -67,6 +68,22 @@ impl Comparison<'_> {
     /// # Errors
     /// Fails, naming the files, if a service has changed one that the checkout has edited too.
     pub fn send(&self, remote: &RemoteFiles) -> Result<Outcome, Refusal> {
+        self.send_with_earlier(remote, &[])
+    }
+
+    /// Returns whether the copy gets a mounted path for the first time.
+    #[must_use]
+    pub fn has_new_path(&self) -> bool {
+        let mut paths = self.update.paths.keys();
+        paths.any(|path| !self.record.paths.contains_key(&self.update.volume.key(path)))
+    }
+
+    /// Like [`Self::send`], with the records of the stack's `earlier` volumes. A [new path](Self::has_new_path) may have
+    /// files that were fetched from those.
+    ///
+    /// # Errors
+    /// Fails as [`Self::send`] does.
+    pub fn send_with_earlier(&self, remote: &RemoteFiles, earlier: &[SentRecord]) -> Result<Outcome, Refusal> {
         if self.record.has_forgotten(&self.update.checkout) {
             return Err(Refusal::new(
                 "the swarm no longer knows which files this checkout has fetched, so it cannot tell them from edits",
@@ -108,7 +125,7 @@ impl Comparison<'_> {
         if !conflicts.is_empty() {
             return Err(self.conflict(&conflicts));
         }
-        self.keep_moved_files_fetched(&mut outcome);
+        self.keep_moved_files_fetched(earlier, &mut outcome);
         self.keep_directories_with_data(remote, &mut outcome);
         self.restore_mounted_paths(remote, &mut outcome);
         self.record_paths(&mut outcome.record);
@@ -184,9 +201,12 @@ impl Comparison<'_> {
 
     /// Records the fetched files that arrive in a newly mounted path as fetched there too, and gives them their earlier
     /// owners. That happens when the user renames a directory with data.
-    fn keep_moved_files_fetched(&self, outcome: &mut Outcome) {
+    fn keep_moved_files_fetched(&self, earlier: &[SentRecord], outcome: &mut Outcome) {
         let checkout = &self.update.checkout;
-        let sources = self.sources_of_moved_files(&outcome.edits);
+        let sources = self.sources_of_moved_files(earlier, &outcome.edits);
+        if !sources.is_empty() && !outcome.record.fetchers.contains(checkout) {
+            outcome.record.add_fetcher(checkout);
+        }
         // Directories and empty files often match by chance, so only a file with content shows a rename.
         let mut renamed_mounts = BTreeSet::new();
         for (path, source) in &sources {
@@ -209,11 +229,23 @@ impl Comparison<'_> {
     }
 
     /// Maps the files that the edits create in newly mounted paths to fetched files with the same name and content.
-    fn sources_of_moved_files(&self, edits: &[FileEdit]) -> BTreeMap<String, &FileState> {
+    fn sources_of_moved_files<'r>(
+        &'r self,
+        earlier: &'r [SentRecord],
+        edits: &[FileEdit],
+    ) -> BTreeMap<String, &'r FileState> {
         let mut fetched_by_name_and_content = BTreeMap::new();
-        for path in self.record.files.keys() {
-            if let Some(state) = self.record.fetched_state(path, &self.update.checkout) {
+        // A file that has a volume of its own is stored without its name.
+        let mut fetched_by_content = BTreeMap::new();
+        for record in earlier.iter().chain([self.record]) {
+            for path in record.files.keys() {
+                let Some(state) = record.fetched_state(path, &self.update.checkout) else {
+                    continue;
+                };
                 fetched_by_name_and_content.insert((Path::new(path).file_name(), &state.content), state);
+                if path == TOP && state.size > 0 {
+                    fetched_by_content.insert(&state.content, state);
+                }
             }
         }
         let mut sources = BTreeMap::new();
@@ -221,7 +253,8 @@ impl Comparison<'_> {
             let Some(new) = &edit.new else { continue };
             let path = Path::new(&edit.path);
             let was_mounted = self.record.paths.keys().any(|mounted| path.starts_with(mounted));
-            if !was_mounted && let Some(source) = fetched_by_name_and_content.get(&(path.file_name(), &new.content)) {
+            let namesake = fetched_by_name_and_content.get(&(path.file_name(), &new.content));
+            if !was_mounted && let Some(source) = namesake.or(fetched_by_content.get(&new.content)) {
                 sources.insert(edit.path.clone(), *source);
             }
         }

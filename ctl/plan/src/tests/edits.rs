@@ -929,3 +929,26 @@ fn reverting_a_fetched_and_committed_file_causes_a_warning() {
     copy.replace(&files("a=1"));
     assert!(!warns(&mut copy));
 }
+
+#[test]
+fn a_file_that_was_fetched_from_an_earlier_volume_of_the_stack_is_not_deleted() {
+    let mut old = Copy::filled_with("");
+    old.files = files("db=rows");
+    old.fetch(&mut files(""));
+    for key in ["db", TOP] {
+        let earlier = SentRecord {
+            files: BTreeMap::from([(key.to_owned(), old.record.files["files/data/db"].clone())]),
+            ..SentRecord::default()
+        };
+        let mut copy = Copy::filled_with("conf=1 db=rows");
+        copy.record = SentRecord::default();
+        let checkout = local(&copy.files);
+        let outcome = copy
+            .compare(&checkout)
+            .send_with_earlier(&RemoteFiles::new(), &[earlier]);
+        copy.record = outcome.unwrap().record;
+        assert_eq!(copy.record.fetchers, ["first"]);
+        copy.up(&files("conf=1")).unwrap();
+        assert_eq!(copy.files, files("conf=1 db=rows"), "{key}");
+    }
+}
