@@ -2,6 +2,9 @@
 //!
 //! hyper's buffers would be most of an idle HTTP/1 connection's memory. So after a response, the stream is taken back
 //! from hyper, which frees them, and is given to a new hyper connection when the next request arrives.
+//!
+//! Each connection has a *watchdog*, which enforces the time limits. It first asks for a graceful shutdown, and then
+//! aborts the connection.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -47,13 +50,16 @@ pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<(
         thread,
         permit,
     } = accepted;
-    let deadline = Instant::now() + HEADER_TIME;
+    let first_request_deadline = Instant::now() + HEADER_TIME;
     let mut stream = TcpStream::from_std(stream).ok()?;
     let settings = Arc::clone(&proxy.table.load().settings);
     if settings.proxy_protocol && settings.trusts(address.to_canonical()) {
-        address = timeout_at(deadline, proxy_protocol::read_client(&mut stream, address))
-            .await
-            .ok()??;
+        address = timeout_at(
+            first_request_deadline,
+            proxy_protocol::read_client(&mut stream, address),
+        )
+        .await
+        .ok()??;
     }
     let peer = Arc::new(Peer {
         proxy,
@@ -70,7 +76,7 @@ pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<(
             } else {
                 tls.public
             };
-            let Ok(Ok(stream)) = timeout_at(deadline, tls.accept(stream)).await else {
+            let Ok(Ok(stream)) = timeout_at(first_request_deadline, tls.accept(stream)).await else {
                 return None;
             };
             let (_, session) = stream.get_ref();
@@ -87,7 +93,7 @@ pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<(
     shoal_spawn::spawn(async move {
         tokio::select! {
             _ = serving => {}
-            () = watch(&peer, deadline, close, connection) => {}
+            () = run_watchdog(&peer, first_request_deadline, close, connection) => {}
         }
     });
     Some(())
@@ -99,13 +105,15 @@ async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::
     if peer.activity.is_http2.load(Relaxed) || stream.has_http2_preface().await.ok()? {
         return Box::pin(serve_http2(stream, &peer, closing)).await.ok();
     }
-    let mut hold = Duration::ZERO;
+    let mut keep_buffers_for = Duration::ZERO;
     loop {
-        stream = Box::pin(serve_http1(stream, &peer, &mut closing, hold)).await?;
+        stream = Box::pin(serve_http1(stream, &peer, &mut closing, keep_buffers_for)).await?;
         let released = Instant::now();
+        // `serve_http1` has polled the stream and `closing`, so both still have this Tokio task's waker. The wait
+        // therefore ends when data arrives or the watchdog asks for a shutdown.
         next_wake().await;
         // If the next request came at once, hyper keeps the stream for a while instead of being set up again each time.
-        hold = if released.elapsed() < BUSY_TIME {
+        keep_buffers_for = if released.elapsed() < BUSY_TIME {
             BUSY_TIME
         } else {
             Duration::ZERO
@@ -113,14 +121,13 @@ async fn serve(mut stream: Box<Watched>, peer: Arc<Peer>, mut closing: oneshot::
     }
 }
 
-/// Serves HTTP/1 requests with hyper. Returns the stream once it is idle and `hold` has passed, or `None` if the
-/// connection has ended. The stream and `closing` keep this Tokio task's waker, so either one ends the caller's
-/// [`next_wake`].
+/// Serves HTTP/1 requests with hyper. Returns the stream once it is idle and `keep_buffers_for` has passed, or `None` if
+/// the connection has ended.
 async fn serve_http1(
     stream: Box<Watched>,
     peer: &Arc<Peer>,
     closing: &mut oneshot::Receiver<()>,
-    hold: Duration,
+    keep_buffers_for: Duration,
 ) -> Option<Box<Watched>> {
     let service = service_fn(|request| request::handle(Arc::clone(peer), request));
     let mut connection = http1::Builder::new()
@@ -129,8 +136,8 @@ async fn serve_http1(
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let idle = async {
-        if !hold.is_zero() {
-            sleep(hold).await;
+        if !keep_buffers_for.is_zero() {
+            sleep(keep_buffers_for).await;
         }
         // This needs no waker: the flag changes only while `connection` is polled, which `select!` does first.
         poll_fn(|_| {
@@ -145,6 +152,7 @@ async fn serve_http1(
     tokio::select! {
         biased;
         _ = &mut connection => return None,
+        // The graceful shutdown follows below.
         _ = closing => {}
         () = idle => {
             let parts = connection.into_parts()?;
@@ -190,7 +198,12 @@ async fn serve_http2(stream: Box<Watched>, peer: &Arc<Peer>, closing: oneshot::R
 }
 
 /// Asks the connection to close when it is idle or the proxy stops, and aborts it when it does not make progress.
-async fn watch(peer: &Peer, first_request_deadline: Instant, close: oneshot::Sender<()>, connection: AbortHandle) {
+async fn run_watchdog(
+    peer: &Peer,
+    first_request_deadline: Instant,
+    close: oneshot::Sender<()>,
+    connection: AbortHandle,
+) {
     let activity = &peer.activity;
     let stopping = async {
         let mut is_stopping = peer.proxy.is_stopping.subscribe();
@@ -200,19 +213,21 @@ async fn watch(peer: &Peer, first_request_deadline: Instant, close: oneshot::Sen
             sleep(LINGER_TIME).await;
         }
     };
-    let quiet = async {
+    let timed_out = async {
         sleep_until(first_request_deadline).await;
+        // A client that has sent no request by now has timed out.
         if activity.started.load(Relaxed) > 0 {
-            until_quiet(activity).await;
+            until_idle_or_stalled(activity).await;
         }
     };
-    let mut quiet = pin!(quiet);
+    let mut timed_out = pin!(timed_out);
     tokio::select! {
         () = stopping => {
             drop(close);
-            quiet.await;
+            // Open requests may finish, within the usual time limits.
+            timed_out.await;
         }
-        () = &mut quiet => {
+        () = &mut timed_out => {
             drop(close);
             // Give the graceful shutdown a moment before the abort.
             sleep(Duration::from_secs(1)).await;
@@ -222,7 +237,7 @@ async fn watch(peer: &Peer, first_request_deadline: Instant, close: oneshot::Sen
 }
 
 /// Completes when the connection has had no request, or has carried no data, for too long.
-async fn until_quiet(activity: &Activity) {
+async fn until_idle_or_stalled(activity: &Activity) {
     let mut idle = Duration::ZERO;
     let mut stalled = Duration::ZERO;
     while idle < IDLE_TIME && stalled < activity.stall_time() {

@@ -109,19 +109,7 @@ impl<'a> Forward<'a> {
         if let Some(observation) = &mut observation {
             observation.on_response(response.status(), response.headers());
         }
-        if response.headers().contains_key(TRANSFER_ENCODING) {
-            response.headers_mut().remove(CONTENT_LENGTH);
-        }
-        let accepted_protocols = headers::upgrade(response.headers());
-        // Remove only the hop-by-hop headers.
-        headers::remove(response.headers_mut(), |_| false);
-        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let (client, offered_protocols) = self.upgrade.ok_or(StatusCode::BAD_GATEWAY)?;
-            let task = hyper::upgrade::on(&mut response);
-            let backend = Arc::clone(&lease.backend);
-            lease.backend.drive(tunnel(client, task, backend, measured.take()));
-            headers::set_upgrade(response.headers_mut(), accepted_protocols.unwrap_or(offered_protocols));
-        }
+        adapt_to_client_connection(&mut response, self.upgrade, &lease, &mut measured)?;
         // A session must not get stuck on a canary that fails.
         let may_stick = observation.is_none() || !response.status().is_server_error();
         if let Some(name) = cookie
@@ -222,7 +210,10 @@ impl<'a> Forward<'a> {
     }
 
     /// Tries tasks until one responds. A request that the comparison assigned to the canary falls back to the stable
-    /// version if the canary fails or has no task.
+    /// version if the canary fails or has no task. [`Observation::abort`] then sets `observation` to `None`.
+    ///
+    /// Each attempt picks a task, gets a connection to it, and sends the request. A task that fails on a new connection
+    /// is not tried again. One that fails on a pooled connection may be.
     async fn send(
         &mut self,
         mut request: Request<Body>,
@@ -230,10 +221,10 @@ impl<'a> Forward<'a> {
         session: Option<&str>,
         observation: &mut Option<Observation>,
     ) -> Result<(Response<Incoming>, Lease), StatusCode> {
-        let is_drawn_for_canary = observation
+        let is_assigned_to_canary = observation
             .as_ref()
             .is_some_and(|observation| observation.side == Side::Canary);
-        let mut fallback = if is_drawn_for_canary {
+        let mut stable_fallback = if is_assigned_to_canary {
             Some(&*self.rule.upstream)
         } else {
             None
@@ -246,16 +237,16 @@ impl<'a> Forward<'a> {
         } else {
             self.record.start.checked_sub(FRESH_TIME)
         };
-        let mut tried = Vec::new();
+        let mut failed_tasks = Vec::new();
         // The sticky cookie value of the task that received the request and did not answer. Retries prefer that task.
         let mut unanswered_session: Option<String> = None;
         for attempt in 0..ATTEMPTS_MAX {
             let mut lease = loop {
                 let preferred_session = unanswered_session.as_deref().or(session);
-                if let Some(lease) = upstream.pick(preferred_session, &tried, self.thread) {
+                if let Some(lease) = upstream.pick(preferred_session, &failed_tasks, self.thread) {
                     break lease;
                 }
-                match fallback.take() {
+                match stable_fallback.take() {
                     Some(stable) => {
                         let counts_against_canary = false;
                         Observation::abort(observation, counts_against_canary);
@@ -268,9 +259,11 @@ impl<'a> Forward<'a> {
             };
             // A request that may have crashed one task must not go on to crash the others.
             let would_spread = unanswered_session.as_ref().is_some_and(|unanswered_session| {
-                *unanswered_session != lease.backend.session && upstream.has_session(unanswered_session)
+                let is_other_task = *unanswered_session != lease.backend.session;
+                is_other_task && upstream.has_session(unanswered_session)
             });
-            if would_spread || tried.contains(&lease.backend.task) {
+            // `pick` returns a task that has failed only if there is no other.
+            if would_spread || failed_tasks.contains(&lease.backend.task) {
                 break;
             }
             self.record_attempt(&lease.backend);
@@ -283,8 +276,8 @@ impl<'a> Forward<'a> {
             let is_reused = connection.is_some();
             if !is_reused {
                 // Wait longer for the connection if there is no other task to try.
-                let is_last_chance =
-                    fallback.is_none() && tried.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
+                let is_last_chance = stable_fallback.is_none()
+                    && failed_tasks.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
                 let limit = if is_last_chance { 5 * CONNECT_TIME } else { CONNECT_TIME };
                 match Box::pin(lease.connect(upstream.trust.as_deref(), is_http2, limit)).await {
                     Ok(connected) => connection = Some(connected),
@@ -316,17 +309,41 @@ impl<'a> Forward<'a> {
                 self.excuse_attempt(may_have_been_received);
             } else {
                 lease.backend.penalize();
-                tried.push(lease.backend.task);
+                failed_tasks.push(lease.backend.task);
             }
             // Once the canary's observation has been aborted, further attempts go to the stable version.
             if observation.is_none()
-                && let Some(stable) = fallback.take()
+                && let Some(stable) = stable_fallback.take()
             {
                 upstream = stable;
             }
         }
         Err(StatusCode::BAD_GATEWAY)
     }
+}
+
+/// Removes the headers that belong to the task's connection. If the task has accepted an upgrade, starts the tunnel,
+/// which takes over `measured`.
+fn adapt_to_client_connection(
+    response: &mut Response<Incoming>,
+    upgrade: Option<Upgrade>,
+    lease: &Lease,
+    measured: &mut Option<Measured>,
+) -> Result<(), StatusCode> {
+    if response.headers().contains_key(TRANSFER_ENCODING) {
+        response.headers_mut().remove(CONTENT_LENGTH);
+    }
+    let accepted_protocols = headers::upgrade(response.headers());
+    // Remove only the hop-by-hop headers.
+    headers::remove(response.headers_mut(), |_| false);
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let (client, offered_protocols) = upgrade.ok_or(StatusCode::BAD_GATEWAY)?;
+        let task = hyper::upgrade::on(&mut *response);
+        let backend = Arc::clone(&lease.backend);
+        lease.backend.drive(tunnel(client, task, backend, measured.take()));
+        headers::set_upgrade(response.headers_mut(), accepted_protocols.unwrap_or(offered_protocols));
+    }
+    Ok(())
 }
 
 fn set_cookie(headers: &mut HeaderMap, name: &str, value: &str, rule: &Rule) -> Result<(), StatusCode> {

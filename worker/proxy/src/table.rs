@@ -4,6 +4,8 @@
 //! A *record* is a service's or a host's configuration as the managers send it. A *backend* is one port of one task,
 //! and an *upstream* is the backends among which a route balances. A service has one upstream per port and *side*: the
 //! stable version or the canary. A *gauge* measures a service's open requests for autoscaling.
+//!
+//! *Identity headers* tell a task who has signed in. Only the sign-in service (`forward_auth`) may set them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -30,7 +32,8 @@ use crate::stats::Counters;
 use crate::task_tls::Trust;
 use crate::upstream::{Backend, Upstream, opaque};
 
-/// All routes. A table never changes; an update builds the next one.
+/// All routes. An update builds the next table, and leaves this one's routes unchanged. The two tables share their
+/// upstreams, whose backends are replaced in place.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     pub(crate) settings: Arc<ProxySettings>,
@@ -63,10 +66,11 @@ pub(crate) struct Rule {
     pub(crate) chain: Option<Arc<Chain>>,
     /// What replaces the route's path. It is empty if the path is stripped.
     pub(crate) new_prefix: Option<String>,
-    /// Whether ambiguous paths are refused, because a task that reads one differently could bypass a restriction, a
-    /// sign-in service's rules or the new prefix.
+    /// Whether ambiguous paths are refused. A task may interpret such a path differently from the proxy, which would
+    /// bypass another route's restriction, the sign-in service's rules or `new_prefix`.
     pub(crate) is_strict: bool,
-    /// The longer paths that the same tasks serve on this host, behind other restrictions.
+    /// The longer paths that the same tasks serve on this host, behind other restrictions. For an open route to `/`,
+    /// an example is `/admin` with a password.
     pub(crate) guarded_paths: Vec<String>,
     pub(crate) users: Option<Arc<Users>>,
     /// The name of the sticky cookie.
@@ -141,11 +145,11 @@ impl Rule {
 }
 
 impl Chain {
-    /// Returns `None` if the route needs no middleware. `identity` has the identity headers of all the service's
-    /// routes, which every route must remove from requests. The rate limiter of `previous`, the route's chain in the
-    /// previous table, is kept if its limit is unchanged.
-    fn new(spec: &RouteSpec, identity: &[String], previous: Option<&Self>) -> Option<Arc<Self>> {
-        if spec.middleware.is_none() && identity.is_empty() {
+    /// Returns `None` if the route needs no middleware. `identity_headers` are those of all the service's routes, and
+    /// every route must remove them from requests. The rate limiter of `previous`, the route's chain in the previous
+    /// table, is kept if its limit is unchanged.
+    fn new(spec: &RouteSpec, identity_headers: &[String], previous: Option<&Self>) -> Option<Arc<Self>> {
+        if spec.middleware.is_none() && identity_headers.is_empty() {
             return None;
         }
         let options = spec.middleware.as_deref().cloned().unwrap_or_default();
@@ -156,7 +160,7 @@ impl Chain {
             known.unwrap_or_else(|| Arc::new(Limiter::new(limit)))
         });
         Some(Arc::new(Self {
-            headers: HeaderEdits::new(&options, identity),
+            headers: HeaderEdits::new(&options, identity_headers),
             limiter,
             options,
         }))
@@ -196,7 +200,7 @@ impl Table {
             if let (RouteKey::Service(id), RouteRecord::Service(record)) = entry {
                 let mut service = self.services.get(id).cloned().unwrap_or_default();
                 if service.record != *record {
-                    service = Arc::new(service.next(record, &self.urgent, removed));
+                    service = Arc::new(service.rebuild(record, &self.urgent, removed));
                 }
                 next.add_service(*id, service);
             } else if let (RouteKey::Host(name), RouteRecord::Host(record)) = entry {
@@ -206,6 +210,12 @@ impl Table {
         for host in next.hosts.values_mut() {
             host.rules.sort_by_key(|rule| Reverse(rule.route.path.len()));
         }
+        self.collect_dropped_upstreams(&next, removed);
+        next
+    }
+
+    /// Adds to `removed` all backends of the upstreams that `next` lacks.
+    fn collect_dropped_upstreams(&self, next: &Self, removed: &mut Vec<Arc<Backend>>) {
         for (id, service) in &self.services {
             for (key, upstream) in &service.upstreams {
                 let is_kept = next
@@ -217,7 +227,6 @@ impl Table {
                 }
             }
         }
-        next
     }
 
     fn add_service(&mut self, id: ServiceId, service: Arc<Service>) {
@@ -311,7 +320,7 @@ impl Table {
 
 impl Service {
     /// Builds the service for a changed record, and keeps the connections and counters that still apply.
-    fn next(&self, record: &Arc<ServiceRecord>, urgent: &Arc<Notify>, removed: &mut Vec<Arc<Backend>>) -> Self {
+    fn rebuild(&self, record: &Arc<ServiceRecord>, urgent: &Arc<Notify>, removed: &mut Vec<Arc<Backend>>) -> Self {
         let mut next = Self {
             record: Arc::clone(record),
             ..Self::default()
@@ -329,6 +338,7 @@ impl Service {
             next.gauge = Some(self.gauge.clone().unwrap_or_else(|| Gauge::new(urgent)));
         }
         next.add_users(self);
+        // The rules come last, because they refer to all of the above.
         next.add_rules(self);
         next
     }
@@ -400,18 +410,24 @@ impl Service {
             .map(|rule| (rule.route.to_string(), rule.as_ref()))
             .collect();
         let middleware = specs(record).iter().filter_map(|spec| spec.middleware.as_ref());
-        let identity: BTreeSet<&String> = middleware.flat_map(|options| &options.identity_headers).collect();
-        let identity: Vec<String> = identity.into_iter().cloned().collect();
+        let identity_headers: BTreeSet<&String> = middleware.flat_map(|options| &options.identity_headers).collect();
+        let identity_headers: Vec<String> = identity_headers.into_iter().cloned().collect();
         let mut rules = Vec::new();
         for (route, spec) in routes(record) {
             let previous_rule = previous_rules.get(&route.to_string()).copied();
-            rules.push(Arc::new(self.new_rule(route, spec, &identity, previous_rule)));
+            rules.push(Arc::new(self.new_rule(route, spec, &identity_headers, previous_rule)));
         }
         self.rules = rules;
     }
 
-    /// `identity` has the identity headers of all the service's routes. `previous` is the route in the previous table.
-    fn new_rule(&self, route: &Route, spec: &Arc<RouteSpec>, identity: &[String], previous: Option<&Rule>) -> Rule {
+    /// `identity_headers` are those of all the service's routes. `previous` is the route in the previous table.
+    fn new_rule(
+        &self,
+        route: &Route,
+        spec: &Arc<RouteSpec>,
+        identity_headers: &[String],
+        previous: Option<&Rule>,
+    ) -> Rule {
         let record = &self.record;
         let endpoint = (route.port, Trust::of(spec, record));
         let new_prefix = spec
@@ -427,7 +443,11 @@ impl Service {
             route: route.clone(),
             options: Arc::clone(spec),
             service: Arc::clone(record),
-            chain: Chain::new(spec, identity, previous.and_then(|previous| previous.chain.as_deref())),
+            chain: Chain::new(
+                spec,
+                identity_headers,
+                previous.and_then(|previous| previous.chain.as_deref()),
+            ),
             // Stripping the prefix is the same as replacing it with nothing.
             new_prefix: new_prefix.or(spec.strip_prefix.then(String::new)),
             is_strict,
