@@ -22,7 +22,7 @@ pub(crate) struct AskingTask {
     finds_itself: FindsItself,
 }
 
-/// When the names of its service lead a task to its own address first.
+/// When a task that looks up its own service gets its own address as the first record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FindsItself {
     UntilReady,
@@ -115,13 +115,13 @@ impl AskingTask {
 }
 
 impl Zones {
-    /// Looks up a name that a service of the task's stack has on one of the networks `on`. It hides the same name on
+    /// Looks up a name that a service of the task's stack has on one of `networks`. It hides the same name on
     /// other networks. A service's name in its stack file also hides another stack's alias on the same network.
-    pub(crate) fn find_own(&self, on: &[NetworkId], task: &AskingTask, name: &str) -> Option<Found<'_>> {
+    pub(crate) fn find_own(&self, networks: &[NetworkId], task: &AskingTask, name: &str) -> Option<Found<'_>> {
         let query = name.trim_end_matches('.').to_lowercase();
         let alias = query.strip_prefix("tasks.").unwrap_or(&query);
         let full_name = format!("{}{alias}", task.stack_prefix.as_deref().unwrap_or_default());
-        let candidates = on
+        let candidates = networks
             .iter()
             .filter_map(|&network| self.candidate(network, task, alias, &full_name));
         let best = candidates.min_by_key(|candidate| candidate.kind)?;
@@ -179,22 +179,25 @@ impl Zone {
         let records = self.names.get(name);
         let ready = &self.names.get(&format!("tasks.{name}"))?.addresses;
         let is_ready = ready.contains(&address);
-        match task.finds_itself {
-            FindsItself::Never => return Some(Found::records_only(records)),
-            FindsItself::UntilReady if is_ready => return Some(Found::records_only(records)),
-            FindsItself::Always if is_ready => {
-                return Some(Found {
-                    own: Some(address),
-                    records,
-                });
-            }
-            FindsItself::UntilReady | FindsItself::Always => {}
+        let puts_itself_first = match task.finds_itself {
+            FindsItself::Never => false,
+            FindsItself::UntilReady => !is_ready,
+            FindsItself::Always => true,
+        };
+        if !puts_itself_first {
+            return Some(Found::records_only(records));
+        }
+        if is_ready {
+            return Some(Found {
+                own: Some(address),
+                records,
+            });
         }
         let mut ready_names = ready.iter().filter_map(|other| self.reverse.get(other));
-        let has_peers = ready_names.any(|other| !other.to_lowercase().starts_with(&task.slot_prefix));
+        let is_other_slot_ready = ready_names.any(|other| !other.to_lowercase().starts_with(&task.slot_prefix));
         Some(Found {
             own: Some(address),
-            records: if has_peers { records } else { None },
+            records: if is_other_slot_ready { records } else { None },
         })
     }
 }
