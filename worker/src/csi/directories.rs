@@ -1,11 +1,18 @@
 //! Owns the mount points of cluster volumes, and the records of which plugin has staged or published them.
 //!
-//! Mount points are in `<exec-root>/csi/ID`. A record is a symbolic link, `<data-root>/csi-records/ID`, to
-//! `PLUGIN=HANDLE`. It is synced before the first plugin call and removed after the last, so even after a reboot a
-//! volume is unpublished and unstaged before it is released.
+//! A CSI plugin mounts a volume in two steps: it *stages* it on the node, and then *publishes* it at the path that
+//! containers bind. These mount points are `staged` and `published` in `<exec-root>/csi/ID`.
 //!
-//! A managed plugin does not see the exec root. It gets Docker's paths in its own file system, and `published` in the exec
-//! root is a symbolic link to where the host sees that mount.
+//! A *record* is a symbolic link, `<data-root>/csi-records/ID`, to `PLUGIN=HANDLE`. The handle is the plugin's ID for the
+//! volume. The record is synced before the first plugin call and removed after the last, so even after a reboot a volume
+//! is unpublished and unstaged before it is released.
+//!
+//! A *managed* plugin (`docker plugin install`) does not see the exec root, so its volumes have three pairs of paths.
+//! For any other plugin, all three are the same.
+//!
+//! - `in_plugin`: `/data/staged/ID` and `/data/published/ID` in the plugin's file system, as in Docker.
+//! - `on_host`: the same directories as the daemon sees them.
+//! - `in_exec_root`: `published` is a symbolic link to `on_host.published`, and `staged` is unused.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -80,7 +87,7 @@ impl VolumeDirectory {
     /// Stages and publishes the volume, and returns the published path.
     pub(super) async fn mount(&self, plugins: &CsiPlugins, assignment: &VolumeAssignment) -> Result<PathBuf, CsiError> {
         let (volume, _) = assignment;
-        let in_exec_root = self.mount_paths();
+        let in_exec_root = self.exec_root_paths();
         let record = self.record.clone();
         let managed = plugins.managed(&volume.spec.driver)?;
         let (in_plugin, on_host) = self.plugin_paths(managed.as_ref());
@@ -116,7 +123,7 @@ impl VolumeDirectory {
 
     /// Unpublishes and unstages the volume, then removes its mount points and its record.
     pub(super) async fn unmount(&self, plugins: &CsiPlugins) -> Result<(), CsiError> {
-        let in_exec_root = self.mount_paths();
+        let in_exec_root = self.exec_root_paths();
         // Releases before format version 3 kept the record next to the mount points.
         let old_record = self.path.join("owner");
         let owner = read_record(&self.record)?
@@ -142,7 +149,7 @@ impl VolumeDirectory {
     /// Returns the mount points as the plugin sees them, and as the host does.
     fn plugin_paths(&self, managed: Option<&Registration>) -> (MountPaths, MountPaths) {
         let Some(managed) = managed else {
-            return (self.mount_paths(), self.mount_paths());
+            return (self.exec_root_paths(), self.exec_root_paths());
         };
         let id = self.path.file_name().unwrap_or_default();
         let [staged, published] = ["/data/staged", "/data/published"].map(|parent| Path::new(parent).join(id));
@@ -154,7 +161,7 @@ impl VolumeDirectory {
     }
 
     /// Returns the mount points in the exec root.
-    fn mount_paths(&self) -> MountPaths {
+    fn exec_root_paths(&self) -> MountPaths {
         MountPaths {
             staged: self.path.join("staged"),
             published: self.path.join("published"),

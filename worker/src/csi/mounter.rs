@@ -5,7 +5,9 @@
 //! uses it or is being created with it.
 //!
 //! A *publication* is one assignment of a volume to this node. When the managers end it, the node unmounts the volume
-//! and reports it as *released*, so that it can move to another node.
+//! and reports it as *released*, so that it can move to another node. A volume is *present* from the first attempt to
+//! mount it until it has been unmounted. In CSI's terms, to mount is to stage and publish, and to unmount is to unpublish
+//! and unstage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -226,37 +228,42 @@ impl Mounter {
     pub(crate) async fn run(mut self) {
         let volumes = self.volumes.clone();
         let plugins = self.plugins.clone();
-        let mut assigned = volumes.assigned.subscribe();
-        let mut shutdown = volumes.shutdown.subscribe();
-        let serving = async {
-            self.adopt().await;
-            loop {
-                let begins_shutdown = self.advance_shutdown(Shutdown::Requested, Shutdown::InProgress);
-                if begins_shutdown {
-                    // Cancel the backoffs, so that each volume gets one immediate attempt to unmount.
-                    for state in self.present.values_mut() {
-                        state.retry_at = None;
-                    }
-                }
-                let is_settled = self.reconcile();
-                volumes.is_any_present.send_replace(!self.present.is_empty());
-                // A shutdown is done when no volume is left, or unmounting has failed for each one that is.
-                let have_all_failed = self
-                    .present
-                    .values()
-                    .all(|state| !state.is_busy && state.retry_at.is_some());
-                if have_all_failed {
-                    self.advance_shutdown(Shutdown::InProgress, Shutdown::Done);
-                }
-                tokio::select! {
-                    _changed = assigned.changed() => {}
-                    _changed = shutdown.changed() => {}
-                    Some(Ok((id, outcome))) = self.calls.join_next() => self.record_outcome(id, outcome),
-                    () = sleep(CSI_POLL_INTERVAL), if !is_settled => {}
+        tokio::join!(
+            self.follow_assignments(),
+            node_plugins::follow(&volumes.node_info, &plugins)
+        );
+    }
+
+    /// Keeps the mounts in line with the assignments, and unmounts everything for a host shutdown. Never returns.
+    async fn follow_assignments(&mut self) {
+        let mut assigned = self.volumes.assigned.subscribe();
+        let mut shutdown = self.volumes.shutdown.subscribe();
+        self.adopt().await;
+        loop {
+            let begins_shutdown = self.advance_shutdown(Shutdown::Requested, Shutdown::InProgress);
+            if begins_shutdown {
+                // Cancel the backoffs, so that each volume gets one immediate attempt to unmount.
+                for state in self.present.values_mut() {
+                    state.retry_at = None;
                 }
             }
-        };
-        tokio::join!(serving, node_plugins::follow(&volumes.node_info, &plugins));
+            let is_settled = self.reconcile();
+            self.volumes.is_any_present.send_replace(!self.present.is_empty());
+            // A shutdown is done when no volume is left, or unmounting has failed for each one that is.
+            let are_only_failures_left = self
+                .present
+                .values()
+                .all(|state| !state.is_busy && state.retry_at.is_some());
+            if are_only_failures_left {
+                self.advance_shutdown(Shutdown::InProgress, Shutdown::Done);
+            }
+            tokio::select! {
+                _changed = assigned.changed() => {}
+                _changed = shutdown.changed() => {}
+                Some(Ok((id, outcome))) = self.calls.join_next() => self.record_outcome(id, outcome),
+                () = sleep(CSI_POLL_INTERVAL), if !is_settled => {}
+            }
+        }
     }
 
     /// Finds the volumes that a previous daemon left. Until that has succeeded, no volume may be reported as released.
@@ -315,8 +322,8 @@ impl Mounter {
         pending.is_empty()
     }
 
-    /// Stops offering the mounts that are unwanted or from an earlier publication. Returns the volumes that stay
-    /// mounted.
+    /// Removes the mounts that are unwanted or from an earlier publication from `mounted`, so that no new task gets
+    /// them. It unmounts nothing. Returns the volumes whose mounts are up to date.
     fn withdraw_outdated_mounts(&self, wanted: &Assignments) -> BTreeSet<VolumeId> {
         let mut up_to_date = BTreeSet::new();
         self.volumes.mounted.send_modify(|mounts| {
