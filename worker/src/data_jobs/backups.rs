@@ -1,7 +1,12 @@
 //! Creates, verifies and restores backups. restic sees only a snapshot or a new copy, never a live volume.
 //!
-//! A backup's subject is a slot (`SERVICE.SLOT`) or the swarm's state. A slot's trees are its volumes and bind-mounted
-//! directories. A series is the backups of the same data: each has a `series-ID` tag for the identity of each volume.
+//! A backup's *subject* is a slot (`SERVICE.SLOT`) or the swarm's state. restic stores it as the host name. A slot's
+//! *trees* are its volumes and bind-mounted directories. A *snapshot* is Shoal's local copy of the trees at one instant.
+//! What restic calls a snapshot is a *backup* here.
+//!
+//! A tree's *identity* is a number that changes when the tree is deleted and created again. A *series* is the backups of
+//! the same data: each has a `series-IDENTITY` tag for each volume.
+//!
 //! Retention applies only to the scheduled backups of one series and one swarm, so the backups of a new, empty database
 //! or of a restore drill never displace others.
 //!
@@ -120,7 +125,7 @@ fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError>
 /// belong to other series, as after a volume was deleted and recreated.
 pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> Result<DataJobSuccess, StepError> {
     let restic = restic(job)?;
-    let backup = Backup {
+    let backup = BackupRun {
         job,
         earlier: list_or_init(job, &restic)?,
         restic,
@@ -137,7 +142,7 @@ pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> R
 }
 
 /// A backup that is being created.
-struct Backup<'a> {
+struct BackupRun<'a> {
     job: &'a Job,
     restic: Restic,
     /// The subject's existing backups, oldest first.
@@ -168,7 +173,7 @@ impl Destination for Vec<Receiver> {
     }
 }
 
-impl Backup<'_> {
+impl BackupRun<'_> {
     /// Backs up the state of the manager in this daemon.
     fn back_up_swarm(&self) -> Result<DataJobSuccess, StepError> {
         let Some(export) = self.job.resources.swarm_state.0.get() else {
@@ -193,7 +198,7 @@ impl Backup<'_> {
             time,
             bytes: state.len() as u64,
         };
-        self.store(upload, success)
+        self.upload_with_retention(upload, success)
     }
 
     /// Takes a snapshot of the slot's trees in `workspace`, and backs it up.
@@ -243,7 +248,7 @@ impl Backup<'_> {
             time,
             bytes,
         };
-        self.store(upload, success)
+        self.upload_with_retention(upload, success)
     }
 
     /// Returns the tags that name the identities of a slot's trees.
@@ -287,16 +292,9 @@ impl Backup<'_> {
     }
 
     /// Uploads the snapshot, and applies retention if it is scheduled.
-    fn store(&self, upload: Upload, mut success: DataJobSuccess) -> Result<DataJobSuccess, StepError> {
-        let Repository { swarm, keep, .. } = &self.restic.repository;
-        let mut tags = upload.series.clone();
-        tags.push(TAG.to_owned());
-        // A leader of an earlier release names no swarm, and marks no backup as scheduled.
-        if !swarm.is_empty() {
-            tags.push(history::swarm_tag(swarm));
-            let origin = if self.is_scheduled { SCHEDULED } else { MANUAL };
-            tags.push(origin.to_owned());
-        }
+    fn upload_with_retention(&self, upload: Upload, mut success: DataJobSuccess) -> Result<DataJobSuccess, StepError> {
+        let Repository { keep, .. } = &self.restic.repository;
+        let tags = self.retention_tags(&upload.series);
         let has_retention = self.is_scheduled && !keep.is_empty();
         // If the data has shrunk, exempt the previous backup from retention. This comes before the upload, so that a
         // crash in between cannot leave the larger backup unprotected.
@@ -320,6 +318,20 @@ impl Backup<'_> {
             sent: data_added,
             ..success
         })
+    }
+
+    /// Returns the tags by which retention groups backups: the series, the swarm, and whether the backup is scheduled.
+    fn retention_tags(&self, series: &[String]) -> Vec<String> {
+        let swarm = &self.restic.repository.swarm;
+        let mut tags = series.to_vec();
+        tags.push(TAG.to_owned());
+        // A leader of an earlier release names no swarm, and marks no backup as scheduled.
+        if !swarm.is_empty() {
+            tags.push(history::swarm_tag(swarm));
+            let origin = if self.is_scheduled { SCHEDULED } else { MANUAL };
+            tags.push(origin.to_owned());
+        }
+        tags
     }
 
     /// Runs `restic backup` with these tags.
@@ -417,17 +429,18 @@ pub(super) fn restore(job: &Job, copy: DataJobId, at: Option<Timestamp>) -> Resu
     let copy = job.lock_copy(copy)?;
     copy.clear()?;
     let mut size = stats(job, &restic, &backup.id)?;
-    let is_sparse = job.wait(restic.can_restore_sparse())??;
+    let can_restore_sparse = job.wait(restic.can_restore_sparse())??;
     // restic counts the holes of sparse files, which a sparse restore does not allocate.
-    if is_sparse && let Some(allocated) = backup.bytes() {
+    if can_restore_sparse && let Some(allocated) = backup.bytes() {
         size.bytes = size.bytes.min(allocated);
     }
     check_space(&copy.path, size)?;
     job.progress.restart(size.bytes);
     let download = copy.path.join("download");
     let mut command = restic.command(&["restore", "--no-lock", &backup.id, "--target"]);
+    // restic inherits the copy's lock as its stdin, and so holds it even if this daemon dies.
     command.arg(&download).stdin(copy.lock.try_clone()?);
-    if is_sparse {
+    if can_restore_sparse {
         command.arg("--sparse");
     }
     job.wait(restic.run(command, RESTIC_STALL, |io| job.progress.add_done(io.written)))??;

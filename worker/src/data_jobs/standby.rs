@@ -52,7 +52,7 @@ pub(super) struct Senders(Mutex<BTreeMap<DataJobId, Sent>>);
 struct Sent {
     manifest: Manifest,
     roots: Vec<PathBuf>,
-    trees: Vec<Snapshotter>,
+    snapshotters: Vec<Snapshotter>,
 }
 
 impl Senders {
@@ -64,7 +64,8 @@ impl Senders {
 /// Sends a snapshot to the standby copy `to`, and remembers it for the next job.
 pub(super) fn send(job: &Job, senders: &Arc<Senders>, to: StagedCopy) -> Result<DataJobSuccess, StepError> {
     let earlier = senders.all().remove(&to.id);
-    let (sent, success) = job.with_workspace("standby", |workspace| upload(job, &workspace.path, earlier, to))?;
+    let (sent, success) =
+        job.with_workspace("standby", |workspace| take_and_send(job, &workspace.path, earlier, to))?;
     let id = sent.manifest.job;
     senders.all().insert(to.id, sent);
     let senders = Arc::clone(senders);
@@ -78,17 +79,18 @@ pub(super) fn send(job: &Job, senders: &Arc<Senders>, to: StagedCopy) -> Result<
 }
 
 /// Takes a snapshot and sends it. `earlier` is the last snapshot that was sent to this copy, if it is remembered.
-fn upload(
+fn take_and_send(
     job: &Job,
     workspace: &Path,
     earlier: Option<Sent>,
     to: StagedCopy,
 ) -> Result<(Sent, DataJobSuccess), StepError> {
     let source = Source::find(job)?;
-    let _commands = run_commands(job)?;
+    // Until this is dropped, no other snapshot can run the slot's commands and overwrite their dump.
+    let _commands_lock = run_commands(job)?;
     let has_same_trees = |sent: &Sent| sent.roots == source.roots && sent.manifest.trees == source.manifest.trees;
-    let (base, mut trees) = match earlier.filter(has_same_trees) {
-        Some(earlier) => (Some(earlier.manifest.job), earlier.trees),
+    let (base, mut snapshotters) = match earlier.filter(has_same_trees) {
+        Some(earlier) => (Some(earlier.manifest.job), earlier.snapshotters),
         None => (None, source.snapshotters(workspace)?),
     };
     let size: Size = source.roots.iter().map(|root| measure(root)).sum::<Result<_, _>>()?;
@@ -98,32 +100,26 @@ fn upload(
         bytes: size.bytes,
         entries: size.entries,
     };
-    let (stream, has_index) = connect(job, to, &offer)?;
+    let (stream, index_follows) = connect(job, to, &offer)?;
     let mut upload = Upload {
         job,
         to,
         offer,
         stream: BufWriter::with_capacity(256 << 10, stream),
     };
-    if has_index {
+    if index_follows {
         let mut input = BufReader::new(upload.stream.get_mut());
-        trees
+        snapshotters
             .iter_mut()
-            .try_for_each(|tree| tree.read_index(&mut input))
+            .try_for_each(|snapshotter| snapshotter.read_index(&mut input))
             .map_err(|error| upload.explain(error))?;
     }
-    let (success, _) = source.take(job, &mut trees, &mut upload)?;
-    let reply = upload
-        .stream
-        .flush()
-        .and_then(|()| upload.stream.get_mut().receive::<Reply<()>>());
-    reply
-        .map_err(|error| upload.explain(TransferError::Connection(error)))?
-        .map_err(refusal)?;
+    let (success, _) = source.take(job, &mut snapshotters, &mut upload)?;
+    upload.await_confirmation()?;
     let sent = Sent {
         manifest: source.manifest,
         roots: source.roots,
-        trees,
+        snapshotters,
     };
     Ok((sent, success))
 }
@@ -136,8 +132,8 @@ fn connect(job: &Job, to: StagedCopy, offer: &Offer) -> Result<(BlockingStream, 
         cancel: job.cancel.clone(),
     });
     stream.send(offer)?;
-    let has_index = stream.receive::<Reply<bool>>()?.map_err(refusal)?;
-    Ok((stream, has_index))
+    let index_follows = stream.receive::<Reply<bool>>()?.map_err(refusal)?;
+    Ok((stream, index_follows))
 }
 
 fn refusal(mut reason: String) -> StepError {
@@ -145,11 +141,24 @@ fn refusal(mut reason: String) -> StepError {
     StepError(reason)
 }
 
+/// The sender's connection, with what it needs to connect again and ask why the transfer broke.
 struct Upload<'a> {
     job: &'a Job,
     to: StagedCopy,
     offer: Offer,
     stream: BufWriter<BlockingStream>,
+}
+
+impl Upload<'_> {
+    /// Sends the buffered data, and waits for the receiver's reply that the snapshot is on disk.
+    fn await_confirmation(&mut self) -> Result<(), StepError> {
+        let flushed = self.stream.flush();
+        let received = flushed.and_then(|()| self.stream.get_mut().receive::<Reply<()>>());
+        match received {
+            Ok(reply) => reply.map_err(refusal),
+            Err(error) => Err(self.explain(TransferError::Connection(error))),
+        }
+    }
 }
 
 impl Destination for Upload<'_> {
@@ -228,6 +237,7 @@ fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), 
     let directory = job.lock_copy(to.id)?;
     let replica = Replica::open(directory.path.clone())?;
     let stored_manifest = Manifest::of(&replica)?;
+    // A tree's identity changes when it is deleted and created again. Such new data must not overwrite the copy.
     for (name, identity) in &offer.manifest.identities {
         let stored_identity = stored_manifest
             .as_ref()
@@ -246,9 +256,9 @@ fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), 
     check_space(&directory.path, growth)?;
     let names: Vec<String> = job.trees().iter().map(Tree::name).map(str::to_owned).collect();
     // The sender needs the index unless the copy holds exactly the snapshot that the sender remembers.
-    let has_index = stored_manifest.is_none_or(|manifest| Some(manifest.job) != offer.base);
-    stream.send(&Reply::Ok(has_index))?;
-    if has_index {
+    let index_follows = stored_manifest.is_none_or(|manifest| Some(manifest.job) != offer.base);
+    stream.send(&Reply::Ok(index_follows))?;
+    if index_follows {
         for name in &names {
             shoal_transfer::Receiver::resume(&replica.tree(name))?.send_index(stream)?;
         }
