@@ -1,16 +1,18 @@
 //! Performs the steps of moves that the core decides on, and serves the peer service `move`.
 //!
 //! A move transfers its *subject* from a source node to a target node. The subject is a standalone container, or the
-//! volumes of a slot or group. The data is sent in *passes*, each with what has changed since the previous one. Before
-//! the final pass, the source *fences* the subject, which keeps it from running there. The target *stages* the data in
-//! a separate directory, and *publishes* it by turning it into the real container and volumes.
+//! volumes of a slot or of a *group* of services that share data.
+//!
+//! The data is sent in *passes*, each with what has changed since the previous one. Before the final pass, the source
+//! *fences* the subject, which keeps it from running there. The target *stages* the data in a separate directory, and
+//! *publishes* it by turning it into the real container and volumes.
 //!
 //! The engine fences, stages and publishes, and keeps each move's record. This module carries the data between the two
 //! engines: the target connects to the source, fetches the image and asks for one pass after another. The connection
 //! stays open from the first pass to the last. If it breaks, the move fails.
 //!
-//! Invariants: the source serves only the target of a move that it has offered, once. A step that deletes or publishes
-//! files waits until the move's transfer has ended.
+//! Invariants: the source sends data only after the step `Offer`, only to the move's target, and on only one connection.
+//! A step that deletes or publishes files waits until the move's transfer has ended.
 
 mod lookup;
 mod messages;
@@ -114,16 +116,19 @@ impl Mover {
             self.transfers().remove(&id);
         }
         match step {
+            // The source's steps.
             MoveStep::Offer(assignment) => self.offer(assignment, transfer).await,
             MoveStep::Fence => self.fence(transfer).await,
             MoveStep::SendFinal => transfer.send_final().await,
             MoveStep::Release { restart } => Ok(engine.moves().release_move(id, restart).await?),
             MoveStep::DropOld => Ok(engine.moves().drop_move(id).await?),
+            // The target's steps.
             MoveStep::Receive(assignment) => self.receive(assignment, transfer, inputs).await,
             MoveStep::ReceiveFinal => self.receive_final(transfer).await,
             MoveStep::Publish => Ok(engine.moves().publish_move(id).await?),
             MoveStep::Start => Ok(engine.moves().start_moved(id).await?),
             MoveStep::Discard => Ok(engine.moves().discard_move(id).await?),
+            // `begin` handles this step itself.
             MoveStep::Cancel => Ok(()),
         }
     }
@@ -159,6 +164,7 @@ fn has_slot_of(subject: &MoveSubject, name: &str) -> bool {
     let is_member = name
         .split_once('.')
         .is_some_and(|(service, _)| subject.has_member(service));
+    // With the final dots, slot `db.1` matches `db.1` and `db.1.ID`, but not `db.10`.
     is_member || format!("{name}.").starts_with(&format!("{service_name}.{slot}."))
 }
 
@@ -215,9 +221,13 @@ impl Transfer {
 pub(crate) async fn abandon_moves(engine: &Engine) -> Result<(), ContainerError> {
     for (id, _, stage) in engine.moves().list() {
         match stage_of(&stage) {
-            MoveStage::Fenced => engine.moves().release_move(id, false).await?,
+            MoveStage::Fenced => {
+                let restart = false;
+                engine.moves().release_move(id, restart).await?;
+            }
             MoveStage::Verified => {
                 engine.moves().publish_move(id).await?;
+                // This ends the move, and deletes only what has not been published.
                 engine.moves().discard_move(id).await?;
             }
             MoveStage::Staging | MoveStage::Published => engine.moves().discard_move(id).await?,

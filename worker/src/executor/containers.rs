@@ -41,7 +41,8 @@ pub(crate) struct TaskContainers {
 }
 
 impl TaskContainers {
-    /// Compares these local volumes with the managers' records, on a thread that may block.
+    /// Fails if one of these local volumes does not have the data that the managers have recorded for it. As a side
+    /// effect, it updates what this node reports about the volumes.
     async fn check_volumes(&self, names: &[String], assignments: &Arc<AssignmentSet>) -> Result<(), Failure> {
         if names.is_empty() {
             return Ok(());
@@ -130,13 +131,15 @@ impl Containers for TaskContainers {
 
     async fn create(&self, request: CreateRequest) -> Result<(), Failure> {
         let assignments = Arc::clone(&self.assignments.borrow());
-        let recorded = local_volumes::recorded_names(&request.task, &assignments);
-        self.check_volumes(&recorded, &assignments).await?;
+        let recorded_volumes = local_volumes::recorded_names(&request.task, &assignments);
+        self.check_volumes(&recorded_volumes, &assignments).await?;
         let confinement = Confinement::from_labels(&request.task.service_labels);
         let kept_layer = kept_layer(&request.task, &assignments);
         let mut spec = container_spec(request).map_err(|error| fatal(&error))?;
         spec.kept_layer = kept_layer;
         mount_socket(&mut spec, &self.exec_root);
+        // A service that a user with the deployer role has deployed is confined to its stack. Its mounts are checked
+        // before `prepare` creates any volume for them.
         if let Some(confinement) = &confinement {
             confine(
                 &mut spec,
@@ -154,9 +157,8 @@ impl Containers for TaskContainers {
         };
         content.prepare(&mut spec).await?;
         self.engine.create(spec).await.map_err(failure)?;
-        // Check again only for the side effect: it reports the identities of the volumes that the engine has just
-        // created.
-        let _checked_before = self.check_volumes(&recorded, &assignments).await;
+        // Check again only so that the managers learn of the volumes that have just been created.
+        let _checked_before = self.check_volumes(&recorded_volumes, &assignments).await;
         Ok(())
     }
 
@@ -273,8 +275,7 @@ impl LogSource for TaskContainers {
 /// Returns the writable layer that the task shares with the other tasks of its Compose container, if it has one.
 fn kept_layer(task: &Task, assignments: &AssignmentSet) -> Option<KeptLayer> {
     let name = task.compose_container_id()?;
-    // A task that is no longer assigned will not run. It inherits, so as not to discard the files that its successor
-    // needs.
+    // A task that is no longer assigned will not run. It keeps the layer's files, because the next task may need them.
     let inherits = assignments
         .tasks
         .get(&task.id)
