@@ -2,7 +2,8 @@
 //! edits are sent like the edits of any mounted file.
 //!
 //! Each such file has an *entry* in the service's label `shoal.sent-paths`, whose key is `secret:NAME` or `config:NAME`
-//! in place of a mount's target.
+//! in place of a mount's target. A *checkout* is the project's directory on one machine, and a *one-off task* is the
+//! container of `compose run`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -93,7 +94,7 @@ pub(crate) fn declared(input: Input<'_>, spec: &ServiceSpec) -> SentPaths {
     for name in SecretName::used_by(spec) {
         if let Some(file) = name.declared_file(input.stack) {
             let relative = Directory::of(input.stack).relative(&file);
-            entries.insert(name.label_key(), describe(input, &relative));
+            entries.insert(name.label_key(), current_entry(input, &relative));
         }
     }
     entries
@@ -105,7 +106,7 @@ pub(crate) fn after_edits(input: Input<'_>, deployed: &ServiceSpec) -> SentPaths
     for name in SecretName::used_by(deployed) {
         if let Some(sent) = name.recorded_file(deployed) {
             let entry = if is_edited(input, &sent) {
-                describe(input, &sent.path)
+                current_entry(input, &sent.path)
             } else {
                 sent
             };
@@ -144,32 +145,38 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName,
         return protected;
     }
     for deployed in swarm.deployed_services().map(|service| &service.spec) {
-        let is_active = stack.services.iter().any(|service| service.spec.name == deployed.name);
-        let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
-        let is_redefined = is_active && input.is_selected(&deployed.name) && !keeps_definition(input, &deployed.name);
-        // A service gets edits if it has a label that tracks its files, or bind mounts in the Compose files.
-        let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
         for name in SecretName::used_by(deployed) {
             let is_declared = name.source(stack).is_some();
-            if !is_declared {
-                continue;
-            }
-            let own_file = name.own_file(input, deployed);
-            let is_own_file = own_file.is_some();
-            // A one-off task sends only its own edits. A release may also change what it removes or redefines.
-            let may_change = if intent.one_off.is_some() {
-                own_file.is_some_and(|sent| is_edited(input, &sent))
-            } else if is_orphan {
-                prunes || is_own_file
-            } else {
-                is_redefined || is_own_file || !gets_edits
-            };
-            if !may_change {
+            if is_declared && !may_change_data(input, &name, deployed, prunes) {
                 protected.insert(name, deployed);
             }
         }
     }
     protected
+}
+
+/// Returns whether the command may change the data of a secret or config, although the `deployed` service uses it.
+fn may_change_data(input: Input<'_>, name: &SecretName, deployed: &ServiceSpec, prunes: bool) -> bool {
+    let stack = input.stack;
+    let own_file = name.own_file(input, deployed);
+    // A one-off task sends only the edits of a file that this checkout has sent before.
+    if input.intent.one_off.is_some() {
+        return own_file.is_some_and(|sent| is_edited(input, &sent));
+    }
+    if own_file.is_some() {
+        return true;
+    }
+    // A release may also change the data of a service that it removes or redefines.
+    let is_active = stack.services.iter().any(|service| service.spec.name == deployed.name);
+    let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
+    if is_orphan {
+        return prunes;
+    }
+    let is_redefined = is_active && input.is_selected(&deployed.name) && !keeps_definition(input, &deployed.name);
+    // Any other service is protected only if it gets edits: it has a label that tracks its files, or bind mounts in the
+    // Compose files.
+    let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
+    is_redefined || !gets_edits
 }
 
 /// Returns the secrets and configs that a one-off task takes as the swarm has them: those whose files have not changed
@@ -198,11 +205,11 @@ fn is_edited(input: Input<'_>, sent: &SentPath) -> bool {
     // An entry has the file's fingerprint, so a new one differs after an edit.
     sent.is_from_this_checkout(input)
         && input.disk.find(&sent.local_path(input)).is_file()
-        && *sent != describe(input, &sent.path)
+        && *sent != current_entry(input, &sent.path)
 }
 
 /// Returns the label's entry for a file as it is now.
-fn describe(input: Input<'_>, relative: &Path) -> SentPath {
+fn current_entry(input: Input<'_>, relative: &Path) -> SentPath {
     let file = input.disk.resolve(&normalize(&input.stack.directory.join(relative)));
     SentPath::new(input, relative, input.disk.fingerprint(&file))
 }

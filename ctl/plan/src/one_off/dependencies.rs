@@ -102,7 +102,7 @@ fn describe_difference(
     if process_settings(wanted) != process_settings(deployed) {
         return Some("other settings");
     }
-    if !has_same_files(wanted, deployed) {
+    if !has_same_targets_and_secrets(wanted, deployed) {
         return Some("other mounts, secrets or configs");
     }
     None
@@ -115,7 +115,7 @@ fn aliases(spec: &ServiceSpec) -> BTreeSet<&String> {
 
 /// Compares the targets of a service's mounts, and its secrets and configs. [`check_dependencies`] compares the data of
 /// the mounts.
-fn has_same_files(wanted: &ServiceSpec, deployed: &ServiceSpec) -> bool {
+fn has_same_targets_and_secrets(wanted: &ServiceSpec, deployed: &ServiceSpec) -> bool {
     let wanted_targets = targets(wanted);
     let deployed_targets = targets(deployed);
     let adds_target = wanted_targets.iter().any(|target| !deployed_targets.contains(target));
@@ -153,14 +153,15 @@ fn target_with_other_data<'a>(
     }
     // A read-only mount is compared only if the files have a mount at the same target.
     for deployed_mount in mounts(deployed).filter(|mount| has_live_data(mount) && mount.read_only) {
-        let wanted_mount = mounts(wanted).find(|wanted_mount| has_same_target(wanted_mount, deployed_mount));
-        if wanted_mount.is_some_and(|wanted_mount| !names_same_data(wanted_mount, deployed_mount, uses, decisions)) {
+        if let Some(wanted_mount) = mount_at_same_target(wanted, deployed_mount)
+            && !names_same_data(wanted_mount, deployed_mount, uses, decisions)
+        {
             return Some(&deployed_mount.target);
         }
     }
     // A writable mount must be in the files, unless `up` has added it.
     for deployed_mount in mounts(deployed).filter(|mount| has_live_data(mount) && !mount.read_only) {
-        let is_wanted = match mounts(wanted).find(|wanted_mount| has_same_target(wanted_mount, deployed_mount)) {
+        let is_wanted = match mount_at_same_target(wanted, deployed_mount) {
             Some(wanted_mount) => {
                 !wanted_mount.read_only && names_same_data(wanted_mount, deployed_mount, uses, decisions)
             }
@@ -169,24 +170,31 @@ fn target_with_other_data<'a>(
         if !is_wanted {
             return Some(&deployed_mount.target);
         }
-        // A new writable mount below this one would hide a part of its data.
-        for wanted_mount in
-            mounts(wanted).filter(|wanted_mount| !wanted_mount.read_only && is_below(wanted_mount, deployed_mount))
-        {
-            let is_deployed = mounts(deployed).any(|other| has_same_target(wanted_mount, other));
-            if !is_deployed {
-                return Some(&wanted_mount.target);
-            }
+        if let Some(new_mount) = new_writable_mount_below(deployed_mount, wanted, deployed) {
+            return Some(&new_mount.target);
         }
     }
     None
+}
+
+fn mount_at_same_target<'a>(spec: &'a ServiceSpec, other: &Mount) -> Option<&'a Mount> {
+    mounts(spec).find(|mount| has_same_target(mount, other))
+}
+
+/// Finds a writable mount that the files add below the deployed mount `outer`. It would hide a part of that one's data.
+fn new_writable_mount_below<'a>(outer: &Mount, wanted: &'a ServiceSpec, deployed: &ServiceSpec) -> Option<&'a Mount> {
+    mounts(wanted).find(|mount| {
+        let is_new = mount_at_same_target(deployed, mount).is_none();
+        is_new && !mount.read_only && is_below(mount, outer)
+    })
 }
 
 /// Returns whether a mount that the files lack is one that `up` adds by itself: for an image's volume, or for a part of
 /// a bind mount that is stored apart from it.
 fn is_added_by_up(deployed_mount: &Mount, wanted: &ServiceSpec, decisions: &Decisions) -> bool {
     let is_part_of_bind = mounts(wanted).any(|outer| is_bind(outer) && is_below(deployed_mount, outer));
-    let is_declared_volume = volume_label(deployed_mount, STACK_LABEL).is_some() && !is_copy(deployed_mount, decisions);
+    let is_declared_volume =
+        volume_label(deployed_mount, STACK_LABEL).is_some() && !is_volume_for_project_paths(deployed_mount, decisions);
     stands_for_anonymous(deployed_mount) || (is_part_of_bind && !is_declared_volume)
 }
 
@@ -198,8 +206,7 @@ fn has_live_data(mount: &Mount) -> bool {
 /// Returns whether the wanted mount would replace fixed content of the deployed service with something else. Fixed
 /// content is an immutable copy, a config, an image or scratch space.
 fn replaces_fixed_content(wanted_mount: &Mount, deployed: &ServiceSpec) -> bool {
-    let Some(deployed_mount) = mounts(deployed).find(|deployed_mount| has_same_target(wanted_mount, deployed_mount))
-    else {
+    let Some(deployed_mount) = mount_at_same_target(deployed, wanted_mount) else {
         // A config or a secret may be at the target. It can be the immutable copy of a bind mount, but of nothing else.
         return !is_bind(wanted_mount) && targets(deployed).contains(&target_path(wanted_mount));
     };
@@ -218,8 +225,8 @@ fn without_digest(image: &str) -> &str {
     image.split_once('@').map_or(image, |(name, _digest)| name)
 }
 
-/// Returns whether the mount's volume stands in for paths of the project.
-fn is_copy(mount: &Mount, decisions: &Decisions) -> bool {
+/// Returns whether the mount's volume takes the place of bind mounts of the project's paths.
+fn is_volume_for_project_paths(mount: &Mount, decisions: &Decisions) -> bool {
     decisions
         .values()
         .any(|storage| matches!(storage, Storage::Copy(volume) if volume.name == mount.source))
