@@ -2,6 +2,9 @@
 //!
 //! A path stays a bind mount, becomes a part of a volume, or is sent with the release as an image, a config or a
 //! secret. This module also decides whether a node may create the missing source of a bind mount.
+//!
+//! [`crate::paths`] makes the decisions. *Nested data* is a path that is stored apart from a mounted directory above
+//! it, and *held* binds are those in which earlier releases have left data.
 
 use std::path::{Path, PathBuf};
 
@@ -59,18 +62,18 @@ impl Mounter<'_> {
         for mount in std::mem::take(&mut container.mounts) {
             let is_rewritten = is_bind(&mount) && is_chosen(&mount);
             match self.uses.path_of(&mount) {
-                Some(path) if is_rewritten => self.add(container, mount, path, &mut mounted),
+                Some(path) if is_rewritten => self.add_replacement(container, mount, path, &mut mounted),
                 Some(_) | None => container.mounts.push(mount),
             }
         }
         for (path, mount) in nested {
-            self.add(container, mount, path, &mut mounted);
+            self.add_replacement(container, mount, path, &mut mounted);
         }
         mounted
     }
 
     /// Gives the container the mount, config or secret that takes the place of a bind mount of the project's `path`.
-    fn add(&self, container: &mut ContainerSpec, bind: Mount, path: &Path, mounted: &mut Mounted) {
+    fn add_replacement(&self, container: &mut ContainerSpec, bind: Mount, path: &Path, mounted: &mut Mounted) {
         match self.decisions.get(path) {
             Some(Storage::Bind { source, node, .. }) => {
                 if mounted.node.is_none() {
@@ -229,7 +232,8 @@ fn has_mount_between(outer: &Path, inner: &Path, mount_targets: &[PathBuf]) -> b
     })
 }
 
-/// Returns whether a mount of a directory in `outer` also shows a path below it that lives in `inner`.
+/// Returns whether mounting a directory is enough to see a path below it. `outer` is the directory's storage, and
+/// `inner` is the path's.
 fn mount_includes(outer: &Storage, inner: &Storage) -> bool {
     match (outer, inner) {
         (Storage::Bind { source, .. }, Storage::Bind { source: inner, .. }) => {

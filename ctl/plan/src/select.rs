@@ -95,7 +95,10 @@ fn find<'a>(stack: &'a Stack, name: &str) -> Option<&'a StackService> {
     stack.services.iter().find(|service| service.spec.name == name)
 }
 
-/// Returns the stack with only these services and those that their builds use. All others become inactive.
+/// Returns the stack with only the named services and those whose images their builds use.
+///
+/// Every service that is not named becomes *inactive*, so a release leaves it as it is. A service that only a build
+/// needs is therefore in both `services` and `inactive_services`.
 pub fn part(stack: &Stack, names: &Names) -> Stack {
     let mut needed = names.clone();
     extend(&mut needed, &|name| build_dependencies(stack, name));

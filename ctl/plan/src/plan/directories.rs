@@ -3,6 +3,10 @@
 //! The swarm finds a path's data by its *spelling* in the Compose file, such as `./data`. If two directories use one
 //! project name, that spelling can mean two different paths, which are then *namesakes*. To tell them apart, the
 //! managers store a [claim](crate::claims) for each directory, which lists the paths whose data belongs to it.
+//!
+//! The opposite mistake is refused here too: a Compose file has moved, so the same path has a new spelling and would
+//! miss its data. [`super::respelling`] finds such paths. They are *respelled* if the old spelling resolves to them,
+//! and *replaced* if only a similar name suggests it. A *copy* is a volume that takes the place of bind mounts.
 
 use std::path::{Path, PathBuf};
 
@@ -29,6 +33,7 @@ impl Plan<'_> {
         if input.intent.uses_checkout {
             return respelled.iter().try_for_each(|found| self.check_all_follow(found));
         }
+        // No path may get or hide the data of a namesake.
         for path in self.used_paths() {
             if self.has_data(path) {
                 self.check_is_own(claims, path)?;
@@ -36,6 +41,7 @@ impl Plan<'_> {
                 check_namesake(input, path)?;
             }
         }
+        // No path may miss the data that it had under an earlier spelling.
         if let Some(found) = respelled.first() {
             return Err(refuse_respelled(input, found));
         }
@@ -55,6 +61,7 @@ impl Plan<'_> {
         if is_confirmed_by_claim(claims, path, guessed_source.as_deref()) {
             return Ok(());
         }
+        // No claim decides either way, so only the circumstances can tell.
         let is_foreign = if claims.all.is_empty() {
             self.seems_foreign_without_claims(claims, path, guessed_source.as_deref())
         } else {
