@@ -1,7 +1,8 @@
 //! Makes the request for a release: gathers the facts, asks the planner, builds the images and sends the files.
 //!
 //! Throughout, `stack` has all that the files define, `part` only the selected services, and `known` the stack's
-//! objects in the swarm. *Edits* are local changes to mounted files of which the swarm has a copy.
+//! objects in the swarm. *Edits* are local changes to mounted files of which the swarm has a copy. A *project* is a
+//! stack of `shoal up` or `shoal compose`, as opposed to `stack deploy`. Only a project gets a plan.
 
 mod tmpfs;
 
@@ -70,6 +71,7 @@ impl Preparation<'_> {
         };
         select::drop_absent_dependencies(&mut part, &stack, &known.services);
         let mut request = request::prepare(client, &part, &known).await?;
+        // `keep` names the inactive services. `part` still has those whose images a selected service's build uses.
         request
             .services
             .retain(|service| !request.keep.contains(&service.spec.name));
@@ -136,6 +138,8 @@ impl Preparation<'_> {
         };
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment)?;
+
+        // These checks need no image, so they can fail before any build.
         one_off::check_dependency_settings(input, &prepared.request, &prepared.known.networks)?;
         let mut other_copies = Vec::new();
         if swarm.is_current() && plan.needs_other_stacks() {
@@ -171,12 +175,11 @@ impl Preparation<'_> {
         let mut images = sender.send_files(&plan.transfers, &mut prepared.request).await?;
         images.volumes = volumes;
         note_all(&plan.adapt(&mut prepared.request, &images));
+
+        // These checks need the final mounts and labels, which `adapt` has just set.
         check_anonymous_volumes(input, &prepared.request)?;
-        let mut deployed: Vec<Service> = Vec::new();
-        if may_have_predecessors(input, &prepared.request) {
-            deployed = client.get("/services", "list the services").fetch().await?;
-        }
-        note_all(&check_predecessors(input, &prepared.request, &deployed)?);
+        check_against_deployed(client, input, &prepared.request).await?;
+
         secrets::add_edited(client, &mut prepared.request, deployment.edited_secrets(input)).await?;
         for pending in &edits {
             plan.restart_for_edits(&mut prepared.request, &pending.update.volume, &pending.outcome.edits);
@@ -226,25 +229,13 @@ impl Preparation<'_> {
         prepared: &mut Prepared,
         volume_lookup: VolumeLookup,
     ) -> Result<ImageVolumes, Error> {
+        if self.intent.meaning == Meaning::Swarm {
+            return self.pin_swarm_images(stack, part, prepared, volume_lookup).await;
+        }
+        // `shoal compose` reuses some images. These steps follow the order of precedence in the module `kept_images`.
         let Self { client, intent, .. } = self;
         let Prepared { request, known, .. } = prepared;
         let with_volumes = volume_lookup == VolumeLookup::Needed;
-        if intent.meaning != Meaning::Compose {
-            let mut pins = builds::build(client, part, self.is_dry_run, self.quiet).await?;
-            self.images.pin_present(client, part, known, &mut pins).await?;
-            let kept = Names::new();
-            let asked = self.images.names_to_ask(request, known, &pins, &kept);
-            let volumes = self
-                .images
-                .pin(client, request, known, pins, &kept, with_volumes)
-                .await?;
-            if stack.dialect == Dialect::Project && !self.is_dry_run {
-                update_manager_tags(client, request, &asked).await?;
-            }
-            return Ok(volumes);
-        }
-
-        // `shoal compose` reuses some images. `kept_images` clears their `build` in `part`, and the rest are built.
         let kept_images = KeptImages {
             client,
             intent,
@@ -256,24 +247,27 @@ impl Preparation<'_> {
         if !self.is_dry_run {
             kept_images.pull_requested(part, self.quiet).await?;
         }
+
+        // The next three calls clear the `build` of some services in `part`, and the rest are built.
         let mut part = part.clone();
-        let kept = kept_images.keep_deployed(&mut part).await?;
+        let keeping_deployed = kept_images.keep_deployed(&mut part).await?;
         let mut pins = kept_images.skip_builds(&mut part).await?;
         let task_build = kept_images.take_default_build(&mut part).await?;
         pins.extend(builds::build(client, &part, self.is_dry_run, self.quiet).await?);
 
         // Pin the other images from the manager where that is allowed, and ask the registries for the rest.
-        part.services.retain(|service| !kept.contains(&service.spec.name));
+        part.services
+            .retain(|service| !keeping_deployed.contains(&service.spec.name));
         kept_images.pin_last_builds(&part, &mut pins).await?;
         kept_images.pin_without_registry(&part, &mut pins).await?;
         self.images.pin_present(client, &part, known, &mut pins).await?;
-        let asked = self.images.names_to_ask(request, known, &pins, &kept);
+        let from_registry = self.images.names_to_ask(request, known, &pins, &keeping_deployed);
         let volumes = self
             .images
-            .pin(client, request, known, pins, &kept, with_volumes)
+            .pin(client, request, known, pins, &keeping_deployed, with_volumes)
             .await?;
         if !self.is_dry_run {
-            kept_images.record_versions(&part, request, &asked).await?;
+            kept_images.record_versions(&part, request, &from_registry).await?;
         }
         kept_images.keep_equal_pins(request).await?;
         let task_has_new_code = match task_build {
@@ -281,17 +275,46 @@ impl Preparation<'_> {
             None => false,
         };
         kept_images
-            .warn_of_other_versions(request, &kept, task_has_new_code)
+            .warn_of_other_versions(request, &keeping_deployed, task_has_new_code)
             .await?;
+        Ok(volumes)
+    }
+
+    /// Like [`Self::pin_images`], for any command but `shoal compose`. It skips no build.
+    async fn pin_swarm_images(
+        self,
+        stack: &Stack,
+        part: &Stack,
+        prepared: &mut Prepared,
+        volume_lookup: VolumeLookup,
+    ) -> Result<ImageVolumes, Error> {
+        let client = self.client;
+        let Prepared { request, known, .. } = prepared;
+        let with_volumes = volume_lookup == VolumeLookup::Needed;
+        let mut pins = builds::build(client, part, self.is_dry_run, self.quiet).await?;
+        self.images.pin_present(client, part, known, &mut pins).await?;
+        let keeping_deployed = Names::new();
+        let from_registry = self.images.names_to_ask(request, known, &pins, &keeping_deployed);
+        let volumes = self
+            .images
+            .pin(client, request, known, pins, &keeping_deployed, with_volumes)
+            .await?;
+        if stack.dialect == Dialect::Project && !self.is_dry_run {
+            update_manager_tags(client, request, &from_registry).await?;
+        }
         Ok(volumes)
     }
 }
 
-/// Replaces the manager's earlier pulls of the `asked` images with the versions that the request has.
-async fn update_manager_tags(client: &Client, request: &ReleaseRequest, asked: &BTreeSet<String>) -> Result<(), Error> {
+/// Replaces the manager's earlier pulls with the request's versions, for the images named in `from_registry`.
+async fn update_manager_tags(
+    client: &Client,
+    request: &ReleaseRequest,
+    from_registry: &BTreeSet<String>,
+) -> Result<(), Error> {
     for service in &request.services {
         if let Some((name, digest)) = image(&service.spec).split_once('@')
-            && asked.contains(name)
+            && from_registry.contains(name)
         {
             manager_tags::update(client, name, digest).await?;
         }
@@ -316,6 +339,16 @@ async fn build_for_task(
         pin.apply(spec);
     }
     Ok(build.last_build.as_ref().is_some_and(|id| !image(spec).ends_with(id)))
+}
+
+/// Warns or fails if a new service would run beside one that it replaces, which may be in another stack.
+async fn check_against_deployed(client: &Client, input: Input<'_>, request: &ReleaseRequest) -> Result<(), Error> {
+    let mut deployed: Vec<Service> = Vec::new();
+    if may_have_predecessors(input, request) {
+        deployed = client.get("/services", "list the services").fetch().await?;
+    }
+    note_all(&check_predecessors(input, request, &deployed)?);
+    Ok(())
 }
 
 /// Fails if the managers would refuse the release. Running services see edits at once, so this comes before them.

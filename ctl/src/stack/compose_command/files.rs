@@ -234,30 +234,51 @@ impl<'a> Copies<'a> {
             local: &local,
         };
         let fetch = comparison.fetch(&found);
+
+        // The record lists the new files first. If the fetch is interrupted, they then do not look like the user's own.
         let planned_record = comparison.before_fetch(&found, &fetch);
         remote.apply(copy, &update.volume, Vec::new(), &planned_record).await?;
-        let described = remote.describe(&self.swarm).await;
-        let Some(copy) = described
-            .as_ref()
-            .filter(|now| now.record.as_ref() == Some(&planned_record))
-        else {
-            return Err(Error::Task {
-                message: "another command has changed the swarm's copy meanwhile".to_owned(),
-                hint: "run the command again".to_owned(),
-            });
-        };
+        let recorded_copy = self.reread_copy(remote, &planned_record).await?;
+
         set_aside(&comparison, &fetch.set_aside)?;
-        apply(&fetch, update, &downloads)?;
+        apply_to_checkout(&fetch, update, &downloads)?;
         keep_owners(&comparison, &fetch.taken, &found);
         // This removes the staging directories.
         drop(downloads);
+
         // `local_files` records a file's change time only once that clock tick is over. Wait for it, so that `up` can
         // notice a file that is later restored from a backup.
         tokio::time::sleep(FILE_TIME_RESOLUTION).await;
         // The copy gets no edits, only a new record of what the checkout has now.
         let local_after_fetch = self.disk.local_files(update, &record)?;
         let new_record = comparison.after_fetch(&found, &local_after_fetch);
-        remote.apply(copy, &update.volume, Vec::new(), &new_record).await?;
+        remote
+            .apply(&recorded_copy, &update.volume, Vec::new(), &new_record)
+            .await?;
+        self.report_fetch(&comparison, &fetch, &found, copy)
+    }
+
+    /// Reads a copy again after its record was stored, because [`RemoteCopy::apply`] refuses a copy that has changed
+    /// since it was read. Fails unless the copy has the `expected` record.
+    async fn reread_copy(&self, remote: RemoteCopy<'_>, expected: &SentRecord) -> Result<CopyOnNode, Error> {
+        match remote.describe(&self.swarm).await {
+            Some(copy) if copy.record.as_ref() == Some(expected) => Ok(copy),
+            Some(_) | None => Err(Error::Task {
+                message: "another command has changed the swarm's copy meanwhile".to_owned(),
+                hint: "run the command again".to_owned(),
+            }),
+        }
+    }
+
+    /// Prints the warnings and the summary of a finished fetch. `found` has the files of the copy.
+    fn report_fetch(
+        &self,
+        comparison: &Comparison<'_>,
+        fetch: &Fetch,
+        found: &RemoteFiles,
+        copy: &CopyOnNode,
+    ) -> Result<(), Error> {
+        let update = comparison.update;
         if !fetch.unsent.is_empty() {
             note(&format!(
                 "Keeping the edits of {}, which are not sent yet",
@@ -268,7 +289,7 @@ impl<'a> Copies<'a> {
         // A single file that the user has named is usually a configuration file with a conflict.
         let may_be_database = match fetch.taken.len() {
             0 => false,
-            1 => names_directory(update, &found),
+            1 => names_directory(update, found),
             _ => true,
         };
         let may_be_inconsistent = may_be_database && !writers.is_empty();
@@ -438,7 +459,8 @@ fn random_number() -> u64 {
     RandomState::new().hash_one(0)
 }
 
-/// Saves local files from a fetch, by moving them to a new directory in the project. That directory is never sent.
+/// Moves local files to a new directory in the project, so that the fetch does not overwrite or delete them. That
+/// directory is never sent.
 fn set_aside(comparison: &Comparison<'_>, paths: &[String]) -> Result<(), Error> {
     if paths.is_empty() {
         return Ok(());
@@ -478,7 +500,7 @@ fn copy_and_remove(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Deletes the files that the copy no longer has from the checkout, and moves the downloaded ones into it.
-fn apply(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(), Error> {
+fn apply_to_checkout(fetch: &Fetch, update: &CopyUpdate, downloads: &[Download]) -> Result<(), Error> {
     // The root of a volume from before format version 17 is not among the compared paths.
     for download in downloads {
         let staged = download.staging.join(DOWNLOAD);
