@@ -320,8 +320,8 @@ pub(super) async fn stays_ended(client: &Client, service: &Service, task: &Task)
     let is_job = service.job_status.is_some();
     let ends_on_success = is_job || condition != RestartCondition::Any;
     let has_completed = task.status.state == TaskState::Complete && ends_on_success;
-    let has_exited_once = task.status.state != TaskState::Shutdown && condition == RestartCondition::None;
-    if is_stopped(&service.spec) || has_completed || has_exited_once {
+    let has_exited_without_restart = task.status.state != TaskState::Shutdown && condition == RestartCondition::None;
+    if is_stopped(&service.spec) || has_completed || has_exited_without_restart {
         return Ok(true);
     }
     // Only the managers know whether the restart policy allows another attempt.

@@ -75,8 +75,8 @@ pub(super) struct Services {
     attached: Names,
     /// The services whose exits are reported, and can end the session.
     watched: Names,
-    /// The services that are stopped at the end.
-    named: Names,
+    /// The services that Ctrl-C or an abort stops.
+    stopped_at_end: Names,
     /// The service whose exit code the command returns.
     exit_code_from: Option<String>,
 }
@@ -153,7 +153,7 @@ impl AttachFlags {
         Ok(Services {
             attached,
             watched,
-            named: named.clone(),
+            stopped_at_end: named.clone(),
             exit_code_from,
         })
     }
@@ -263,7 +263,8 @@ impl<'a> Session<'a> {
             let (services, snapshot) = self.logs.during(pin!(follow.fetch(|| poll(client, stack)))).await?;
             if is_first {
                 is_first = false;
-                self.begin(&services, &snapshot)?;
+                self.ignore_replaced_tasks(&services, &snapshot);
+                self.announce_containers(&services, &snapshot)?;
             }
             self.observe(&services, &snapshot).await?;
             if self.abort_code.is_some() {
@@ -276,19 +277,24 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Marks the old tasks that the release has ended as finished, so that their exits are not reported. Then announces
-    /// the containers whose logs will be printed.
-    fn begin(&mut self, services: &[Service], snapshot: &Snapshot) -> Result<(), Error> {
-        let mut containers = snapshot.containers(services);
+    /// Marks the old tasks that the release has ended as finished, so that their exits are not reported.
+    fn ignore_replaced_tasks(&mut self, services: &[Service], snapshot: &Snapshot) {
+        let containers = snapshot.containers(services);
         for task in &snapshot.tasks {
             let is_over = has_ended(task) || task.desired_state >= TaskState::Shutdown;
             // A container that the release has left running may have exited since. That exit counts.
             let has_exited = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
-            let is_last_exit = has_exited && containers.iter().any(|container| container.task.id == task.id);
-            if self.preexisting_tasks.contains(&task.id) && is_over && !is_last_exit {
+            let is_exit_of_current_container =
+                has_exited && containers.iter().any(|container| container.task.id == task.id);
+            if self.preexisting_tasks.contains(&task.id) && is_over && !is_exit_of_current_container {
                 self.finished_tasks.insert(task.id.clone());
             }
         }
+    }
+
+    /// Prints the names of the containers whose logs will follow.
+    fn announce_containers(&self, services: &[Service], snapshot: &Snapshot) -> Result<(), Error> {
+        let mut containers = snapshot.containers(services);
         containers.retain(|container| self.services.attached.contains(&container.service.spec.name));
         let names: Vec<String> = containers
             .iter()
@@ -385,7 +391,7 @@ impl<'a> Session<'a> {
         let client = self.client;
         let stack = self.stack;
         let mut services = stack_services(client, stack).await?;
-        services.retain(|service| self.services.named.contains(&service.spec.name));
+        services.retain(|service| self.services.stopped_at_end.contains(&service.spec.name));
         let stop = pin!(end_services(
             client,
             stack,
@@ -398,8 +404,8 @@ impl<'a> Session<'a> {
             outcome => outcome?,
         }
         let (services, snapshot) = poll(client, stack).await?;
-        // If the release was interrupted, `begin` has not run. The old tasks whose logs were never opened are marked as
-        // finished here, so that `observe` does not report them.
+        // If the release was interrupted, `ignore_replaced_tasks` has not run. The old tasks whose logs were never
+        // opened are marked as finished here, so that `observe` does not report them.
         let unfollowed = snapshot
             .tasks
             .iter()

@@ -122,6 +122,8 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
         .chain(&cron_jobs)
         .map(|service| service.spec.name.clone())
         .collect();
+    // The local edits of mounted files are checked first, so that a conflict leaves the services running. They are sent
+    // while the services are stopped.
     edits::check(client, project, &names).await?;
     end_services(client, &deployed.stack, services, Ending::Stop, timeout).await?;
     edits::send(client, project, &names).await?;
@@ -167,15 +169,15 @@ fn report_missing(deployed: &Deployed) {
 
 /// Starts those of the named services that are stopped or have exited, each once its dependencies' conditions hold.
 async fn start_in_order(client: &Client, stack: &str, names: &Names, awaits: Awaits<'_>) -> Result<(), Error> {
-    let all = stack_services(client, stack).await?;
-    let selected = all
+    let deployed = stack_services(client, stack).await?;
+    let selected = deployed
         .iter()
         .filter(|service| names.contains(&service.spec.name))
         .cloned()
         .collect();
     for stage in stages(stack, selected) {
-        await_dependencies(client, stack, &all, &stage, awaits).await?;
-        start_stage(client, stack, &all, stage).await?;
+        await_dependencies(client, stack, &deployed, &stage, awaits).await?;
+        start_stage(client, stack, &deployed, stage).await?;
     }
     Ok(())
 }
@@ -184,7 +186,7 @@ async fn start_in_order(client: &Client, stack: &str, names: &Names, awaits: Awa
 async fn await_dependencies(
     client: &Client,
     stack: &str,
-    all: &[Service],
+    deployed: &[Service],
     dependents: &[Service],
     awaits: Awaits<'_>,
 ) -> Result<(), Error> {
@@ -192,7 +194,7 @@ async fn await_dependencies(
     for service in dependents {
         for (name, condition) in conditions(stack, service) {
             if awaits(&service.spec.name, &name) {
-                require_dependency(stack, all, service, &name)?;
+                require_dependency(stack, deployed, service, &name)?;
                 goals.insert((name, Goal::from(condition)));
             }
         }
@@ -200,8 +202,25 @@ async fn await_dependencies(
     readiness::until_reached(client, stack, goals).await
 }
 
-/// Starts services that do not depend on each other, and waits until their containers have started.
-async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<Service>) -> Result<(), Error> {
+/// Waits for every dependency of a service that is about to get a forced update.
+///
+/// The managers hold such an update until all dependencies are ready, which may never happen. Waiting for them here
+/// first turns a failed dependency into an error instead of an endless wait.
+async fn await_all_dependencies(
+    client: &Client,
+    stack: &str,
+    deployed: &[Service],
+    service: &Service,
+) -> Result<(), Error> {
+    for name in select::dependencies(stack, &service.spec) {
+        require_dependency(stack, deployed, service, &name)?;
+    }
+    let awaits_all = |_dependent: &str, _dependency: &str| true;
+    await_dependencies(client, stack, deployed, std::slice::from_ref(service), &awaits_all).await
+}
+
+/// Starts a *stage*, whose services do not depend on each other, and waits until their containers have started.
+async fn start_stage(client: &Client, stack: &str, deployed: &[Service], stage: Vec<Service>) -> Result<(), Error> {
     let snapshot = Snapshot::fetch(client, stack).await?;
     let mut started = Vec::new();
     // The tasks that the start replaces, which do not count as started.
@@ -212,19 +231,13 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
             |container: &Container<'_>| has_exited_by_itself(container) || fails_to_start(container, &snapshot);
         let has_exited = !is_cron_job(&service) && containers.iter().any(is_down);
         // A service that should have tasks but has none was left waiting for its dependencies by a failed release.
-        let is_held = readiness::expected_containers(&service) > 0 && snapshot.tasks_of(&service).next().is_none();
-        if !has_exited && !is_held && !is_stopped(&service.spec) {
+        let lacks_tasks = readiness::expected_containers(&service) > 0 && snapshot.tasks_of(&service).next().is_none();
+        let needs_forced_update = has_exited || lacks_tasks;
+        if !needs_forced_update && !is_stopped(&service.spec) {
             continue;
         }
-        let replaces_tasks = has_exited || is_held;
-        if replaces_tasks {
-            // The managers hold a forced update until all dependencies are ready, which may never happen. Waiting for
-            // them here first turns a failed dependency into an error instead of an endless wait.
-            for name in select::dependencies(stack, &service.spec) {
-                require_dependency(stack, all, &service, &name)?;
-            }
-            let awaits_all = |_dependent: &str, _dependency: &str| true;
-            await_dependencies(client, stack, all, std::slice::from_ref(&service), &awaits_all).await?;
+        if needs_forced_update {
+            await_all_dependencies(client, stack, deployed, &service).await?;
         }
         Screen::on_stderr(false).print_line(&format!("Starting service {}", service.spec.name))?;
         if has_exited && containers.iter().any(|container| container.state == State::Running) {
@@ -233,7 +246,7 @@ async fn start_stage(client: &Client, stack: &str, all: &[Service], stage: Vec<S
                 service.spec.name
             ));
         }
-        if replaces_tasks {
+        if needs_forced_update {
             change(client, &service, &start_with_new_tasks).await?;
         } else {
             change(client, &service, &unmark_stopped).await?;
@@ -295,8 +308,8 @@ fn start_with_new_tasks(spec: &mut ServiceSpec) {
 }
 
 /// Fails if the service `name`, on which `dependent` depends, is not deployed.
-fn require_dependency(stack: &str, all: &[Service], dependent: &Service, name: &str) -> Result<(), Error> {
-    if all.iter().any(|service| service.spec.name == name) {
+fn require_dependency(stack: &str, deployed: &[Service], dependent: &Service, name: &str) -> Result<(), Error> {
+    if deployed.iter().any(|service| service.spec.name == name) {
         return Ok(());
     }
     let dependent = select::key(stack, &dependent.spec.name);
