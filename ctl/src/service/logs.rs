@@ -94,8 +94,8 @@ pub(crate) async fn logs(mut args: LogsArgs, client: &Client) -> Result<u8, Erro
     let mut prefixer = LinePrefixer {
         client,
         args: &args,
-        details: show_details,
-        tasks: BTreeMap::new(),
+        show_details,
+        prefixes: BTreeMap::new(),
     };
     let mut frames = Frames::default();
     while let Some(chunk) = next_chunk(&mut body, ACTION).await? {
@@ -178,28 +178,28 @@ impl<'a> LineOrigin<'a> {
 struct LinePrefixer<'a> {
     client: &'a Client,
     args: &'a LogsArgs,
-    /// Whether the user asked for details.
-    details: bool,
-    /// The cached line prefix of each task.
-    tasks: BTreeMap<String, String>,
+    /// Whether the user asked for details. `args.log.details` does not tell, because the prefixes need it set too.
+    show_details: bool,
+    /// The cached line prefix of each task, by its ID.
+    prefixes: BTreeMap<String, String>,
 }
 
 impl LinePrefixer<'_> {
     async fn with_prefix(&mut self, line: &[u8]) -> Result<Vec<u8>, Error> {
         let parts = split(line, self.args.log.timestamps);
         let origin = LineOrigin::parse(parts.details);
-        if !self.tasks.contains_key(origin.task_id) {
+        if !self.prefixes.contains_key(origin.task_id) {
             let prefix = self.build_prefix(&origin).await?;
-            self.tasks.insert(origin.task_id.to_owned(), prefix);
+            self.prefixes.insert(origin.task_id.to_owned(), prefix);
         }
         let mut text = Vec::new();
         if !parts.timestamp.is_empty() {
             text.extend_from_slice(parts.timestamp.as_bytes());
             text.push(b' ');
         }
-        text.extend_from_slice(self.tasks.get(origin.task_id).map_or("", String::as_str).as_bytes());
+        text.extend_from_slice(self.prefixes.get(origin.task_id).map_or("", String::as_str).as_bytes());
         text.extend_from_slice(b"    | ");
-        if self.details {
+        if self.show_details {
             let user_details: Vec<&str> = parts
                 .details
                 .split(',')

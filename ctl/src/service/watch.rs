@@ -1,4 +1,7 @@
 //! Watches a service until it converges or fails, or the user interrupts.
+//!
+//! This module polls and prints, and [`super::progress`] judges each poll. A *canary* runs a new spec beside the old
+//! one, on a share of the traffic.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +26,7 @@ pub(crate) async fn watch(client: &Client, service: &str, quiet: bool) -> Result
 pub(crate) async fn watch_for(client: &Client, service: &str, quiet: bool, goal: Goal) -> Result<u8, Error> {
     let mut watch = Watch::new(client, service, Screen::new(quiet), goal)?;
     watch.should_hint = !quiet;
-    watch.finish().await
+    watch.run().await
 }
 
 /// Watches one of several services without progress lines, for which there is no room. Problems are still reported.
@@ -31,14 +34,14 @@ pub(crate) async fn watch_without_progress(client: &Client, service: &str, quiet
     let mut watch = Watch::new(client, service, Screen::Quiet, Goal::Update)?;
     watch.should_hint = !quiet;
     watch.reports_canary = !quiet;
-    watch.finish().await
+    watch.run().await
 }
 
 /// Waits, without progress lines, until a service's tasks run. It does not verify that they are stable.
 pub(crate) async fn watch_start(client: &Client, service: &str) -> Result<u8, Error> {
     let mut watch = Watch::new(client, service, Screen::Quiet, Goal::Start)?;
     watch.reports_canary = true;
-    watch.finish().await
+    watch.run().await
 }
 
 /// What to do after a poll.
@@ -81,8 +84,9 @@ impl<'a> Watch<'a> {
         })
     }
 
-    async fn finish(mut self) -> Result<u8, Error> {
-        let outcome = self.run().await;
+    /// Watches to the end, and returns the exit code. After a failed deployment, it prints the end of the logs.
+    async fn run(mut self) -> Result<u8, Error> {
+        let outcome = self.poll_until_done().await;
         drop(self.follow);
         match outcome {
             // Ctrl-C during the monitor period counts as success, because the tasks already run.
@@ -93,7 +97,7 @@ impl<'a> Watch<'a> {
         outcome.map(|()| EXIT_SUCCESS)
     }
 
-    async fn run(&mut self) -> Result<(), Error> {
+    async fn poll_until_done(&mut self) -> Result<(), Error> {
         loop {
             let poll = self.follow.fetch(|| poll_service(self.client, self.service)).await?;
             let outcome = self.process_poll(&poll);
@@ -103,7 +107,7 @@ impl<'a> Watch<'a> {
                 Ok(next) => *next == Next::Wait,
                 Err(error) => matches!(error.downcast_ref(), Some(CommandError::NotConverged { .. })),
             };
-            if may_have_ended && self.has_ended(&poll).await? {
+            if may_have_ended && self.has_completed_for_good(&poll).await? {
                 return Ok(());
             }
             if outcome? == Next::Finish {
@@ -121,7 +125,7 @@ impl<'a> Watch<'a> {
         match verdict {
             Verdict::Wait => {
                 self.report_canary_stage(poll);
-                self.hint(poll);
+                self.hint_once(poll);
                 Ok(Next::Wait)
             }
             Verdict::Converged => self.finish_with_line(
@@ -130,7 +134,7 @@ impl<'a> Watch<'a> {
             ),
             Verdict::AwaitsPromotion => {
                 self.report_canary_stage(poll);
-                self.hint(poll);
+                self.hint_once(poll);
                 Ok(Next::Finish)
             }
             Verdict::JobComplete => self.finish_with_line(lines, Line::new("job", "complete")),
@@ -169,7 +173,7 @@ impl<'a> Watch<'a> {
 
     /// Returns whether the service's tasks have completed successfully and will not be restarted. Fails if a task ended
     /// in another way and the managers report that it will not be replaced.
-    async fn has_ended(&mut self, poll: &ServicePoll) -> Result<bool, Error> {
+    async fn has_completed_for_good(&mut self, poll: &ServicePoll) -> Result<bool, Error> {
         let Some(ended) = ended_tasks(poll) else {
             return Ok(false);
         };
@@ -216,7 +220,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Prints a one-time hint on why a task is unschedulable or not ready. The watch continues, as that may change.
-    fn hint(&mut self, poll: &ServicePoll) {
+    fn hint_once(&mut self, poll: &ServicePoll) {
         if self.should_hint
             && let Some(reason) = scheduling_error(poll)
         {
