@@ -36,6 +36,35 @@ pub(crate) enum FileKind {
     Dynamic,
 }
 
+/// How a service's labels ask Traefik to route to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Routing {
+    DeclaredRouters,
+    /// They have a `frontend.rule`, in the syntax of Traefik 1.
+    Version1,
+    /// They rely on the router that Traefik creates for a service that declares none.
+    DefaultRouter,
+    /// They are not meant to route requests to this service. They may define middlewares for others.
+    Unrouted,
+}
+
+impl Routing {
+    /// `labels` have their keys without the prefix `traefik.`.
+    fn of(labels: &Settings) -> Self {
+        let has_key_with = |part: &str| labels.keys().any(|key| key.contains(part));
+        let wants_router = has_key_with("enable") || has_key_with("http.services.");
+        if has_key_with(".routers.") {
+            Self::DeclaredRouters
+        } else if has_key_with("frontend.rule") {
+            Self::Version1
+        } else if wants_router && !has_key_with(".middlewares.") {
+            Self::DefaultRouter
+        } else {
+            Self::Unrouted
+        }
+    }
+}
+
 /// All that is known of one Traefik and the services behind it.
 #[derive(Debug, Default)]
 pub(crate) struct Config {
@@ -81,24 +110,20 @@ impl Config {
                 None => is_exposed_by_default,
             };
             let mut settings = section(&service.labels, "traefik.");
-            let has_key_with = |part: &str| settings.keys().any(|key| key.contains(part));
-            let has_routers = has_key_with(".routers.");
-            let is_for_version_1 = has_key_with("frontend.rule") && !has_routers;
-            let wants_a_router = has_key_with("enable") || has_key_with("http.services.");
-            let has_default_router = wants_a_router && !has_routers && !has_key_with(".middlewares.");
+            let routing = Routing::of(&settings);
             // The labels of Traefik 1, and the default router that Traefik creates by itself, cannot be converted. Each
             // gets a placeholder router with an empty rule, which `router` reports as left out.
-            if is_for_version_1 {
+            if routing == Routing::Version1 {
                 settings.insert(format!("v1.routers.{}.rule", service.key), String::new());
             } else if !is_enabled {
-                if service.is_own && has_routers {
+                if service.is_own && routing == Routing::DeclaredRouters {
                     notes.push(format!(
                         "Skipping service {}, which lacks traefik.enable=true.",
                         service.key
                     ));
                 }
                 continue;
-            } else if has_default_router {
+            } else if routing == Routing::DefaultRouter {
                 settings.insert(format!("http.routers.{}.rule", service.key), String::new());
             }
             if !constraints.iter().all(|constraint| service.meets(constraint)) {
@@ -126,7 +151,8 @@ impl Config {
         keys.iter().filter_map(|key| self.statics.get(key)).cloned().collect()
     }
 
-    /// Groups settings such as `http.routers.NAME.rule` by their object, and adds the objects.
+    /// Groups settings such as `http.routers.NAME.rule` by their object, and adds the objects. An object that
+    /// clashes with an earlier definition is marked with [`CONFLICT`], so that [`Self::find`] fails for it.
     fn define(&mut self, settings: Settings, owner: Option<usize>) {
         let mut objects: BTreeMap<DefinitionId, Settings> = BTreeMap::new();
         for (key, value) in settings {
