@@ -4,6 +4,9 @@
 //! A restarted daemon adopts the running process, so the WireGuard sessions continue. A process that runs another
 //! program file or has another configuration is replaced, which costs each peer a handshake.
 //!
+//! The *keeper* is the process that supervises all containers, including this helper, and outlives the daemon. It holds
+//! copies of the tunnel's file descriptors, so that a replacement process can take them over.
+//!
 //! The daemon controls the process over a socket. A request holds a new setup, or `None` if the setup is unchanged.
 //! Each reply is the tunnel's status.
 
@@ -100,6 +103,7 @@ impl TunnelSupervisor {
 
     /// Makes the process match the setup, or removes it if there is none. Returns its status.
     async fn apply(&mut self, setup: Option<Arc<TunnelSetup>>) -> io::Result<TunnelStatus> {
+        // The connection is put back only after a success, so the attempt after a failure starts a new process.
         let current = self.current.take();
         let Some(setup) = setup else {
             remove_tunnels(&self.helper, None).await?;
@@ -127,25 +131,35 @@ impl TunnelSupervisor {
         Ok(status)
     }
 
-    /// Adopts or starts a process of this program with this configuration, and connects to it. A new process gets the
-    /// tunnel's descriptors: those of an earlier process if they are suitable, or else new ones.
+    /// Adopts or starts a process of this program with this configuration, and connects to it.
     async fn open(&mut self, config: &TunnelConfig) -> io::Result<(ContainerId, Channel)> {
         // The hash becomes part of the container's name, so only a process with the same configuration is adopted.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(config);
-        let kind = self.helper.kind(&format!("{hash:x}"))?;
+        let name_prefix = self.helper.kind(&format!("{hash:x}"))?;
         let earlier_processes = if self.may_adopt {
             self.may_adopt = false;
             self.helper.running().await?
         } else {
             BTreeSet::new()
         };
-        if let Some((id, channel)) = self.helper.adopt(&earlier_processes, &kind).await {
+        if let Some((id, channel)) = self.helper.adopt(&earlier_processes, &name_prefix).await {
             // The process expects descriptors at the start of each connection, but an adopted one already has them.
             channel.send_descriptors(&[]).await?;
             return Ok((id, channel));
         }
-        let (id, channel) = self.helper.start(&kind, None).await?;
-        let descriptors = match self.held_by(&earlier_processes, config).await {
+        self.start(&name_prefix, config, &earlier_processes).await
+    }
+
+    /// Starts a process in place of the earlier daemon's, and gives it the tunnel's descriptors: those of an earlier
+    /// process if they are suitable, or else new ones.
+    async fn start(
+        &mut self,
+        name_prefix: &str,
+        config: &TunnelConfig,
+        earlier_processes: &BTreeSet<ContainerId>,
+    ) -> io::Result<(ContainerId, Channel)> {
+        let (id, channel) = self.helper.start(name_prefix, None).await?;
+        let descriptors = match self.inherited_descriptors(earlier_processes, config).await {
             Some(inherited) => inherited,
             None => {
                 // Other sockets on the port could receive the response to the first handshake.
@@ -162,9 +176,9 @@ impl TunnelSupervisor {
                 .on_keeper(&id, move |keeper, id| keeper.hold(id, &name, descriptor.as_fd()))
                 .await?;
         }
-        for old in &earlier_processes {
-            // A killed process stops reading at once, but its exit takes long and is not awaited. It may be gone
-            // already.
+        // Kill the earlier processes before the new one gets the descriptors, so that only one process reads them. A
+        // killed process stops reading at once, but its exit takes long and is not awaited. It may be gone already.
+        for old in earlier_processes {
             let _gone = self
                 .helper
                 .on_keeper(old, |keeper, id| keeper.signal(id, Signal::KILL))
@@ -177,7 +191,11 @@ impl TunnelSupervisor {
     }
 
     /// Returns the descriptors that the keeper holds for one of these processes, if they are complete and suitable.
-    async fn held_by(&self, processes: &BTreeSet<ContainerId>, config: &TunnelConfig) -> Option<Vec<OwnedFd>> {
+    async fn inherited_descriptors(
+        &self,
+        processes: &BTreeSet<ContainerId>,
+        config: &TunnelConfig,
+    ) -> Option<Vec<OwnedFd>> {
         for id in processes {
             let held = self.helper.on_keeper(id, Keeper::held).await.unwrap_or_default();
             let (names, descriptors): (Vec<String>, Vec<OwnedFd>) = held.into_iter().unzip();
@@ -190,8 +208,8 @@ impl TunnelSupervisor {
 }
 
 /// Returns the names under which the keeper holds the tunnel's descriptors for a replacement process. Each name has the
-/// descriptor's position, their count and the listen address, so that `held_by` can tell whether a set is complete and
-/// fits the configuration.
+/// descriptor's position, their count and the listen address, so that `inherited_descriptors` can tell whether a set is
+/// complete and fits the configuration.
 fn held_names(count: usize, config: &TunnelConfig) -> impl Iterator<Item = String> {
     (0..count).map(move |number| format!("{number}/{count} {}", config.listen))
 }

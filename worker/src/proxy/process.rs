@@ -87,21 +87,15 @@ impl Processes {
         }
     }
 
-    /// Connects to a proxy of this program for these settings, and starts one if there is none.
+    /// Connects to a proxy that runs this executable with these settings, and makes it the current one. Starts one if
+    /// there is none.
     pub(super) async fn open(&mut self, settings: &ProxySettings) -> io::Result<Channel> {
         let ports = settings.ports();
         let log = self.log.spec(settings.log_driver.as_ref());
         // This call may replace the current proxy, or fail after starting one. Both leave a container to stop.
         self.may_have_others = true;
         let mut running = self.recover_from_keeper().await?;
-        let missing = ports.into_iter().filter(|port| !self.listeners.contains_key(port));
-        let bound = listen_on_all(missing.collect());
-        // If the keeper has crashed, it has lost the sockets, but old proxies may still hold the ports. Stop those
-        // proxies, so that the next attempt can bind.
-        if bound.is_err() && self.listeners.is_empty() {
-            self.stop_others().await?;
-        }
-        self.listeners.extend(bound?);
+        self.listen_on_missing(ports).await?;
         // The settings are part of the container's name, so only a proxy with the same settings is adopted.
         let [http_port, https_port] = ports;
         let log_bytes = log.max_size.unwrap_or_default();
@@ -110,22 +104,45 @@ impl Processes {
         running.retain(|id| !self.retired.contains_key(id));
         let (id, channel) = match self.helper.adopt(&running, &name_prefix).await {
             Some(found) => found,
-            None => {
-                let access_log = match self.log.create() {
-                    Ok(_) => Some(log.clone()),
-                    Err(error) => {
-                        tracing::error!(%error, "failed to create the access log; the proxy starts without it");
-                        None
-                    }
-                };
-                self.helper.start(&name_prefix, access_log).await?
+            None => self.start(&name_prefix, &log).await?,
+        };
+        self.hand_over_listeners(&id, &channel, ports).await?;
+        self.current = Some(Current { id, ports, log });
+        Ok(channel)
+    }
+
+    /// Listens on the ports that have no socket yet. Call it after [`Self::recover_from_keeper`], because a port that
+    /// the keeper holds cannot be bound again.
+    async fn listen_on_missing(&mut self, ports: [u16; 2]) -> io::Result<()> {
+        let missing = ports.into_iter().filter(|port| !self.listeners.contains_key(port));
+        let bound = listen_on_all(missing.collect());
+        // If the keeper has crashed, it has lost the sockets, but old proxies may still hold the ports. Stop those
+        // proxies, so that the next attempt can bind.
+        if bound.is_err() && self.listeners.is_empty() {
+            self.stop_others().await?;
+        }
+        self.listeners.extend(bound?);
+        Ok(())
+    }
+
+    /// Starts a new proxy, and connects to it.
+    async fn start(&mut self, name_prefix: &str, log: &LogSpec) -> io::Result<(ContainerId, Channel)> {
+        let access_log = match self.log.create() {
+            Ok(()) => Some(log.clone()),
+            Err(error) => {
+                tracing::error!(%error, "failed to create the access log; the proxy starts without it");
+                None
             }
         };
-        // Give the keeper a copy of each socket for the next daemon, and then pass the sockets to the proxy.
+        self.helper.start(name_prefix, access_log).await
+    }
+
+    /// Gives the keeper a copy of each socket for the next daemon, and then passes the sockets to the proxy.
+    async fn hand_over_listeners(&self, id: &ContainerId, channel: &Channel, ports: [u16; 2]) -> io::Result<()> {
         for port in ports {
             let listener = self.listeners[&port].try_clone()?;
             self.helper
-                .on_keeper(&id, move |keeper, id| {
+                .on_keeper(id, move |keeper, id| {
                     keeper.hold(id, &port.to_string(), listener.as_fd())
                 })
                 .await?;
@@ -133,8 +150,7 @@ impl Processes {
         channel
             .send_descriptors(&ports.map(|port| self.listeners[&port].as_fd()))
             .await?;
-        self.current = Some(Current { id, ports, log });
-        Ok(channel)
+        Ok(())
     }
 
     /// Lets every proxy but the current one finish its connections, and closes the ports that only they had.
