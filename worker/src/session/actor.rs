@@ -1,5 +1,8 @@
 //! Maintains the *session*, this node's gRPC stream to the swarm's leader: tries each manager in turn, follows
 //! redirects to the leader, and reconnects with backoff.
+//!
+//! The session sends *inputs* to the *core*, which decides what to do about the assigned tasks, and *events* to the
+//! *node*, the part of the daemon that has started this worker.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -71,12 +74,14 @@ impl Session {
         }
     }
 
-    /// Maintains a session until the future is dropped or the driver stops.
+    /// Maintains a session until the future is dropped or the core or the node stops receiving.
     pub(crate) async fn run(mut self) {
         let mut backoff = JitteredBackoff::new();
         let mut no_session = NoSessionTimer::begin(Instant::now());
+        // The redirects that have been followed in a row, without a pause.
         let mut redirects = 0;
-        let mut removals = 0;
+        // The "not a swarm member" rejections since an established session last ended for another reason.
+        let mut removal_rejections = 0;
         loop {
             // Once the leader knows that the daemon exits, open no new session. That would clear the departure on the
             // leader, and the daemon may exit before it has announced it again.
@@ -94,16 +99,10 @@ impl Session {
                     redirects = 0;
                     let end = self.serve(stream).await;
                     if !end.is_removal() {
-                        removals = 0;
+                        removal_rejections = 0;
                     }
                     no_session = NoSessionTimer::begin(Instant::now());
-                    // After a heartbeat timeout the manager may be unreachable, so try another first. Otherwise ask the
-                    // last manager from the list again, because it can redirect to the leader.
-                    if matches!(end, SessionEnd::Timeout) {
-                        self.manager_picker.continue_after(&address);
-                    } else {
-                        self.manager_picker.retry_last();
-                    }
+                    self.choose_next_manager(&address, &end);
                     end
                 }
                 Err(end) => end,
@@ -115,8 +114,8 @@ impl Session {
             if end.is_removal() {
                 // Only the leader sends this rejection, so the chain of redirects has ended.
                 redirects = 0;
-                removals += 1;
-                if self.handle_removal(removals).await.is_err() {
+                removal_rejections += 1;
+                if self.handle_removal_rejection(removal_rejections).await.is_err() {
                     return;
                 }
                 continue;
@@ -142,15 +141,26 @@ impl Session {
         }
     }
 
+    /// Decides which manager to try first after an established session with `address` has ended.
+    fn choose_next_manager(&mut self, address: &str, end: &SessionEnd) {
+        if matches!(end, SessionEnd::Timeout) {
+            // The manager may be unreachable, so try another first.
+            self.manager_picker.continue_after(address);
+        } else {
+            // Ask the last manager from the list again, because it can redirect to the leader.
+            self.manager_picker.retry_last();
+        }
+    }
+
     /// Handles a "not a swarm member" rejection, then sleeps. Once enough have arrived, stops all of this node's tasks.
-    async fn handle_removal(&self, removals: u32) -> Result<(), SessionEnd> {
-        if removals == REMOVAL_CONFIRMATIONS {
+    async fn handle_removal_rejection(&self, removal_rejections: u32) -> Result<(), SessionEnd> {
+        if removal_rejections == REMOVAL_CONFIRMATIONS {
             tracing::error!("this node was removed from the swarm; stopping its tasks");
             // A full assignment set that is empty.
             self.parts.input(Input::Assignments(AssignmentDiff::default())).await?;
             self.parts.event(WorkerEvent::Removed).await?;
         }
-        let delay = if removals < REMOVAL_CONFIRMATIONS {
+        let delay = if removal_rejections < REMOVAL_CONFIRMATIONS {
             UNCONFIRMED_REMOVAL_RETRY
         } else {
             CONFIRMED_REMOVAL_RETRY
@@ -159,6 +169,7 @@ impl Session {
         Ok(())
     }
 
+    /// Runs an established session, and tells the core when it begins and ends.
     async fn serve(&mut self, stream: Stream) -> SessionEnd {
         self.parts.outgoing.clear();
         for input in [Input::SessionUp, Input::LeaderVersion(stream.leader_version)] {
