@@ -4,6 +4,9 @@
 //! A file is read again if its change time (ctime) differs. A write through a memory mapping updates that time only if
 //! the page was clean, so a live pass syncs the changed files after it has listed the tree and before it reads them. A
 //! file is *settled* if its last change is old enough that the next write must give it a different change time.
+//!
+//! A *clone* is a reflink copy of a file. A snapshot clones the changed files, so that its final pass can read them
+//! while the tree changes again.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
@@ -53,7 +56,7 @@ struct Content {
 pub(crate) struct Scan {
     pub(crate) root: Root,
     pub(crate) listing: Listing,
-    /// Files that changed before this time, in seconds, get a different change time at their next write.
+    /// Files that last changed before this Unix time, in seconds, are settled.
     settled_before: i64,
 }
 
@@ -62,7 +65,7 @@ pub(crate) struct Scan {
 pub(crate) enum Reading<'a> {
     /// The tree may be changing. Every outdated file is read.
     Live,
-    /// Like `Live`, but files that have just changed are skipped, because the final pass will clone them.
+    /// Like `Live`, but only settled files are read. The others will be cloned for the final pass.
     Settled,
     /// Nothing writes to the tree.
     Stopped,
@@ -211,6 +214,8 @@ impl Sender {
             Reading::Live | Reading::Settled => (Pass::Live, settled_before),
             Reading::Stopped | Reading::Clones(_) => (Pass::Final, NOTHING_SETTLED),
         };
+        // A later pass trusts the change time of a settled file. Syncing makes the file's pages clean, so that the next
+        // write through a memory mapping updates that time. A final pass counts no file as settled, so it syncs none.
         let settled = self
             .outdated(&listing)
             .filter(|(_, entry)| has_settled(entry, settled_before));
@@ -296,6 +301,7 @@ impl Sender {
                 sent_content
             });
         }
+        // Attributes come last, because the changes above alter modification times. A hard link shares its target's.
         for (entry, is_needed) in listing.iter().zip(needs_attributes) {
             if is_needed && !matches!(entry.kind, Kind::HardLink { .. }) {
                 let attributes = entry.attributes.clone();
@@ -331,7 +337,8 @@ impl PassWriter<'_, '_> {
         self.sink.write(message, &[])
     }
 
-    /// Sends the blocks of a file that differ from `sent_blocks`, and returns what the receiver then has.
+    /// Sends the blocks of a file that differ from `sent_blocks`, and returns what the receiver then has. `index` is
+    /// the entry's position in the listing, which names its clone.
     fn send_file(&mut self, index: usize, entry: &Entry, sent_blocks: &[Block]) -> Result<Content, TransferError> {
         let path = &*entry.path;
         let is_settled = has_settled(entry, self.settled_before);
@@ -360,14 +367,28 @@ impl PassWriter<'_, '_> {
             path: path_bytes(path),
             size: entry.size,
         })?;
-        if self.sink.share_data(&file) {
-            return Ok(Content {
-                blocks: blocks.into(),
-                is_settled,
-            });
+        // A sink on this host may be able to clone the whole file instead.
+        let is_cloned = self.sink.share_data(&file);
+        if !is_cloned {
+            self.send_changed_blocks(&file, entry, &mut blocks, sent_blocks)?;
         }
-        blocks::mark_unchanged(&file, &mut blocks, sent_blocks).at(path)?;
-        for hole in blocks::new_holes(&blocks, entry.size, sent_blocks) {
+        Ok(Content {
+            blocks: blocks.into(),
+            is_settled,
+        })
+    }
+
+    /// Sends the holes and the data in which `blocks` differ from `sent_blocks`. Afterwards, each block has its hash.
+    fn send_changed_blocks(
+        &mut self,
+        file: &File,
+        entry: &Entry,
+        blocks: &mut [Block],
+        sent_blocks: &[Block],
+    ) -> Result<(), TransferError> {
+        let path = &*entry.path;
+        blocks::mark_unchanged(file, blocks, sent_blocks).at(path)?;
+        for hole in blocks::new_holes(blocks, entry.size, sent_blocks) {
             self.write(Message::Hole {
                 offset: hole.start,
                 length: hole.end - hole.start,
@@ -377,7 +398,7 @@ impl PassWriter<'_, '_> {
         // Unchanged blocks have a hash by now. Send the others.
         for block in blocks.iter_mut().filter(|block| block.hash.is_none()) {
             self.progress.check()?;
-            block.read(&file, &mut data).at(path)?;
+            block.read(file, &mut data).at(path)?;
             let length = u64::from(block.length);
             let hash = hash(&data);
             block.hash = Some(hash);
@@ -396,10 +417,7 @@ impl PassWriter<'_, '_> {
                 self.progress.add_sent(length);
             }
         }
-        Ok(Content {
-            blocks: blocks.into(),
-            is_settled,
-        })
+        Ok(())
     }
 }
 
