@@ -3,6 +3,9 @@
 //! *Normalizing* checks the document against the schema, and removes the keys that `docker stack deploy` ignores. Shoal
 //! supports some of those, such as `depends_on`. They are taken out of each service first and applied later, so they
 //! are called the *late keys*. The [`Dialect`] says whether the file is read as a stack or as a Compose project.
+//!
+//! In an *atomic* dialect, a failed release reverts every service that it changed. Such a dialect has its own defaults
+//! for jobs and for the order of updates.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +25,7 @@ use crate::{DECLARATIONS, Stack, StackService, build, decode_at, hooks, one_host
 /// The keys from which a secret or config can take its data. The first one that is set wins.
 const DATA_SOURCES: [&str; 4] = ["file", "driver", "content", "environment"];
 
-/// Converts a document. `without_restart` has the services that get [`StackService::lacks_restart`].
+/// Converts a document. `without_restart` names the project's services that had neither `restart` nor `deploy`.
 pub(crate) fn convert(
     mut document: Value,
     context: StackContext<'_>,
@@ -30,12 +33,14 @@ pub(crate) fn convert(
 ) -> Result<Stack, StackError> {
     let mut late_keys = take_late_keys(&mut document, context);
     if context.dialect == Dialect::Project {
+        // Normalizing would remove the static addresses as ignored keys, so they become late keys too.
         one_host::take_static_addresses(&mut document, &mut late_keys);
     }
     let mut ignored = shape::normalize(&mut document, context.dialect)?;
-    let mut exclusive = BTreeSet::new();
+    let mut stop_first = BTreeSet::new();
     if context.dialect == Dialect::Project {
-        exclusive = one_host::adapt(&mut document, &mut late_keys, context.stack)?;
+        // Replace Compose's single-host settings, such as `network_mode`, with their swarm equivalents.
+        stop_first = one_host::adapt(&mut document, &mut late_keys, context.stack)?;
     }
     let dependencies = order::read(&late_keys, context.dialect, &mut ignored)?;
     ignored.extend(unused_declaration_keys(&document));
@@ -64,7 +69,7 @@ pub(crate) fn convert(
     let mut converter = ServiceConverter {
         scope: &scope,
         dependencies,
-        exclusive,
+        stop_first,
         used_networks: BTreeSet::new(),
         fail_fast: Vec::new(),
     };
@@ -86,10 +91,10 @@ struct ServiceConverter<'a> {
     scope: &'a Scope<'a>,
     dependencies: Dependencies,
     /// The services whose old task must stop before a new one starts.
-    exclusive: BTreeSet<String>,
+    stop_first: BTreeSet<String>,
     /// The keys of the networks that the services so far use.
     used_networks: BTreeSet<String>,
-    /// Becomes [`Stack::fail_fast`].
+    /// The services that set the failure action `pause` explicitly. Becomes [`Stack::fail_fast`].
     fail_fast: Vec<String>,
 }
 
@@ -114,7 +119,7 @@ impl ServiceConverter<'_> {
         // A spec does not show whether the file has set these settings or left them at their defaults, so they are read
         // before the value is decoded.
         let deploy = &value["deploy"];
-        let has_order = !deploy["update_config"]["order"].is_null() || self.exclusive.contains(name);
+        let has_order = !deploy["update_config"]["order"].is_null() || self.stop_first.contains(name);
         let has_rollback_order = !deploy["rollback_config"]["order"].is_null();
         let fails_fast = deploy["update_config"]["failure_action"] == "pause";
 
