@@ -134,10 +134,9 @@ impl Snapshot {
     ) {
         let host = &node.description.hostname;
         let name = &service.spec.name;
-        let waits_for_host = has_local_data(service);
         let running = running_tasks(service);
         let desired = desired_tasks(service);
-        let depends_on_host = waits_for_host || loss.is_some();
+        let depends_on_host = has_local_data(service) || loss.is_some();
         let is_partly_up = running > 0 && running < desired;
         if depends_on_host && is_partly_up {
             let message = format!("service {name} has only {running} of {desired} tasks, and cannot spare {host}");
@@ -147,10 +146,16 @@ impl Snapshot {
             );
             return;
         }
-        // Containers outlive a restart of the daemon, so the remaining checks concern only a reboot.
-        if restart == Restart::Daemon {
-            return;
+        // Containers outlive a restart of the daemon.
+        if restart == Restart::Host {
+            self.assess_downtime(service, loss, node, verdict);
         }
+    }
+
+    /// Judges what happens to a service while its host reboots: its tasks there wait for the host, move, or stop.
+    fn assess_downtime(&self, service: &Service, loss: Option<&ServiceLoss>, node: &Node, verdict: &mut Verdict) {
+        let host = &node.description.hostname;
+        let name = &service.spec.name;
         if loss.is_some() && node.spec.availability == NodeAvailability::Drain {
             let message = format!("{host} is drained, so the task of {name} that it still runs would not return");
             verdict.refuse(
@@ -159,7 +164,7 @@ impl Snapshot {
             );
             return;
         }
-        if waits_for_host {
+        if has_local_data(service) {
             verdict.announce(format!("{name} has data here, so it stops and waits for this host"));
             return;
         }
@@ -167,8 +172,12 @@ impl Snapshot {
             verdict.announce(format!(
                 "{name} reads a local volume, so it stops and waits if only this host has the data"
             ));
-            // The managers have granted the reboot, and their analysis now counts that wait as a loss.
-            if self.nodes.iter().any(|now| now.id == node.id && is_in_maintenance(now)) {
+            // Once the node is in maintenance, the analysis counts that wait as a loss, which must not stop the reboot.
+            let is_reboot_granted = self
+                .nodes
+                .iter()
+                .any(|current| current.id == node.id && is_in_maintenance(current));
+            if is_reboot_granted {
                 return;
             }
         }
@@ -192,8 +201,8 @@ impl Snapshot {
     }
 
     /// Returns whether the service's task can run only on this node: the service is global, or no other active node
-    /// matches its constraints. Its downtime is then announced instead of refused. The leader applies the same rule to
-    /// its grant, and also judges the constraints that the client cannot evaluate.
+    /// matches its constraints. Its downtime is then announced instead of refused. The leader applies the same rule
+    /// before it grants a reboot, and also judges the constraints that the client cannot evaluate.
     fn is_confined(&self, service: &Service, node: &Node) -> bool {
         let has_alternative = self
             .nodes
@@ -234,7 +243,7 @@ impl Snapshot {
         descriptions
     }
 
-    /// Describes one of `services` that has not recovered from the restart of a node, which has had the `tasks`. A
+    /// Describes one of `services` that has not recovered from a node's restart. `tasks` is that node's history. A
     /// service has recovered once it runs as many tasks as it did in this snapshot, or as it now wants.
     pub(crate) fn short_service(&self, tasks: &[Task], services: &[Service]) -> Option<String> {
         let by_id: BTreeMap<&str, &Service> = self
@@ -288,8 +297,8 @@ pub(crate) fn fails_on_node(service: &Service, tasks: &[Task]) -> bool {
     has_failed && lacks_task && !is_job(service)
 }
 
-/// Returns whether the service lacks a task, and its newest one on a node has not been running since a change after
-/// `began`. `tasks` is that node's history.
+/// Returns whether the service lacks a task, and has gone down on a node at or after `began`: its newest task there is
+/// not running, and its status is from that time or later. `tasks` is that node's history.
 pub(crate) fn is_down_since(service: &Service, tasks: &[Task], began: Timestamp) -> bool {
     let own_tasks = tasks.iter().filter(|task| task.service_id == service.id);
     let Some(newest) = own_tasks.max_by_key(|task| task.created_at) else {
@@ -329,6 +338,7 @@ pub(crate) fn writes_to_host(mount: &Mount) -> bool {
     mount.kind == Some(MountType::Bind) && !mount.read_only && !mount.source.ends_with(".sock")
 }
 
+/// Returns whether the service asks for a *home*, a node on which the managers keep it with its data.
 pub(crate) fn has_home(service: &Service) -> bool {
     service.spec.labels.get(HOME).is_some_and(|value| value == "true")
 }

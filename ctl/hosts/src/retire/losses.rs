@@ -3,6 +3,10 @@
 //! Each function returns the errors that tell the user what to do first. The managers keep a [`VolumeRecord`] of each
 //! named volume that a task has used. Only the node's own daemon knows its other volumes, and its standalone
 //! containers.
+//!
+//! A *copy* is a volume on one node. It has a record for each slot that has used it, as a *writer* or only as a
+//! *reader*. A service with the label `shoal.home=true` has a *home*: a node on which the managers keep it with its
+//! data. Such services move together if they share a volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,26 +80,28 @@ pub(super) fn data_problems(
             continue;
         }
         let name = &record.name;
-        let is_copy = |other: &VolumeRecord| other.name == *name && other.node_id != node.id && !other.node_removed;
-        // If no task has written to this copy, another node's may replace it. `read_only_problems` checks its files.
-        let has_equal_copy = !record.written && records.iter().any(is_copy);
-        let is_same_copy = |other: &&VolumeRecord| other.name == *name && other.node_id == node.id;
-        let has_movable_writer = !record.written && records.iter().filter(is_same_copy).any(is_movable);
-        // A reader follows the writer only if a home ties it to the volume. Otherwise it would get an empty one.
-        let has_home = services
+        let is_reader = !record.written;
+        // A reader may use another node's copy instead. `read_only_problems` checks the files of this one.
+        if is_reader && has_copy_elsewhere(record, records) {
+            continue;
+        }
+        let reads_movable_copy = is_reader && has_movable_writer(record, records);
+        // A reader follows the writer only if a home ties it to the volume. Otherwise it would get an empty one, which
+        // is harmless only if it no longer mounts the volume.
+        let service_has_home = services
             .iter()
             .any(|service| service.spec.name == record.service && has_home(service));
-        let moves_with_writer = has_movable_writer && (has_home || !record.in_use);
+        let moves_with_writer = reads_movable_copy && (service_has_home || !record.in_use);
         let can_move = is_movable(record) || moves_with_writer;
         let will_move = can_move && volumes == LocalVolumes::Move;
-        if has_equal_copy || will_move {
+        if will_move {
             continue;
         }
         let hint = if node.status.state != NodeState::Ready {
             format!("bring the node back, or give the data up with `shoal volume forget {name} --node {host}`")
         } else if can_move {
             "move it with --move-volumes or `shoal service move`".to_owned()
-        } else if has_movable_writer {
+        } else if reads_movable_copy {
             format!("give all services that mount it the label {HOME}=true, so that --move-volumes moves them together")
         } else {
             format!("drain the node, save what you need, and run `shoal volume rm {name}` on it")
@@ -104,6 +110,20 @@ pub(super) fn data_problems(
         problems.push(Error::usage(message, hint));
     }
     problems
+}
+
+/// Returns whether another node of the swarm has a volume with the name of the record's.
+fn has_copy_elsewhere(record: &VolumeRecord, records: &[VolumeRecord]) -> bool {
+    records
+        .iter()
+        .any(|other| other.name == record.name && other.node_id != record.node_id && !other.node_removed)
+}
+
+/// Returns whether the record's copy has a writer whose move would take it along.
+fn has_movable_writer(record: &VolumeRecord, records: &[VolumeRecord]) -> bool {
+    records
+        .iter()
+        .any(|other| other.name == record.name && other.node_id == record.node_id && is_movable(other))
 }
 
 /// Names the host's standby copies whose originals are unavailable, unless the user has `abandoned` them.
@@ -147,7 +167,7 @@ pub(super) fn image_problems(node: &Node, sole_images: &[String], abandoned: &[S
     problems
 }
 
-/// Names the slots that cannot move, because each node that could run them has a volume with the name of one of theirs.
+/// Names the slots that cannot move, because a volume's name is already taken on every node that could run them.
 pub(super) fn target_problems(
     node: &Node,
     nodes: &[Node],
@@ -191,8 +211,9 @@ pub(super) fn target_problems(
     problems
 }
 
-/// Names the services that have not yet run, and that might not be able to follow the volumes that they mount from the
-/// node. Only a common home makes a move keep those volumes together, on a node that the service accepts.
+/// Names the services that a move could separate from their volumes. Such a service mounts a volume that another
+/// service writes on this node, but has no record yet, so `data_problems` does not see it. It is safe only if it and
+/// the writers have a home: a move then keeps the volumes together, on a node that the service accepts.
 pub(super) fn separation_problems(node: &Node, records: &[VolumeRecord], services: &[Service]) -> Vec<Error> {
     let mut problems = Vec::new();
     let records_here = records.iter().filter(|record| record.node_id == node.id);
@@ -211,12 +232,12 @@ pub(super) fn separation_problems(node: &Node, records: &[VolumeRecord], service
         let has_run = records
             .iter()
             .any(|record| record.service == *name && volumes_here.contains(&record.name));
-        let is_grouped = has_home(service)
+        let shares_home_with_writers = has_home(service)
             && services
                 .iter()
                 .filter(|other| writers.contains(&other.spec.name))
                 .all(has_home);
-        if !writers.is_empty() && !has_run && !is_grouped {
+        if !writers.is_empty() && !has_run && !shares_home_with_writers {
             problems.push(Error::usage(
                 format!("service {name} mounts volumes of other services, and might not be able to follow them"),
                 format!("give all of these services the label {HOME}=true, so that --move-volumes moves them together"),
