@@ -3,6 +3,9 @@
 //!
 //! A [`Migration`] is gathered from the hosts and from Docker, without changing either. The caller shows it, checks it,
 //! and applies it. A second run finds the groups that have already left Docker, and plans only for the others.
+//!
+//! *Findings* are the obstacles and warnings that the checks produce. *Problems* are failures to examine something,
+//! such as an unreachable host. Both are collected, so that [`Migration::check`] reports them all at once.
 
 use futures_util::future::try_join_all;
 use shoal_api::types::SwarmSpec;
@@ -25,9 +28,9 @@ use crate::{admission, description, host_checks, objects, obstacles, secrets};
 #[derive(Debug)]
 pub struct Migration<'a> {
     options: &'a StartOptions,
-    /// The plan that makes the hosts a swarm of Shoal's. It owns the logins.
+    /// The plan that installs Shoal on the hosts and forms its swarm. It owns the SSH connections.
     setup: Setup<'a>,
-    /// One entry for each of the setup's hosts.
+    /// The daemon's settings for each of the setup's hosts, in their order.
     settings: Vec<Settings>,
     inventory: Inventory,
     /// All groups, as Docker shows them now.
@@ -69,14 +72,7 @@ impl<'a> Migration<'a> {
         let unread_secrets = check_secrets(&fleet, &inventory, options, purpose, &mut findings).await?;
         host_checks::check_access(&fleet.hosts, options, &mut findings).await?;
 
-        // Choose each host's settings, whose address pools avoid Docker's subnets. Shoal's swarm must then avoid both.
-        let mut takeover = takeover(&inventory);
-        let hosts = fleet.hosts.iter().zip(&inventory.hosts);
-        let readings = hosts.map(|(host, docker)| Settings::for_host(host, docker, &takeover.subnets));
-        let settings = try_join_all(readings).await?;
-        takeover.subnets.extend(settings.iter().flat_map(Settings::pools));
-        let mut setup = Setup::beside_docker(ssh, &options.setup, takeover, fleet.hosts).await?;
-        setup.make_plan().await;
+        let (mut setup, settings) = plan_hosts(ssh, options, fleet, &inventory).await?;
 
         // The remaining checks use the package that the setup has uploaded.
         let in_shoal_afterwards: Vec<&Group> = begun.iter().chain(pending.iter().copied()).collect();
@@ -155,6 +151,24 @@ impl<'a> Migration<'a> {
         };
         runner::apply(Operation::Migration, steps).await
     }
+}
+
+/// Plans Shoal's installation beside Docker, and uploads the package. Also returns the daemon's settings for each host.
+async fn plan_hosts<'a>(
+    ssh: &'a Ssh,
+    options: &StartOptions,
+    fleet: Fleet,
+    inventory: &Inventory,
+) -> Result<(Setup<'a>, Vec<Settings>), Error> {
+    // The settings come first: their address pools avoid Docker's subnets, and Shoal's swarm must then avoid both.
+    let mut takeover = takeover(inventory);
+    let hosts = fleet.hosts.iter().zip(&inventory.hosts);
+    let readings = hosts.map(|(host, docker)| Settings::for_host(host, docker, &takeover.subnets));
+    let settings = try_join_all(readings).await?;
+    takeover.subnets.extend(settings.iter().flat_map(Settings::pools));
+    let mut setup = Setup::beside_docker(ssh, &options.setup, takeover, fleet.hosts).await?;
+    setup.make_plan().await;
+    Ok((setup, settings))
 }
 
 /// Returns the groups that have begun or completed their move to Shoal. Warns of each group whose move is incomplete,
