@@ -20,18 +20,18 @@ use crate::marks::{Checkout, Likeness, Marks};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Claim {
-    /// Empty for the paths that their directory has abandoned, so that no checkout matches.
+    /// Identify the directory. A claim that holds abandoned paths has no marks, so that no checkout matches it.
     pub(crate) marks: Marks,
     /// The claimed paths as the Compose files spell them, such as `./data`.
     pub(crate) paths: BTreeSet<PathBuf>,
     /// Those of the paths that services can write to.
     pub(crate) written: BTreeSet<PathBuf>,
-    /// The real path of each one that is a bind mount on a node.
+    /// For each claimed path that is bind-mounted from a node, its real path there.
     pub(crate) bound: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl Claim {
-    /// Returns the claimed paths that overlap a local path, if the claim's directory is `base`.
+    /// Returns the claimed paths that overlap the local `path` when they are resolved against the directory `base`.
     pub(crate) fn overlapping(&self, base: &Path, path: &Path) -> impl Iterator<Item = &PathBuf> {
         self.paths
             .iter()
@@ -60,14 +60,15 @@ pub(crate) struct Claims<'a> {
 }
 
 impl<'a> Claims<'a> {
-    /// Takes the claim that best matches the checkout as its own, if the match is close enough for the command.
+    /// Finds the checkout's own claim, which is the one whose marks match it best. `shoal up` accepts a claim unless it
+    /// is known to be another directory's. `shoal compose` requires at least the same services.
     pub(crate) fn new(all: &'a [Claim], checkout: Checkout<'a>, meaning: Meaning) -> Self {
-        let least_likeness = match meaning {
+        let required_likeness = match meaning {
             Meaning::Swarm => Likeness::Similar,
             Meaning::Compose => Likeness::SameServices,
         };
         let matches = all.iter().map(|claim| checkout.likeness(&claim.marks)).zip(0..);
-        let best = matches.filter(|(likeness, _)| *likeness >= least_likeness).max();
+        let best = matches.filter(|(likeness, _)| *likeness >= required_likeness).max();
         Self {
             all,
             own: best.map(|(_, index)| index),
@@ -79,7 +80,7 @@ impl<'a> Claims<'a> {
         self.own.map(|index| &self.all[index])
     }
 
-    /// Returns whether Git or the directory's identity shows that this checkout is where its claim was made.
+    /// Returns whether this checkout is the directory that made its claim, or has the same position in Git.
     pub(crate) fn is_in_place(self) -> bool {
         self.own()
             .is_some_and(|own| self.checkout.likeness(&own.marks) >= Likeness::SameGitPosition)

@@ -1,4 +1,8 @@
 //! What a plan is made from: the swarm's state, and the files of the client's machine.
+//!
+//! A node's *format version* shows which features its release of Shoal supports. A service's *home* is the node that
+//! has its state. A *copy* is a volume that stands in for the project's paths, and its *record* says which files were
+//! last sent to it.
 
 use std::path::PathBuf;
 
@@ -97,7 +101,7 @@ impl SwarmFacts {
         old
     }
 
-    /// Returns whether every node has Compose's life cycle, and can edit a copy.
+    /// Returns whether every node is new enough to support Compose's life cycle and edits of a copy.
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.nodes_before(COMPOSE_VERSION).is_empty()
@@ -161,7 +165,7 @@ impl SwarmFacts {
     }
 }
 
-/// What one node has of a volume with copies of the project's paths.
+/// The state of a copy on one node.
 #[derive(Clone, Debug, Default)]
 pub struct CopyOnNode {
     pub volume: String,
@@ -172,7 +176,8 @@ pub struct CopyOnNode {
     pub created_at: Timestamp,
     /// When a restore or a failover last took the copy, and with it the record, back in time.
     pub recovered_at: Option<Timestamp>,
-    /// `None` if no release since format version 17 has sent files to it, or if the node could not be asked.
+    /// The files that were last sent to the copy. `None` if no release since format version 17 has sent any, or if the
+    /// node could not be asked.
     pub record: Option<SentRecord>,
     /// The state of the file that holds the record. The node applies a change of the copy only if that file is still in
     /// this state, so that two clients cannot interleave their changes.

@@ -2,6 +2,9 @@
 //!
 //! A bind is *held* if a deployed service mounts it, or if the managers remember it with a service's home, the node
 //! that has the service's state. A new release must find that data, even if it comes from another directory.
+//!
+//! A *checkout* is a project's directory on one machine. A bind's source is a *project path* if it belongs to a
+//! checkout, as `./data` does. Any other source is a *host path*.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,10 +31,10 @@ pub(crate) struct HeldBind {
     /// The node that has the path. `None` if every node has it, or if no task has used it yet.
     pub(crate) node: Option<String>,
     pub(crate) is_writable: bool,
-    /// `up` chose to leave it on its node, and not to send it.
+    /// `up` chose to bind the path on its node, instead of copying its files to a volume.
     pub(crate) is_left_on_node: bool,
     /// It may be a path of some checkout, and is not known to be a host path.
-    may_be_of_project: bool,
+    may_be_project_path: bool,
     /// How long ago the bind was used, as a rank: [`AGE_OF_MOUNTED`] if a service mounts it now. Otherwise it is the
     /// bind's position, from 1, in a home's record, which has the latest paths first.
     age: usize,
@@ -73,7 +76,7 @@ impl HeldBinds {
                 node: node.clone(),
                 is_writable: !mount.read_only,
                 is_left_on_node: spec.labels.contains_key(HOME_PATHS_ON),
-                may_be_of_project: may_be_of_project(spec, &source_path(mount)),
+                may_be_project_path: may_be_project_path(spec, &source_path(mount)),
                 age: AGE_OF_MOUNTED,
             }));
         }
@@ -89,9 +92,9 @@ impl HeldBinds {
                     node: Some(home.node_id.clone()),
                     is_writable: true,
                     is_left_on_node: true,
-                    may_be_of_project: swarm
+                    may_be_project_path: swarm
                         .deployed(&home.service)
-                        .is_none_or(|spec| may_be_of_project(spec, &path)),
+                        .is_none_or(|spec| may_be_project_path(spec, &path)),
                     age,
                     path,
                 });
@@ -118,30 +121,30 @@ impl HeldBinds {
         paths: &BTreeSet<&Path>,
         host_paths: &[PathBuf],
     ) {
-        let unexplained = self.unexplained_binds(directory, paths, host_paths);
+        let bind_ages = self.binds_to_explain(directory, paths, host_paths);
         let relative_paths: Vec<PathBuf> = paths.iter().map(|path| directory.relative(path)).collect();
         let mut candidates = BTreeSet::new();
         for relative in &relative_paths {
-            candidates.extend(unexplained.keys().filter_map(|bound| directory_of(bound, relative)));
+            candidates.extend(bind_ages.keys().filter_map(|bound| directory_of(bound, relative)));
         }
         // Of equal scores, `max_by_key` returns the last. Reversing the sorted candidates therefore prefers a directory
         // to those below it.
         let best = candidates
             .into_iter()
             .rev()
-            .max_by_key(|candidate| Score::of(candidate, &relative_paths, &unexplained));
+            .max_by_key(|candidate| Score::of(candidate, &relative_paths, &bind_ages));
         self.earlier_directory = best;
     }
 
     /// Returns the binds outside this checkout that the Compose files do not name, each with the age of its latest use.
-    fn unexplained_binds(
+    fn binds_to_explain(
         &self,
         directory: &Directory,
         paths: &BTreeSet<&Path>,
         host_paths: &[PathBuf],
     ) -> BTreeMap<&Path, usize> {
         let mut ages: BTreeMap<&Path, usize> = BTreeMap::new();
-        for bind in self.binds.iter().filter(|bind| bind.may_be_of_project) {
+        for bind in self.binds.iter().filter(|bind| bind.may_be_project_path) {
             let is_named = paths.contains(bind.path.as_path()) || host_paths.contains(&bind.path);
             if !is_named && !bind.path.starts_with(&directory.path) {
                 let age = ages.entry(&bind.path).or_insert(bind.age);
@@ -166,7 +169,8 @@ impl HeldBinds {
         let mut holders = Vec::new();
         for place in places {
             for bind in &self.binds {
-                let is_candidate = bind.may_be_of_project || bind.path == place;
+                // A host path counts only if it is exactly this path.
+                let is_candidate = bind.may_be_project_path || bind.path == place;
                 if is_candidate && holds(&place, bind) {
                     holders.push(Holder {
                         place: place.clone(),
@@ -238,7 +242,7 @@ fn directory_of(bound: &Path, relative: &Path) -> Option<PathBuf> {
 }
 
 /// Returns whether a deployed service's bind may be a path of some checkout.
-fn may_be_of_project(spec: &ServiceSpec, path: &Path) -> bool {
+fn may_be_project_path(spec: &ServiceSpec, path: &Path) -> bool {
     let is_known_host_path = found_paths(spec).iter().any(|found| found == path);
     // A service with a home has the label `shoal.home.paths-on` if it binds any of the project's paths.
     let may_bind_project = spec.labels.contains_key(HOME_PATHS_ON) || !has_home(spec);

@@ -3,9 +3,10 @@
 //! The *checkout* is the project's directory on this machine, and the *copy* is the volume that stands in for it. A
 //! *recovery* is a restore or a failover.
 //!
-//! The record of sent files is stored in the copy, so it is restored too. Later fetches, edits and deletions then look like
-//! new edits, and sending them would mix two states of a service's data. Such a change is a conflict until the checkout has
-//! been reconciled with the path: by a `fetch`, a `replace`, or a command that finds no conflict.
+//! The record of sent files is stored in the copy, so a recovery takes it back in time too. Whatever the checkout has
+//! fetched, edited or deleted since that time then looks like a new edit, and sending it would mix two states of a
+//! service's data. Such a change is a conflict until the checkout has been *reconciled* with the path: by a `fetch`, a
+//! `replace`, or a command that finds no conflict.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,33 +25,37 @@ impl<'a> Comparison<'a> {
             return BTreeSet::new();
         };
         let checkout = &self.update.checkout;
-        // The mounted paths from which this checkout has fetched files.
-        let fetched_files = self
-            .local
-            .iter()
-            .filter(|(path, file)| self.is_created_by_service(path, file, remote));
-        let fetched_mounts: BTreeSet<&str> = fetched_files.filter_map(|(path, _)| self.written_mount(path)).collect();
+        let fetched_mounts = self.mounts_with_fetched_files(remote);
         let mut undone = BTreeSet::new();
         for path in self.known_paths() {
-            let predates_recovery = match self.change(path) {
+            let may_predate_recovery = match self.change(path) {
                 Change::Edited(file) => file.state.modified <= recovered_at.0.unix_timestamp(),
+                // A deletion leaves no modification time.
                 Change::Deleted => true,
                 Change::None | Change::Missing => continue,
             };
             let Some(mount) = self.written_mount(path) else {
                 continue;
             };
-            // If this checkout used the mounted path before the recovery, any of its changes may have been undone. The
-            // modification time decides only otherwise, because many tools reset it.
-            let was_in_use = self.record.fetchers.contains(checkout)
-                || fetched_mounts.contains(mount)
-                || self.sent(mount).is_some_and(|sent| sent.checkout == *checkout);
-            let may_be_undone = was_in_use || predates_recovery;
+            let has_fetched = self.record.fetchers.contains(checkout) || fetched_mounts.contains(mount);
+            let has_sent = self.sent(mount).is_some_and(|sent| sent.checkout == *checkout);
+            // If this checkout used the mounted path before the recovery, any of its changes may have been undone. A
+            // recent modification time does not rule that out, because many tools reset it.
+            let may_be_undone = has_fetched || has_sent || may_predate_recovery;
             if may_be_undone && !self.is_reconciled(path, recovered_at) {
                 undone.insert(path);
             }
         }
         undone
+    }
+
+    /// Returns the writable mounted paths from which this checkout has fetched files.
+    fn mounts_with_fetched_files(&self, remote: &RemoteFiles) -> BTreeSet<&str> {
+        self.local
+            .iter()
+            .filter(|(path, file)| self.is_created_by_service(path, file, remote))
+            .filter_map(|(path, _)| self.written_mount(path))
+            .collect()
     }
 
     /// Returns the innermost mounted path at or above `path` that a service could write to.
@@ -59,8 +64,8 @@ impl<'a> Comparison<'a> {
         parents.find(|parent| self.record.paths.get(*parent).is_some_and(|mounted| mounted.is_written))
     }
 
-    /// Returns whether a local file came from the swarm. Such a file proves a fetch, even one that the restored record
-    /// does not know of.
+    /// Returns whether a service has created this local file: no checkout has sent it, yet the copy has or had it. Such
+    /// a file proves a fetch, even one that the restored record does not know of.
     fn is_created_by_service(&self, path: &str, file: &LocalFile, remote: &RemoteFiles) -> bool {
         if file.state.kind == FileKind::Directory || self.sent(path).is_some() {
             return false;
