@@ -16,6 +16,7 @@ use shoal_proto::model::{NodeDescription, NodeId, Role};
 use shoal_worker::{SwarmSession, WorkerEvent, WorkerHandle};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::address::{AddressFlags, host_addresses};
 use super::dial::Connector;
@@ -153,7 +154,10 @@ impl SwarmNode {
                     ManagerEvent::Exited(exit) => self.handle_manager_exit(exit),
                     ManagerEvent::Lock(key) => self.relock(key).await,
                 },
-                () = &mut timer => self.on_timer().await,
+                () = &mut timer => {
+                    self.on_timer().await;
+                    timer.as_mut().reset(Instant::now() + self.until_renewal_check());
+                }
                 changed = address_changed(&address_watch) => match changed {
                     Ok(()) => self.update_addresses().await,
                     Err(error) => {
@@ -168,9 +172,11 @@ impl SwarmNode {
                 let has_manager_failed = !self.manager_failure.is_empty();
                 member.update_peer_port(has_manager_failed).await;
             }
-            timer
-                .as_mut()
-                .reset(tokio::time::Instant::now() + self.until_renewal_check());
+            // An event may only bring the check forward. Otherwise frequent events would postpone it indefinitely.
+            let next_check = Instant::now() + self.until_renewal_check();
+            if next_check < timer.deadline() {
+                timer.as_mut().reset(next_check);
+            }
             self.publish_view();
         }
     }
