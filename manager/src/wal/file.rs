@@ -98,7 +98,8 @@ impl FileLog {
                 .map_or(0, |entry| entry.index)
                 .max(snapshot_index),
             snapshot_index,
-            old_snapshots_kept: 0,
+            // The setting is unknown until `commit_snapshot`, so keep as many as the previous run did.
+            old_snapshots_kept: names.snapshots.len().saturating_sub(1),
             hard_state: restored.hard_state.clone(),
             hard_state_deferred: false,
         };

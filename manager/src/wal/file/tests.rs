@@ -353,6 +353,26 @@ fn keeps_the_configured_number_of_old_snapshots() {
     assert_eq!(open(directory.path()).1.snapshot, Some(snapshot(6, 1)));
 }
 
+#[test]
+fn a_snapshot_from_the_leader_keeps_old_ones_after_a_restart() {
+    let directory = TempDir::new().unwrap();
+    let (mut log, _) = open(directory.path());
+    log.append(entries(1..=3, 1)).unwrap();
+    for index in 1..=3 {
+        let mut writer = log.begin_snapshot(index).unwrap();
+        writer.write(snapshot(index, 1)).unwrap();
+        log.commit_snapshot(writer, 2).unwrap();
+    }
+    drop(log);
+    let (mut log, _) = open(directory.path());
+    log.append(Persist {
+        snapshot: Some(snapshot(9, 2)),
+        ..Persist::default()
+    })
+    .unwrap();
+    assert_eq!(list(directory.path()).unwrap().snapshots, [2, 3, 9]);
+}
+
 /// The snapshot file exists, but the record that refers to it does not.
 #[test]
 fn drops_entries_that_a_snapshot_contradicts() {
