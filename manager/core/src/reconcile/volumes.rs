@@ -12,23 +12,35 @@ use shoal_proto::model::{
 
 use crate::names::node_name;
 use crate::plan::{Plan, Step};
+use crate::predicates::is_live;
 use crate::store::{Tables, occupies};
 
-/// Releases a volume from tasks that have exited, and rejects the tasks of a drained volume.
+/// Releases a volume from tasks that have exited, and stops the tasks of a drained volume.
 #[must_use]
 pub fn decide_users(tables: &Tables, volume: &Volume) -> Plan {
     let mut plan = Plan::default();
-    for task in volume.users.keys().copied() {
-        if !tables.task(task).is_some_and(|task| occupies(task)) {
+    for id in volume.users.keys().copied() {
+        let Some(task) = tables.task(id).filter(|task| occupies(task)) else {
             plan.push(Step::Release {
                 volume: volume.id,
-                task,
+                task: id,
             });
-        } else if volume.spec.availability == Availability::Drain {
+            continue;
+        };
+        if volume.spec.availability != Availability::Drain {
+            continue;
+        }
+        if !task.is_leased() {
             plan.push(Step::SetObserved {
-                task,
+                task: id,
                 state: TaskState::Rejected,
                 message: "its volume is drained",
+            });
+        } else if is_live(task) {
+            // A rejected task would count as stopped. Only the worker's report or the expiry of the lease proves that.
+            plan.push(Step::SetDesired {
+                task: id,
+                state: TaskState::Shutdown,
             });
         }
     }
@@ -170,4 +182,41 @@ pub(crate) fn publish_delay(tables: &Tables, task: &Task) -> Option<(String, Str
     }
     let reason = format!("waiting for plugin {driver} to attach volume {name}");
     Some((reason, String::new()))
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{AT_MOST_ONE, Id, ServiceSpec, Timestamp, VolumeId, VolumeSpec, VolumeUse};
+
+    use super::*;
+    use crate::plan::tasks::sample_task;
+    use crate::store::PendingState;
+
+    #[test]
+    fn a_drain_waits_for_a_leased_task_to_stop() {
+        let mut pending = PendingState::new(Tables::default(), 1, Timestamp(1));
+        let node = NodeId::from_random(1);
+        let mut task = sample_task(pending.tables(), &ServiceSpec::default());
+        task.node = Some(node);
+        task.status.state = TaskState::Running;
+        task.service_labels.insert(AT_MOST_ONE.to_owned(), "true".to_owned());
+        pending.put(task.clone());
+        let mut volume = Volume::new(VolumeId::from_random(1), VolumeSpec::default());
+        volume.spec.availability = Availability::Drain;
+        let user = VolumeUse {
+            node,
+            mounts: BTreeSet::new(),
+            writes: true,
+        };
+        volume.users.insert(task.id, user);
+        let stop = Step::SetDesired {
+            task: task.id,
+            state: TaskState::Shutdown,
+        };
+        assert_eq!(decide_users(pending.tables(), &volume).steps, [stop]);
+
+        task.desired = TaskState::Shutdown;
+        pending.put(task);
+        assert!(decide_users(pending.tables(), &volume).is_empty());
+    }
 }
