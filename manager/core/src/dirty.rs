@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    BackupRecord, Cluster, Move, Node, NodeId, Service, ServiceId, StackRevision, Task, TaskState, VolumeId,
+    BackupRecord, Cluster, Move, Node, NodeId, Service, ServiceId, StackRevision, Task, TaskState, Volume, VolumeId,
     VolumeRecord,
 };
 
@@ -90,10 +90,7 @@ impl Dirty {
                 self.allocate = true;
                 self.allocate_all = true;
             }
-            Change::Volume(volume) => {
-                self.volumes.extend(volume.id(|volume| volume.id));
-                self.schedule = true;
-            }
+            Change::Volume(difference) => self.mark_cluster_volume(difference, tables),
             Change::Move(difference) => self.mark_move(difference, tables),
             Change::VolumeRecord(record) => {
                 // A drain keeps a task running only while its record says that the data is there.
@@ -216,6 +213,17 @@ impl Dirty {
                 .filter(|record| record.fault.is_some())
                 .map(|record| record.node),
         );
+    }
+
+    fn mark_cluster_volume(&mut self, difference: &Difference<Volume>, tables: &Tables) {
+        self.volumes.extend(difference.id(|volume| volume.id));
+        self.schedule = true;
+        // A stop-first update keeps the old task until the new task's volumes are created and active.
+        let readiness = |volume: &Volume| (volume.info.is_some(), volume.spec.availability);
+        if difference.before.as_deref().map(readiness) != difference.after.as_deref().map(readiness) {
+            let updating = tables.services().filter(|service| service.is_updating());
+            self.services.extend(updating.map(|service| service.id));
+        }
     }
 
     fn mark_task(&mut self, difference: &Difference<Task>, tables: &Tables) {

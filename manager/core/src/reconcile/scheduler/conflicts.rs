@@ -99,6 +99,40 @@ fn fits_without(tables: &Tables, task: &Task, holder: &Task, node: &Node) -> boo
         service_tasks,
         ..Candidate::new(tables, node, Some(&load))
     };
-    // A rejection for cluster volumes is ignored if the holder has some, because it releases them when it stops.
-    rejections(task, &candidate).all(|reason| matches!(reason, FilterReason::Volume(_)) && holder.has_cluster_volumes())
+    // The holder releases its cluster volumes when it stops. That does not help if a volume is missing or unusable.
+    rejections(task, &candidate).all(|reason| {
+        let FilterReason::Volume(obstacle) = reason else {
+            return false;
+        };
+        holder.has_cluster_volumes() && matches!(obstacle.cause, ObstacleCause::InUse | ObstacleCause::NodeFull)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{Availability, Id, Mount, MountKind, NodeId, NodeState, Role, ServiceSpec, Timestamp};
+
+    use super::*;
+    use crate::plan::tasks::sample_task;
+    use crate::store::new_node;
+
+    #[test]
+    fn stopping_a_task_does_not_provide_a_missing_cluster_volume() {
+        let tables = Tables::default();
+        let mut node = new_node(NodeId::from_random(1), Role::Worker, Availability::Active, Timestamp(1));
+        node.status.state = NodeState::Ready;
+        node.description.format_version = shoal_proto::format::FormatVersion::CURRENT;
+        let mounting = |source: &str| {
+            let mut spec = ServiceSpec::default();
+            let kind = MountKind::Cluster {
+                source: source.to_owned(),
+            };
+            spec.task.container.mounts.push(Mount::new(kind, "/data"));
+            sample_task(&tables, &spec)
+        };
+        let holder = mounting("data");
+        let without_volume = sample_task(&tables, &ServiceSpec::default());
+        assert!(fits_without(&tables, &without_volume, &holder, &node));
+        assert!(!fits_without(&tables, &mounting("missing"), &holder, &node));
+    }
 }

@@ -87,8 +87,12 @@ type VolumeChoice = BTreeMap<VolumeId, VolumeUse>;
 
 /// Selects a volume for each cluster mount. A `group:NAME` source matches several volumes. Of those, one that no other
 /// mount has chosen is preferred, and then one that is already published on the node.
+///
+/// If several mounts fail, returns the obstacle that is furthest from success. A volume that the task's predecessor
+/// still uses must not hide a missing one.
 pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Result<VolumeChoice, VolumeObstacle<'a>> {
     let mut chosen = VolumeChoice::new();
+    let mut obstacles = Vec::new();
     for (index, mount) in task.spec.container.mounts.iter().enumerate() {
         let MountKind::Cluster { source } = &mount.kind else {
             continue;
@@ -114,7 +118,8 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
             }
         }
         let Some(volume) = found else {
-            return Err(VolumeObstacle { source, cause });
+            obstacles.push(VolumeObstacle { source, cause });
+            continue;
         };
         let volume_user = chosen.entry(volume.id).or_insert(VolumeUse {
             node: node.id,
@@ -124,7 +129,10 @@ pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Res
         volume_user.mounts.insert(index);
         volume_user.writes |= !mount.read_only;
     }
-    Ok(chosen)
+    match obstacles.into_iter().min_by_key(|obstacle| obstacle.cause) {
+        Some(obstacle) => Err(obstacle),
+        None => Ok(chosen),
+    }
 }
 
 /// Returns the nodes that have an unused volume published that the task could use, which avoids another attach.
