@@ -390,8 +390,14 @@ impl Networks {
     /// Inspects a swarm network on a worker, using its assignments.
     fn inspect_assigned(&self, reference: &str) -> Result<NetworkResource, ApiError> {
         let assignments = self.worker.assignments();
+        // As on a manager, an exact name takes precedence over an ID prefix.
+        let is_name = assignments.networks.values().any(|network| network.name == reference);
         let is_match = |(id, network): &(&NetworkId, &NetworkAssignment)| {
-            network.name == reference || id.to_string().starts_with(reference)
+            if is_name {
+                network.name == reference
+            } else {
+                id.to_string().starts_with(reference)
+            }
         };
         let mut found = assignments.networks.iter().filter(is_match);
         match (found.next(), found.next()) {
