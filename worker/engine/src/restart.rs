@@ -152,8 +152,16 @@ impl Restarter {
                     continue;
                 }
                 // With `always`, a new daemon also starts a container that the user has stopped.
-                if spec.restart_policy == RestartPolicy::Always {
-                    self.containers.set_should_run(&id, true).await?;
+                if spec.restart_policy == RestartPolicy::Always
+                    && let Err(error) = self.containers.set_should_run(&id, true).await
+                {
+                    // The other containers still need their endpoints and restarts.
+                    let error = &error as &dyn std::error::Error;
+                    tracing::warn!(
+                        container = id.as_str(),
+                        error,
+                        "failed to mark a stopped container for restart; it stays stopped"
+                    );
                 }
                 exited.push((id, exit));
             }
