@@ -250,7 +250,13 @@ impl Actor {
             return Ok(record.bridge);
         }
         if let Err(error) = self.create_local(&record, &present) {
-            self.forget_local(record.spec.id)?;
+            if self.endpoints.user_of_local(record.spec.id).is_none() {
+                self.forget_local(record.spec.id)?;
+            } else if let Some(previous) = previous {
+                // The containers keep their bridge. With the previous record, the next call tries the update again.
+                self.locals.insert(previous);
+                self.save_networks()?;
+            }
             return Err(error);
         }
         Ok(record.bridge)
