@@ -301,7 +301,7 @@ fn tmpfs_size(text: &str) -> Option<u64> {
 fn tmpfs_options(text: &str) -> Result<TmpfsOptions, ValidationError> {
     const FIELD: &str = "HostConfig.Tmpfs";
     const FLAGS: &str = "ro rw suid nosuid dev nodev atime noatime diratime nodiratime relatime norelatime strictatime \
-                         nostrictatime sync async dirsync nomand noswap unbindable runbindable defaults";
+                         nostrictatime sync async dirsync nomand noswap inode64 unbindable runbindable defaults";
     let is_mount_flag = |word: &str| parse_propagation(word).is_some() || FLAGS.split(' ').any(|flag| flag == word);
     let is_percentage = |size: &str| size.strip_suffix('%').is_some_and(|share| share.parse::<u16>().is_ok());
     let mut options = TmpfsOptions::default();

@@ -258,7 +258,7 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
             "relatime" | "norelatime" | "nomand" | "defaults" => {}
             // `plan_mount` turns these into changes of the attached mount.
             _ if propagation(word).is_some() => {}
-            "noswap" | "sync" | "async" | "dirsync" => data.push(word.to_owned()),
+            "noswap" | "inode64" | "sync" | "async" | "dirsync" => data.push(word.to_owned()),
             _ => match word.split_once('=') {
                 Some((name, _)) if TMPFS_OPTIONS.contains(&name) => {
                     data.retain(|known| known.split('=').next() != Some(name));
@@ -272,14 +272,19 @@ fn plan_tmpfs(tmpfs: &TmpfsMount) -> Result<PlannedFilesystem, Failure> {
 }
 
 /// The `NAME=value` options that are passed on to tmpfs. A later value replaces an earlier one.
-const TMPFS_OPTIONS: &[&str] = &[
-    "size",
-    "mode",
-    "uid",
-    "gid",
-    "nr_inodes",
-    "nr_blocks",
-    "mpol",
-    "huge",
-    "inode64",
-];
+const TMPFS_OPTIONS: &[&str] = &["size", "mode", "uid", "gid", "nr_inodes", "nr_blocks", "mpol", "huge"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inode64_is_a_tmpfs_flag() {
+        let tmpfs = TmpfsMount {
+            size: None,
+            mode: None,
+            options: vec!["inode64".to_owned()],
+        };
+        assert!(plan_tmpfs(&tmpfs).is_ok());
+    }
+}
