@@ -2,7 +2,7 @@
 # Runs what CI cannot, before a release: the slow tests, upgrades from earlier releases, the macOS client as far as Linux
 # can check it, an hour under load, virtual machines for x86-64 and ARM64 with only cgroup v2, the package on a virtual
 # machine with systemd, and the release files, which it leaves in target/dist. As root, on an otherwise idle x86-64 host
-# with Debian 12 and Rust.
+# with Debian 12, Rust and micromamba.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# = 0 ] || { echo "usage: tests/release.sh" >&2; exit 2; }
@@ -16,6 +16,8 @@ step() {
 
 step tests/run.sh --all
 step tests/upgrade.sh
+step tests/data-safety.sh
+step tests/applications/run.sh
 step tests/proxy/run.sh
 step deploy/cross.sh check aarch64-apple-darwin --package shoal
 # The following tests run the programs that users get.
