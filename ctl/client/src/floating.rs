@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use shoal_api::types::{FloatingStatus, Node, SwarmSpec};
+use shoal_api::types::{FloatingAddress, FloatingStatus, Node, SwarmSpec};
 use shoal_console::error::{Error, Operation};
 use shoal_console::follow::Follow;
 use shoal_console::screen::Screen;
@@ -41,7 +41,7 @@ pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) 
         return Ok(());
     }
     let mut follow = Follow::new(Operation::FloatingProbe, Screen::Quiet)?;
-    // Until then, the status may show the conflict of an earlier attempt to add the address.
+    // Until the probe is over, the status may still show the conflict of an earlier attempt to add the address.
     follow.pause_for(FLOATING_PROBE_TIME).await?;
     let status = follow.fetch(|| fetch_floating(client)).await?;
     let mut failures = Vec::new();
@@ -50,35 +50,34 @@ pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) 
             continue;
         };
         let fault = &entry.fault;
-        if !entry.in_use {
-            if let Some(holder) = &entry.holder
-                && !earlier.contains(&address)
-            {
+        let is_new = !earlier.contains(&address);
+        let is_used_by_other_machine = entry.in_use;
+        if !is_used_by_other_machine {
+            if is_new && let Some(holder) = &entry.holder {
                 warn_if_unprobed(client, address, &holder.id).await;
             }
-            if !fault.is_empty() {
-                note(&format!("WARNING: {address} is not served yet: {fault}"));
-            }
-            if !entry.warning.is_empty() {
-                note(&format!("WARNING: {address} may be unreachable: {}", entry.warning));
-            }
-        } else if earlier.contains(&address) {
+            print_warnings(address, entry);
+        } else if !is_new {
             failures.push(still_listed(address, fault));
         } else if let Err(error) = follow.fetch(|| remove_address(client, address)).await {
             failures.extend([error, still_listed(address, fault)]);
         } else {
-            failures.push(Error::Task {
-                message: format!("the floating address {address} was removed again: {fault}"),
-                hint: format!(
-                    "choose an unused address; if only a router answers for this one, first list it in the swarm's label {FLOATING_ROUTED}"
-                ),
-            });
+            failures.push(removed_again(address, fault));
         }
     }
     Error::all(failures)
 }
 
-/// A probe needs the support of the holder and of all managers.
+fn print_warnings(address: IpAddr, entry: &FloatingAddress) {
+    if !entry.fault.is_empty() {
+        note(&format!("WARNING: {address} is not served yet: {}", entry.fault));
+    }
+    if !entry.warning.is_empty() {
+        note(&format!("WARNING: {address} may be unreachable: {}", entry.warning));
+    }
+}
+
+/// Warns if the holder or a manager is too old for probes, which need the support of them all.
 async fn warn_if_unprobed(client: &Client, address: IpAddr, holder_id: &str) {
     // The address has been added, so a failure here must not fail the command.
     let nodes: Vec<Node> = list_nodes(client).await.unwrap_or_default();
@@ -90,6 +89,15 @@ async fn warn_if_unprobed(client: &Client, address: IpAddr, holder_id: &str) {
             "WARNING: {address} was not probed, because {} runs an earlier release; check that no other machine has it",
             old.description.hostname
         ));
+    }
+}
+
+fn removed_again(address: IpAddr, fault: &str) -> Error {
+    Error::Task {
+        message: format!("the floating address {address} was removed again: {fault}"),
+        hint: format!(
+            "choose an unused address; if only a router answers for this one, first list it in the swarm's label {FLOATING_ROUTED}"
+        ),
     }
 }
 
