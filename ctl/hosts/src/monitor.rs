@@ -44,7 +44,9 @@ pub(crate) struct Monitor {
     exits: Exits,
     /// The directory in /proc of each daemon, by its node's ID.
     daemons: BTreeMap<String, String>,
+    /// A monitoring period has passed. [`Self::note_change`] clears this once.
     has_monitored: bool,
+    /// This command has upgraded or rebooted a host. Hosts that were already done when it began do not count.
     has_changed_host: bool,
 }
 
@@ -81,7 +83,7 @@ impl Monitor {
             .collect()
     }
 
-    /// Records the state that the host must keep.
+    /// Starts to watch a finished host: records its daemon's process, and disregards the tasks that have exited so far.
     pub(crate) async fn add(
         &mut self,
         manager: &Client,
@@ -111,7 +113,8 @@ impl Monitor {
         Ok(())
     }
 
-    /// Notes that this command has changed a host. The first one is monitored even if earlier hosts have been.
+    /// Notes that this command has upgraded or rebooted a host. The first such host gets a monitoring period, even if
+    /// one has already passed for the hosts that were done before the command began.
     pub(crate) fn note_change(&mut self) {
         if !self.has_changed_host {
             self.has_changed_host = true;

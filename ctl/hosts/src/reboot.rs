@@ -81,27 +81,21 @@ impl Reboot {
         for (host, boot) in rollout.hosts.iter_mut().zip(boots) {
             let boot = boot?;
             if boot == own_boot.trim() {
-                let name = host.name();
-                let message = format!("this command runs on {name}, so it cannot see that host through a reboot");
-                let hint = "run it on another machine, or name only the other nodes";
-                rollout.problems.push(Error::usage(message, hint));
+                rollout.problems.push(refuse_own_host(host.name()));
             }
             if is_resumed && has_rebooted(&host.node, &boot) {
                 rebooted.insert(host.node.id.clone());
                 if is_in_maintenance(&host.node) || rollout.maintenance.has_stopped_at(&host.node) {
                     host.work = Some("end the maintenance after its reboot".to_owned());
                 } else {
+                    // The host is done, so it gets no work.
                     let tasks = task_history(client, &host.node).await?;
                     let services = list_services(client).await?;
                     rollout.problems.extend(failing_services(&host.node, &tasks, &services));
                 }
             } else {
                 host.work = Some(describe_work(command.as_deref()));
-                let containers: Vec<ContainerSummary> =
-                    host.daemon.get("/containers/json", LIST_CONTAINERS).fetch().await?;
-                let mut notes = describe_standalone(&host.daemon, &containers).await?;
-                notes.extend(describe_anonymous_volumes(host, &containers).await);
-                host.notes = notes;
+                host.notes = describe_side_effects(host).await?;
             }
         }
         if !is_resumed && let Some(began) = rollout.maintenance.unfinished_since() {
@@ -239,6 +233,19 @@ async fn outages_of_replaced_run(client: &Client, began: Timestamp) -> Result<Ve
         }
     }
     Ok(problems)
+}
+
+fn refuse_own_host(name: &str) -> Error {
+    let message = format!("this command runs on {name}, so it cannot see that host through a reboot");
+    Error::usage(message, "run it on another machine, or name only the other nodes")
+}
+
+/// Returns the plan's notes on what a reboot does to the host's standalone containers and anonymous volumes.
+async fn describe_side_effects(host: &RolloutHost) -> Result<Vec<String>, Error> {
+    let containers: Vec<ContainerSummary> = host.daemon.get("/containers/json", LIST_CONTAINERS).fetch().await?;
+    let mut notes = describe_standalone(&host.daemon, &containers).await?;
+    notes.extend(describe_anonymous_volumes(host, &containers).await);
+    Ok(notes)
 }
 
 fn describe_work(command: Option<&str>) -> String {

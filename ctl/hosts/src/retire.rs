@@ -1,6 +1,8 @@
 //! `shoal node retire`: drains a node, demotes it, has its host leave the swarm, and removes it.
 //!
-//! Each step is skipped if it is done, so a second run continues the first.
+//! Each step is skipped if it is done, so repeating the command continues it.
+//!
+//! A *run* is the managers' record of the command, and a *grant* is the leader's permission to take the node down.
 
 mod facts;
 mod losses;
@@ -218,23 +220,12 @@ impl<'a> Retirement<'a> {
 
     /// If the steps have to log in to another manager, they leave that login in `successor`.
     async fn take_steps(&mut self, successor: &mut Option<NodeLogin>) -> Result<(), Error> {
-        // The user may have taken long to agree to the plan.
-        let data = DataFacts::gather(self.client, &self.node, self.login.as_ref()).await?;
-        Error::all(obstacles::lost_data(&self.node, &data, self.volumes, &self.abandoned))?;
-        let drain = DrainFacts::gather(self.client, &self.node).await?;
-        Error::all(obstacles::stranded_services(&self.node, &data, &drain))?;
+        self.check_before_drain().await?;
         self.maintenance.ask_for(&self.node).await?;
         // The drain and the moves continue after Ctrl-C, and their waits have their own message for that. So they run
         // outside `runner::apply`, which would replace that message.
         self.drain().await?;
-        // A move may have been left out, or data may have arrived during the drain.
-        let data = DataFacts::gather(self.client, &self.node, self.login.as_ref()).await?;
-        Error::all(obstacles::lost_data(
-            &self.node,
-            &data,
-            LocalVolumes::Stay,
-            &self.abandoned,
-        ))?;
+        self.check_no_data_remains().await?;
         let steps = async {
             self.confirm(self.client).await?;
             // If the client is connected to the retiring node, the remaining requests must go to another manager.
@@ -246,6 +237,22 @@ impl<'a> Retirement<'a> {
             self.remove(manager).await
         };
         runner::apply(Operation::Steps, steps).await
+    }
+
+    /// Repeats the plan's checks of data and services, because the user may have taken long to agree to it.
+    async fn check_before_drain(&self) -> Result<(), Error> {
+        let data = DataFacts::gather(self.client, &self.node, self.login.as_ref()).await?;
+        Error::all(obstacles::lost_data(&self.node, &data, self.volumes, &self.abandoned))?;
+        let drain = DrainFacts::gather(self.client, &self.node).await?;
+        Error::all(obstacles::stranded_services(&self.node, &data, &drain))
+    }
+
+    /// Checks the drained host. A move may have been left out, or data may have arrived during the drain.
+    async fn check_no_data_remains(&self) -> Result<(), Error> {
+        let data = DataFacts::gather(self.client, &self.node, self.login.as_ref()).await?;
+        // The moves are over, so any volume that is still here would stay behind.
+        let problems = obstacles::lost_data(&self.node, &data, LocalVolumes::Stay, &self.abandoned);
+        Error::all(problems)
     }
 
     /// Fails unless the node is still granted and drained. While this process was suspended, someone may have cancelled
@@ -394,34 +401,40 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
         Err(error) if node.status.state != NodeState::Down => return Err(error),
         Err(error) => error,
     };
+    // The node is down, and no daemon has shown its ID. Its host may still be up, so look for it by its host name.
     let name = &node.description.hostname;
-    let is_only_daemon_down = match locator.search(ssh, client, node).await {
+    match locator.search(ssh, client, node).await {
         HostSearch::Found(connection) => {
             let answer = connection.ask_daemon().await;
             match answer {
-                Ok((_, info)) if info.swarm.local_node_state == LocalNodeState::Active => false,
+                // The host has become another node.
+                Ok((_, info)) if info.swarm.local_node_state == LocalNodeState::Active => {}
                 // The daemon has left the swarm or cannot read its state, but the host still has its data.
                 Ok((daemon, _)) => {
-                    return Ok(Some(NodeLogin {
-                        connection: *connection,
-                        daemon,
-                    }));
+                    let connection = *connection;
+                    return Ok(Some(NodeLogin { connection, daemon }));
                 }
-                Err(_) => connection.has_shoal().await?,
+                Err(_) => {
+                    let should_have_daemon = connection.has_shoal().await?;
+                    if should_have_daemon {
+                        return Err(silent_daemon(name, &error));
+                    }
+                }
             }
         }
-        HostSearch::Gone => false,
+        HostSearch::Gone => {}
         HostSearch::Refused => return Err(refused_login(node, &error)),
-    };
-    if is_only_daemon_down {
-        let message = format!("{name} is up, but its daemon does not answer, so its data cannot be checked: {error}");
-        let hint = format!("start shoald there; or power the host off, or give it up with `shoal node rm {name}`");
-        return Err(Error::usage(message, hint));
     }
     note(&format!(
         "WARNING: {name} is down, so its host is not checked or told to leave: {error}"
     ));
     Ok(None)
+}
+
+fn silent_daemon(name: &str, error: &Error) -> Error {
+    let message = format!("{name} is up, but its daemon does not answer, so its data cannot be checked: {error}");
+    let hint = format!("start shoald there; or power the host off, or give it up with `shoal node rm {name}`");
+    Error::usage(message, hint)
 }
 
 fn refused_login(node: &Node, error: &Error) -> Error {

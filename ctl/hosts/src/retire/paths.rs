@@ -20,7 +20,7 @@ use crate::spare::writes_to_host;
 const FIND_DATA: &str = include_str!("../../scripts/find-data.sh");
 
 /// The paths that monitoring and management services mount. They hold the host's files, so they are not searched.
-const HOST_PATHS: [&str; 8] = [
+const EXACT_SYSTEM_PATHS: [&str; 8] = [
     "/",
     "/etc",
     "/tmp",
@@ -30,11 +30,11 @@ const HOST_PATHS: [&str; 8] = [
     "/var/lib/docker/containers",
     "/var/lib/shoal",
 ];
-/// Like [`HOST_PATHS`], but everything below these belongs to the host too.
-const HOST_TREES: [&str; 6] = ["/dev", "/lib", "/proc", "/run", "/sys", "/var/run"];
+/// Like [`EXACT_SYSTEM_PATHS`], but everything below these belongs to the host too.
+const SYSTEM_TREES: [&str; 6] = ["/dev", "/lib", "/proc", "/run", "/sys", "/var/run"];
 
-/// Services that only read below these want the host's programs, settings or logs.
-const READ_HOST_TREES: [&str; 8] = [
+/// A read-only mount below these shows the host's programs, settings or logs, so only a writable one is searched.
+const SYSTEM_TREES_IF_READ_ONLY: [&str; 8] = [
     "/bin",
     "/boot",
     "/etc",
@@ -61,7 +61,7 @@ pub(super) fn mounted_paths(
         paths.extend(home.paths.iter().map(|path| (path.clone(), home.service.clone())));
     }
     for service in services {
-        for mount in mounts(service).filter(|mount| writes_to_host(mount) || reads_data(mount)) {
+        for mount in mounts(service).filter(|mount| writes_to_host(mount) || may_read_user_data(mount)) {
             let path = mount
                 .source
                 .replace("{{.Node.Hostname}}", &node.description.hostname)
@@ -77,12 +77,13 @@ pub(super) fn mounted_paths(
     paths
 }
 
-/// Lists those of the [`HOST_PATHS`] that a service may write to. A search cannot tell its files from the host's own.
+/// Lists those of the [`EXACT_SYSTEM_PATHS`] that a service may write to. A search cannot tell its files from the
+/// host's own.
 pub(super) fn writable_host_paths(services: &[Service]) -> MountedPaths {
     let mut paths = MountedPaths::new();
     for service in services {
         for mount in mounts(service) {
-            if writes_to_host(mount) && is_host_path(Path::new(&mount.source)) {
+            if writes_to_host(mount) && is_exact_system_path(Path::new(&mount.source)) {
                 paths.insert(mount.source.clone(), service.spec.name.clone());
             }
         }
@@ -97,17 +98,17 @@ fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     containers.flat_map(|container| &container.mounts)
 }
 
-fn reads_data(mount: &Mount) -> bool {
+fn may_read_user_data(mount: &Mount) -> bool {
     let path = Path::new(&mount.source);
-    mount.kind == Some(MountType::Bind) && !READ_HOST_TREES.iter().any(|tree| path.starts_with(tree))
+    mount.kind == Some(MountType::Bind) && !SYSTEM_TREES_IF_READ_ONLY.iter().any(|tree| path.starts_with(tree))
 }
 
-fn is_host_path(path: &Path) -> bool {
-    HOST_PATHS.iter().any(|exact| path == Path::new(exact))
+fn is_exact_system_path(path: &Path) -> bool {
+    EXACT_SYSTEM_PATHS.iter().any(|exact| path == Path::new(exact))
 }
 
 fn belongs_to_host(path: &Path) -> bool {
-    is_host_path(path) || HOST_TREES.iter().any(|tree| path.starts_with(tree))
+    is_exact_system_path(path) || SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
 /// Returns those of the paths that have files on the host. A path with a template stands for all that it may expand to.
