@@ -145,7 +145,8 @@ impl<'a> Creation<'a> {
     }
 }
 
-/// Fails if the hosts are only a part of a finished swarm, unless `context` names that swarm. The user wants a new one.
+/// Refuses to continue a finished swarm if the command lists only some of its original hosts. The user then probably
+/// wants a new swarm, unless `context` already belongs to the existing one.
 fn check_resumption(setup: &Setup<'_>, selection: &Selection, context: &str) -> Result<(), Error> {
     let Some(existing) = &setup.existing else {
         return Ok(());

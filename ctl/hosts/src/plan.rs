@@ -96,8 +96,11 @@ pub(crate) fn is_resumed_on(host: &Facts, hosts: &[&Facts]) -> bool {
     hosts.iter().all(|host| founders.contains(&host.name.as_str()))
 }
 
-/// Returns whether the swarm's creation has finished, and `names` lacks some of the hosts that it was created with. A
-/// founder without a node is not unfinished: it may have been retired, and no node is finished before all have joined.
+/// Returns whether the swarm's creation has finished, and `names` lacks some of its *founders*, the hosts that it was
+/// created with.
+///
+/// Only the founders that are nodes now are checked, because the others may have been retired. That cannot hide an
+/// interrupted creation: no node gets its label `shoal.ssh` before all founders have joined.
 pub(crate) fn is_part_of_finished_swarm(swarm: &ExistingSwarm, names: &[&str]) -> bool {
     let Some(label) = swarm.cluster.spec.labels.get(CREATED_WITH) else {
         return false;

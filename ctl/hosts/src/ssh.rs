@@ -70,7 +70,7 @@ enum LoginFailure {
 /// The line that [`GREETING`] prints.
 struct Greeting<'a> {
     /// How the user becomes root: `root` if they already are, `sudo` without a password, `password` for sudo with one,
-    /// or `none` if sudo is not installed.
+    /// `terminal` if sudo works only in a terminal, or `none` if sudo is not installed.
     way: &'a str,
     user: &'a str,
     /// The host's own address at which the login arrived.
