@@ -1,4 +1,8 @@
-//! Decides when a `chown` in the checkout, or the mode of a directory that was missing at first, reaches the copy.
+//! Decides when a path's owner or mode is sent from the *checkout*, the project's local directory, to the *copy*, the
+//! volume that stands in for it. The [parent module](super) defines a file's *sent*, *own* and *base* versions.
+//!
+//! If the checkout lacks a mounted path, the copy gets a *placeholder*: a directory of root's with Docker's default
+//! mode. When the user later creates that directory, its owner and mode replace the placeholder's.
 //!
 //! Checkouts differ in their owners, and a service often takes over its files. So an owner is sent only if it has
 //! changed within one checkout, and the copy still has the earlier one.
@@ -15,8 +19,8 @@ impl Comparison<'_> {
         let (Some(file), Some(sent)) = (self.local.get(path), self.sent(path)) else {
             return false;
         };
-        let has_first_mode = self.replaces_placeholder(path) && file.state.mode != sent.state.mode;
-        let differs = has_first_mode || self.sends_owner(path, found);
+        let replaces_default_mode = self.replaces_placeholder(path) && file.state.mode != sent.state.mode;
+        let differs = replaces_default_mode || self.sends_owner(path, found);
         differs && is_same_content(Some(&file.state), found) && !self.update.is_borrowed(path)
     }
 

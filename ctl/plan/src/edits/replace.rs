@@ -18,13 +18,15 @@ use crate::sent_record::SentRecord;
 /// Who owns the files that services have created in the copy.
 #[derive(Default)]
 struct ServiceOwners<'a> {
-    /// For each directory that a service has created, that directory. For another, one of the service's files in it.
+    /// Maps a directory to the entry whose owner its restored files get. That is the directory itself if a service has
+    /// created it, and otherwise the first entry that a service has created in it.
     by_directory: BTreeMap<&'a Path, &'a FileState>,
+    /// The users other than root who own such files.
     uids: BTreeSet<u32>,
 }
 
 impl ServiceOwners<'_> {
-    /// Gives a restored file the owner of the service's files around it, unless its backup has kept such an owner.
+    /// Gives a restored file the owner of the service's files around it, unless it already belongs to one of `uids`.
     fn adopt(&self, path: &str, mut state: FileState) -> FileState {
         let nearest = Path::new(path)
             .ancestors()
@@ -84,13 +86,7 @@ impl Comparison<'_> {
         let owners = self.service_owners(remote);
         for (path, file) in self.local.iter().filter(|(path, _)| self.covers(path)) {
             let found = remote.get(path);
-            let new = if self.may_have_service_data(path, file) {
-                self.with_owner(path, &owners.adopt(path, file.state.clone()), found)
-            } else if self.sends_owner(path, found) {
-                file.state.clone()
-            } else {
-                self.with_owner(path, &file.state, found)
-            };
+            let new = self.with_chosen_owner(path, file, found, &owners);
             self.overwrite_file(path, file, found, &new, &mut outcome);
         }
         let has_writer = self.update.paths.values().any(|mounted| mounted.is_written);
@@ -102,6 +98,26 @@ impl Comparison<'_> {
         outcome.in_order()
     }
 
+    /// Returns the state of a local file with the owner that it gets in the copy.
+    fn with_chosen_owner(
+        &self,
+        path: &str,
+        file: &LocalFile,
+        found: Option<&FileState>,
+        owners: &ServiceOwners<'_>,
+    ) -> FileState {
+        if self.may_have_service_data(path, file) {
+            // The guess counts only if neither the copy nor an earlier fetch shows this file's owner.
+            let with_guessed_owner = owners.adopt(path, file.state.clone());
+            self.with_owner(path, &with_guessed_owner, found)
+        } else if self.sends_owner(path, found) {
+            file.state.clone()
+        } else {
+            self.with_owner(path, &file.state, found)
+        }
+    }
+
+    /// Collects the owners of the copy's files that were never sent, and so must come from a service.
     fn service_owners<'r>(&self, remote: &'r RemoteFiles) -> ServiceOwners<'r> {
         let mut owners = ServiceOwners::default();
         for (path, state) in remote {
@@ -109,7 +125,7 @@ impl Comparison<'_> {
                 continue;
             }
             let path = Path::new(path);
-            // A backup's owner root says nothing, because all that root has fetched belongs to it.
+            // Root is left out. A local file may belong to root only because root ran the fetch.
             if state.uid != 0 {
                 owners.uids.insert(state.uid);
             }

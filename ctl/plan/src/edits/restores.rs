@@ -3,8 +3,12 @@
 //! That works in Compose. Here, a release sends only single edits, and would mix the backup with what services have
 //! written since. Only `shoal compose replace` restores a directory.
 //!
-//! The files that were fetched with a directory are one state of its data. If the user has written any of them, a
-//! release goes ahead only if the copy is still in that state, and the checkout has all of it.
+//! The *checkout* is the project's local directory, and the *copy* is the volume that stands in for it. A file has an
+//! *own* version in the copy's record if this checkout has fetched it.
+//!
+//! Files that were fetched together with their directory form one snapshot of its data. If the user has written to any
+//! of them, their mounted path counts as *restored*. A release is then refused if the copy would still differ from the
+//! checkout there afterwards.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,7 +41,10 @@ impl<'a> Comparison<'a> {
             "to restore the directory, stop its services and run `shoal compose replace {mount}`; to keep the swarm's \
              data and set your changes aside, run `shoal compose fetch {mount}`"
         );
-        let edited: Vec<&String> = self.written_data().filter(|path| !self.is_unedited(path)).collect();
+        let edited: Vec<&String> = self
+            .possible_backup_files()
+            .filter(|path| !self.is_unedited(path))
+            .collect();
         if !edited.is_empty() {
             let edited = self.list(&edited);
             fix = format!("if you have only edited {edited}, name each in `shoal compose replace`; {fix}");
@@ -55,12 +62,12 @@ impl<'a> Comparison<'a> {
         let differing = self.differences_from_backup(remote);
         let mut refused_mounts = self.restored_mounts();
         refused_mounts.retain(|mount| differing.iter().any(|path| self.recorded_mount_of(path) == *mount));
-        let written_data: BTreeSet<&String> = self.written_data().collect();
+        let possible_backup_files: BTreeSet<&String> = self.possible_backup_files().collect();
         let mut changes = Vec::new();
         for path in self.edited_paths() {
             // Source code and settings may share the directory with the data.
             let is_edited_source =
-                self.local.contains_key(path) && self.sent(path).is_some() && !written_data.contains(path);
+                self.local.contains_key(path) && self.sent(path).is_some() && !possible_backup_files.contains(path);
             let mount = self.recorded_mount_of(path);
             // In the project's own directory, a new file is more likely the user's work than a part of a backup.
             let is_project_file =
@@ -104,19 +111,24 @@ impl<'a> Comparison<'a> {
         innermost.unwrap_or(path)
     }
 
-    /// Returns the mounted paths that have [written data](Self::written_data).
+    /// Returns the mounted paths that have [files that may come from a backup](Self::possible_backup_files).
     pub(super) fn restored_mounts(&self) -> BTreeSet<&'a str> {
-        self.written_data().map(|path| self.recorded_mount_of(path)).collect()
+        self.possible_backup_files()
+            .map(|path| self.recorded_mount_of(path))
+            .collect()
     }
 
-    /// Returns the files that the user has written, and that may be part of a backup: those that were fetched with their
-    /// directory, and any beside which a fetched file is now missing.
-    fn written_data(&self) -> impl Iterator<Item = &'a String> {
+    /// Returns the local files that may come from a backup:
+    ///
+    /// - those that were fetched with their directory and written since, even with the same content;
+    /// - new or edited files in a directory from which a fetched file has disappeared.
+    fn possible_backup_files(&self) -> impl Iterator<Item = &'a String> {
         let incomplete = self.directories_lacking_fetched_files();
         let files = self.local.iter().filter(|(_, file)| file.state.kind == FileKind::File);
         files.map(|(path, _)| path).filter(move |path| {
-            let is_data = self.has_own_version(path) && self.base(path).is_some_and(|base| !base.is_independent);
-            if is_data {
+            let is_fetched_with_directory =
+                self.has_own_version(path) && self.base(path).is_some_and(|base| !base.is_independent);
+            if is_fetched_with_directory {
                 return self.is_rewritten(path) || !self.is_unedited(path);
             }
             let is_beside_missing_file = Path::new(path)

@@ -52,8 +52,9 @@ impl Comparison<'_> {
             }
             let parents = Path::new(path).ancestors().filter_map(Path::to_str);
             let deleted: Vec<&str> = parents.filter(|parent| self.is_deleted_directory(parent)).collect();
-            let is_listed = self.may_expect_deletion(path);
-            if !deleted.is_empty() && !is_listed {
+            // `plan_files` has already listed a path whose deletion the user may expect.
+            let is_already_listed = self.may_expect_deletion(path);
+            if !deleted.is_empty() && !is_already_listed {
                 outcome.kept.push(path.clone());
             }
             kept_directories.extend(deleted);
@@ -93,6 +94,21 @@ impl Comparison<'_> {
         let mut outcome = Outcome::starting_from(self.record);
         // These are the checkout's changes that a restore or a failover may have undone in the copy.
         let undone = self.changes_before_recovery(remote);
+        let conflicts = self.plan_files(remote, &undone, &mut outcome);
+        self.check_conflicts(&conflicts, &undone, remote)?;
+
+        self.keep_moved_files_fetched(earlier, &mut outcome);
+        self.keep_directories_with_data(remote, &mut outcome);
+        self.restore_mounted_paths(remote, &mut outcome);
+
+        self.record_paths(&mut outcome.record);
+        self.reconcile(&mut outcome.record);
+        outcome.record.drop_empty_files();
+        Ok(outcome.in_order())
+    }
+
+    /// Enters each path's edit or warning in the outcome, and returns the paths that are in conflict.
+    fn plan_files(&self, remote: &RemoteFiles, undone: &BTreeSet<&String>, outcome: &mut Outcome) -> Vec<String> {
         let mut conflicts = Vec::new();
         for path in self.known_paths() {
             let found = remote.get(path);
@@ -104,18 +120,29 @@ impl Comparison<'_> {
                     Meaning::Compose | Meaning::Swarm => outcome.overridden.push(path.clone()),
                 },
                 Change::None if self.has_new_attributes(path, found) => {
-                    self.apply_edit(path, &self.local[path], found, &mut outcome);
+                    self.apply_edit(path, &self.local[path], found, outcome);
                 }
                 Change::None => self.note_presence(path, &mut outcome.record),
                 Change::Missing if self.may_expect_deletion(path) => outcome.kept.push(path.clone()),
                 Change::Missing => {}
-                change if self.is_conflict(path, change, found, &undone) => conflicts.push(path.clone()),
-                Change::Edited(file) => self.apply_edit(path, file, found, &mut outcome),
-                Change::Deleted => apply_deletion(path, found, &mut outcome),
+                change if self.is_conflict(path, change, found, undone) => conflicts.push(path.clone()),
+                Change::Edited(file) => self.apply_edit(path, file, found, outcome),
+                Change::Deleted => apply_deletion(path, found, outcome),
             }
         }
+        conflicts
+    }
+
+    /// Fails if there is a conflict, or if the checkout seems to have a backup. The special causes come first, because
+    /// each has its own advice.
+    fn check_conflicts(
+        &self,
+        conflicts: &[String],
+        undone: &BTreeSet<&String>,
+        remote: &RemoteFiles,
+    ) -> Result<(), Refusal> {
         if conflicts.iter().any(|path| undone.contains(path)) {
-            return Err(self.conflict_after_recovery(&conflicts));
+            return Err(self.conflict_after_recovery(conflicts));
         }
         self.check_is_no_restore(remote)?;
         let emptied: Vec<&String> = conflicts.iter().filter(|path| self.is_in_emptied_mount(path)).collect();
@@ -123,15 +150,9 @@ impl Comparison<'_> {
             return Err(self.emptied_mount(&emptied));
         }
         if !conflicts.is_empty() {
-            return Err(self.conflict(&conflicts));
+            return Err(self.conflict(conflicts));
         }
-        self.keep_moved_files_fetched(earlier, &mut outcome);
-        self.keep_directories_with_data(remote, &mut outcome);
-        self.restore_mounted_paths(remote, &mut outcome);
-        self.record_paths(&mut outcome.record);
-        self.reconcile(&mut outcome.record);
-        outcome.record.drop_empty_files();
-        Ok(outcome.in_order())
+        Ok(())
     }
 
     /// Records that this checkout has the file as it was sent or fetched, so that its deletion here counts.
@@ -160,7 +181,8 @@ impl Comparison<'_> {
         if is_of_other_checkout && !known.was_also_in(&self.update.checkout) {
             known.also_in.push(self.update.checkout.clone());
         }
-        // Once the fetched version is committed, a checkout with the sent one has reverted it or is out of date.
+        // If several checkouts have the fetched version, it has probably been committed. A checkout that still has the
+        // sent version is then out of date or has reverted the file. This mark gives that checkout a warning.
         if is_of_other_checkout
             && known.is_under_version_control()
             && let Some(sent) = &mut known.sent
