@@ -58,8 +58,9 @@ pub(crate) fn name_volumes(
         if !is_nameable(mount) || skipped.contains(&target) {
             continue;
         }
-        if let Some(name) = deployed_data(&service, &target, input)
-            && !would_inherit(&service, input)
+        // If Compose would keep the earlier data, `check_replaced_volume` refuses instead.
+        if let Some(name) = deployed_data_source(&service, &target, input)
+            && !compose_reuses_volumes(&service, input)
         {
             notes.push(format!(
                 "WARNING: {service} gets an anonymous volume at {} in place of {name}, which keeps its data",
@@ -100,18 +101,20 @@ pub fn check_anonymous_volumes(input: Input<'_>, request: &ReleaseRequest) -> Re
     Ok(())
 }
 
-/// Returns whether Compose would hand the volumes of the service's container on to the next one. Its `run` does not.
-fn would_inherit(service: &str, input: Input<'_>) -> bool {
+/// Returns whether Docker Compose would mount the old container's volumes in the new one, wherever that has an
+/// anonymous volume. It does so except for `run` and `--renew-anon-volumes`.
+fn compose_reuses_volumes(service: &str, input: Input<'_>) -> bool {
     let intent = input.intent;
     intent.meaning == Meaning::Compose && intent.one_off.is_none() && !intent.renewed.contains(service)
 }
 
-/// Refuses an empty anonymous volume where Compose would keep the named one.
+/// Refuses an empty anonymous volume where Compose would keep the named one. Keeping it is not possible here: a
+/// service's mount would also reach its new replicas, and a dependency that is started for a test.
 fn check_replaced_volume(service: &str, mount: &Mount, input: Input<'_>) -> Result<(), Refusal> {
-    let Some(name) = deployed_data(service, &target_path(mount), input) else {
+    let Some(name) = deployed_data_source(service, &target_path(mount), input) else {
         return Ok(());
     };
-    if !would_inherit(service, input) {
+    if !compose_reuses_volumes(service, input) {
         return Ok(());
     }
     let key = select::key(&input.stack.name, service);
@@ -139,9 +142,8 @@ fn check_added_replicas(spec: &ServiceSpec, input: Input<'_>) -> Result<(), Refu
     };
     let is_added = |slot: u64| {
         let mut tasks = swarm.tasks.iter().filter(|task| task.service_id == deployed.id);
-        before < slot
-            && slot <= after
-            && !tasks.any(|task| task.slot == slot && task.desired_state != TaskState::Remove)
+        let has_task = tasks.any(|task| task.slot == slot && task.desired_state != TaskState::Remove);
+        before < slot && slot <= after && !has_task
     };
     let mut removals = Names::new();
     let anonymous = mounts(spec).filter(|mount| volume_label(mount, ANONYMOUS).is_some());
@@ -179,9 +181,8 @@ fn replicas(spec: &ServiceSpec) -> Option<u64> {
     Some(spec.mode.replicated.as_ref()?.replicas.unwrap_or(1))
 }
 
-/// Returns the named volume or the writable path that the deployed service has at the target. Compose's `up` would hand it on to the next
-/// container, but a service would also give it to new replicas and to a test's dependency.
-fn deployed_data<'a>(service: &str, target: &Path, input: Input<'a>) -> Option<&'a str> {
+/// Returns the named volume or the writable host path that the deployed service mounts at the target.
+fn deployed_data_source<'a>(service: &str, target: &Path, input: Input<'a>) -> Option<&'a str> {
     let mount = mounts(input.swarm.deployed(service)?).find(|mount| target_path(mount) == target)?;
     let is_named = mount.kind == Some(MountType::Volume) && !mount.source.is_empty();
     let is_written_path = mount.kind == Some(MountType::Bind) && !mount.read_only;

@@ -68,7 +68,7 @@ pub(crate) fn new_host_paths<'a>(input: Input<'a>, uses: &Uses<'_>, held: &HeldB
             }
         }
     }
-    // With one node, the only question is whether it lacks the client's files.
+    // A single node need not be searched for. It is asked only about the paths that may exist just on the client.
     if input.swarm.nodes.len() < 2 {
         found.retain(|mount| mount.may_mean_local_files(input));
     }
@@ -144,13 +144,14 @@ impl NewHostPath<'_> {
     fn find_node(&self, input: Input<'_>, required_node: Option<&str>) -> Result<Option<String>, Refusal> {
         let answers = &self.answers_of_allowed_nodes(input);
         let holders = self.holders(answers);
+        // With only one possible node, there is nothing to choose. It may still lack files that the client has.
         let is_chosen_by_user = answers.len() <= 1 && !node_constraints(self.spec).is_empty();
         if is_chosen_by_user || input.swarm.nodes.len() < 2 {
             if let Some(only) = answers.first()
                 && only.error.is_empty()
                 && holders.is_empty()
             {
-                self.check_is_not_local(input, Some(only.node_id.as_str()))?;
+                self.check_is_not_only_on_client(input, Some(only.node_id.as_str()))?;
             }
             return Ok(None);
         }
@@ -158,7 +159,7 @@ impl NewHostPath<'_> {
         // answered.
         if holders.is_empty() {
             self.check_silent_nodes(input, answers, required_node)?;
-            self.check_is_not_local(input, required_node)?;
+            self.check_is_not_only_on_client(input, required_node)?;
             return Ok(None);
         }
         let is_holder = |node: &str| holders.iter().any(|holder| holder.node_id == node);
@@ -267,7 +268,7 @@ impl NewHostPath<'_> {
     }
 
     /// Fails if a service would read an empty directory, where Compose would show it the files of the client's machine.
-    fn check_is_not_local(&self, input: Input<'_>, required_node: Option<&str>) -> Result<(), Refusal> {
+    fn check_is_not_only_on_client(&self, input: Input<'_>, required_node: Option<&str>) -> Result<(), Refusal> {
         let was_asked = !input.swarm.host_paths.is_empty();
         if !was_asked || !self.may_mean_local_files(input) {
             return Ok(());

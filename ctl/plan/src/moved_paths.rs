@@ -1,7 +1,9 @@
-//! Notices that a project's path seems to have been renamed while its data is in a *copy*, a volume in the swarm.
+//! Notices that a project's path would miss data that is in a *copy*, a volume that stands in for local paths.
 //!
-//! In Compose, a directory takes its data along when it is renamed, or replaced by a symlink. Here, the data is in the
-//! copy under the old name, and a service on the new name would start without it.
+//! - The path was *renamed*, or replaced by a symlink. In Compose, a directory takes its data along. Here, the data
+//!   stays in the copy under the old name.
+//! - The mount was *widened*, as from `./data/db` to `./data`, and the inner path has a volume of its own.
+//! - The copy was *restored* to a time before the path was mounted.
 
 mod own_volumes;
 

@@ -3,6 +3,9 @@
 //!
 //! That happens after a project is renamed, and when one project mounts another's data. In Compose, both would see the
 //! same directory. Here, the local one lacks what the other stack's services have written.
+//!
+//! A copy's *record* lists the files that were sent to it, and each mounted path's *origins*: the local paths from
+//! which it was copied. A copy from before format version 17 may have no origins, and is then matched by its name.
 
 use std::path::Path;
 
@@ -94,14 +97,16 @@ pub(crate) fn check(
     path: &Path,
     others: &[OtherCopy],
 ) -> Result<Option<String>, Refusal> {
-    match find_writer(input, uses, path, others) {
+    match find_writing_stack(input, uses, path, others) {
         Some(other) => report_written_copy(input, path, other),
         None => check_readers(input, uses, path, others),
     }
 }
 
-/// Checks one path that is sent with the release. Source code and settings often have a writable mount that nothing
-/// writes to, so this refuses only a path whose files all come from the other stack's services. Otherwise it warns.
+/// Checks a path that this stack only reads, while another stack may write to its own copy of it.
+///
+/// Source code and settings often have a writable mount that nothing writes to. So this refuses only a path whose files
+/// all come from the other stack's services, and otherwise returns a warning.
 pub(crate) fn check_immutable(
     input: Input<'_>,
     uses: &Uses<'_>,
@@ -113,11 +118,11 @@ pub(crate) fn check_immutable(
     }
     if input.intent.meaning == Meaning::Compose
         && let Some(copy) = find_written_copy(input, path, others)
-        && is_in_service_data(&copy.record, &origins_of(input, path))
+        && has_only_service_data(&copy.record, &origins_of(input, path))
     {
         return report_written_copy(input, path, &copy.stack);
     }
-    let Some(other) = find_writer(input, uses, path, others) else {
+    let Some(other) = find_writing_stack(input, uses, path, others) else {
         return Ok(None);
     };
     let relative = Directory::of(input.stack).relative(path).display().to_string();
@@ -128,7 +133,7 @@ pub(crate) fn check_immutable(
 }
 
 /// Returns whether the local path with these `origins` is at or below a written path to which no content was sent.
-fn is_in_service_data(record: &SentRecord, origins: &[String]) -> bool {
+fn has_only_service_data(record: &SentRecord, origins: &[String]) -> bool {
     record.paths.iter().any(|(inner, mounted)| {
         let mut recorded = mounted.origins.iter();
         let contains_path = recorded.any(|origin| origins.iter().any(|own| Path::new(own).starts_with(origin)));
@@ -146,7 +151,7 @@ fn has_sent_content(record: &SentRecord, mounted: &str) -> bool {
 }
 
 /// Finds another stack whose services could write to a copy of the local path.
-fn find_writer<'a>(input: Input<'a>, uses: &Uses<'_>, path: &Path, others: &'a [OtherCopy]) -> Option<&'a str> {
+fn find_writing_stack<'a>(input: Input<'a>, uses: &Uses<'_>, path: &Path, others: &'a [OtherCopy]) -> Option<&'a str> {
     if let Some(copy) = find_written_copy(input, path, others) {
         return Some(&copy.stack);
     }
@@ -192,15 +197,16 @@ fn seems_old_copy_of(input: Input<'_>, used: &PathUse<'_>, other: &str, record: 
     {
         return true;
     }
-    // Otherwise, this directory may be the other project's under a new name.
+    // Otherwise, the other project may be this one before a rename. It is taken for that if its volume is unused, no
+    // directory beside this one has its name, and the volume's service has the same name in both stacks.
     let here = Directory::of(input.stack).path;
     let namesake = here.with_file_name(other);
-    let is_neighbour = namesake != here && input.disk.find(&namesake) != Found::Nothing;
+    let has_own_directory = namesake != here && input.disk.find(&namesake) != Found::Nothing;
     let service = used
         .spec
         .and_then(|spec| spec.name.strip_prefix(input.stack.name.as_str()));
     let is_same_service = service.is_some() && service == record.service.strip_prefix(other);
-    !record.in_use && !is_neighbour && is_same_service && is_copy_from(&here)
+    !record.in_use && !has_own_directory && is_same_service && is_copy_from(&here)
 }
 
 /// Checks whether another stack's services read a copy of what this stack begins to write. They would not see the writes.

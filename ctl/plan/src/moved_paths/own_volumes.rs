@@ -2,6 +2,9 @@
 //!
 //! Once the Compose files stop mounting such a path, nothing leads to its volume, and the nodes are not asked for its
 //! record. This module starts from the managers' list of volumes instead, and works out which path each stands for.
+//!
+//! A *copy* is a volume that stands in for a local path, its *root*. The `known_copies` are those that the mounted
+//! paths still lead to. A *claim* lists the paths whose data belongs to one project directory.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,23 +23,29 @@ const GUESSED_WORDS: usize = 4;
 pub(super) enum Missed {
     /// The new path contains the `old` one.
     Inside { old: PathBuf, volume: String },
-    /// A service of the new path has used this one, which the checkout lacks.
+    /// A service that mounts the new path used to mount this one, which is gone or now leads to the new path.
     Renamed(PathBuf),
-    /// A service of the new path has used this volume, whose path cannot be worked out.
+    /// A service that mounts the new path used to mount this volume, whose path cannot be worked out.
     UnknownPath { volume: String },
 }
 
-/// `asked` are the volumes that the mounted paths lead to.
-pub(super) fn find_missed(input: Input<'_>, uses: &Uses<'_>, asked: &[CopyVolume], new: &Path) -> Option<Missed> {
-    // Old nodes cannot be asked for records, so every path of a removed stack seems new there.
-    if !input.swarm.is_current() && asked.iter().any(|volume| volume.root == new) {
+/// Finds the first of the stack's written volumes whose data a mount of `new` would be expected to show, but does not.
+pub(super) fn find_missed(
+    input: Input<'_>,
+    uses: &Uses<'_>,
+    known_copies: &[CopyVolume],
+    new: &Path,
+) -> Option<Missed> {
+    // Old nodes cannot be asked for records, so every path of a removed stack seems new there. One that has a volume
+    // of its own is not.
+    if !input.swarm.is_current() && known_copies.iter().any(|volume| volume.root == new) {
         return None;
     }
     let directory = Directory::of(input.stack);
     let claims = claims_of(input, &directory);
     for name in written_volumes(input) {
         let volume = name.to_owned();
-        let known = asked.iter().find(|copy| copy.name == name);
+        let known = known_copies.iter().find(|copy| copy.name == name);
         let is_replaced = known.is_none() && was_used_by_service_of(input, uses, name, new);
         let may_be_renamed = is_replaced && input.disk.find(new) != Found::Nothing;
         let Some(copy) = known.cloned().or_else(|| identify(input, &directory, name, new)) else {
@@ -45,15 +54,16 @@ pub(super) fn find_missed(input: Input<'_>, uses: &Uses<'_>, asked: &[CopyVolume
             }
             continue;
         };
-        if claims.namesake(&copy.root).is_some() || is_superseded(input, &copy, asked) {
+        let belongs_to_other_directory = claims.namesake(&copy.root).is_some();
+        if belongs_to_other_directory || is_superseded(input, &copy, known_copies) {
             continue;
         }
         if let Some(old) = hidden_part(input, uses, &copy, new) {
             return Some(Missed::Inside { old, volume });
         }
-        let is_gone =
-            input.disk.find(&copy.root) == Found::Nothing || input.disk.resolve(&copy.root) == input.disk.resolve(new);
-        if may_be_renamed && is_gone {
+        let is_gone = input.disk.find(&copy.root) == Found::Nothing;
+        let leads_to_new = input.disk.resolve(&copy.root) == input.disk.resolve(new);
+        if may_be_renamed && (is_gone || leads_to_new) {
             return Some(Missed::Renamed(copy.root));
         }
     }
@@ -64,13 +74,13 @@ pub(super) fn find_missed(input: Input<'_>, uses: &Uses<'_>, asked: &[CopyVolume
 pub(super) fn find_hidden(
     input: Input<'_>,
     uses: &Uses<'_>,
-    asked: &[CopyVolume],
+    known_copies: &[CopyVolume],
     outer: &Path,
 ) -> Vec<(CopyVolume, PathBuf)> {
     let directory = Directory::of(input.stack);
     let mut hidden = Vec::new();
     for name in written_volumes(input) {
-        let known = asked.iter().find(|copy| copy.name == name);
+        let known = known_copies.iter().find(|copy| copy.name == name);
         if let Some(copy) = known.cloned().or_else(|| identify(input, &directory, name, outer))
             && let Some(old) = hidden_part(input, uses, &copy, outer)
             && claims_of(input, &directory).namesake(&copy.root).is_none()
@@ -81,7 +91,8 @@ pub(super) fn find_hidden(
     hidden
 }
 
-/// Returns the names of the stack's copies that a task has mounted writable.
+/// Returns the names of the stack's copies that a task has mounted writable, except for the volumes that the Compose
+/// files mount by name.
 fn written_volumes(input: Input<'_>) -> BTreeSet<&str> {
     let mut names = BTreeSet::new();
     for record in &input.swarm.volumes {
@@ -94,7 +105,7 @@ fn written_volumes(input: Input<'_>) -> BTreeSet<&str> {
     names
 }
 
-/// Returns whether a service of the path `new` has the volume now, or had it before it was removed.
+/// Returns whether a service that is to mount `new` is deployed with the volume, or had it when it was last deployed.
 fn was_used_by_service_of(input: Input<'_>, uses: &Uses<'_>, volume: &str, new: &Path) -> bool {
     let swarm = input.swarm;
     let mut services = uses.at_or_below(new).filter_map(|used| used.spec);
@@ -108,16 +119,16 @@ fn was_used_by_service_of(input: Input<'_>, uses: &Uses<'_>, volume: &str, new: 
 }
 
 /// Returns whether the services have already left the copy for that of a directory above it.
-fn is_superseded(input: Input<'_>, copy: &CopyVolume, asked: &[CopyVolume]) -> bool {
+fn is_superseded(input: Input<'_>, copy: &CopyVolume, known_copies: &[CopyVolume]) -> bool {
     let is_mounted = copy.deployed_mounts(input.swarm).next().is_some();
     !is_mounted
-        && asked
+        && known_copies
             .iter()
             .any(|outer| outer != copy && outer.holds(&copy.root, input.swarm))
 }
 
-/// Finds a written path of a copy below `new` that no service mounts any more. While one does, the copy is mounted over
-/// that part of `new`.
+/// For a copy whose root is below `new`, finds a written path that no service mounts any more. A path that is still
+/// mounted is not hidden, because the copy is then mounted over that part of `new`.
 fn hidden_part(input: Input<'_>, uses: &Uses<'_>, copy: &CopyVolume, new: &Path) -> Option<PathBuf> {
     if copy.root == new || !copy.root.starts_with(new) {
         return None;

@@ -1,9 +1,9 @@
-//! Finds the data that a stack keeps in a node's checkout, and that the given Compose files do not mount by its name.
+//! Finds the project's paths whose data is in a bind mount on a node, and that the given Compose files do not mount.
 //!
-//! A backup's Compose file may mount only a part of that data, or a directory above it. On another machine, it must
-//! still get the node's files.
+//! For example, a stack that was deployed on a node writes to `./data` there. A Compose file for backups is then run
+//! from a laptop, and mounts `./data/db` or `.`. Its service must get the node's files, and not the laptop's.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::directory::{Directory, normalize};
 use crate::facts::{Input, claims_of};
@@ -20,7 +20,10 @@ pub(super) struct NodeData {
     pub(super) node: String,
 }
 
-/// Looks only at the paths that this directory has claimed, so that no host path is taken for the project's.
+/// Returns those paths. `held` has the bind mounts of the stack's earlier releases.
+///
+/// The candidates come from this directory's *claim*, the managers' list of the paths whose data belongs to it. So an
+/// unrelated host path is never taken for the project's.
 pub(super) fn find(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<NodeData> {
     let directory = Directory::of(input.stack);
     let claims = claims_of(input, &directory);
@@ -31,12 +34,13 @@ pub(super) fn find(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<N
     let mut found = Vec::new();
     for relative in &claim.paths {
         let path = normalize(&directory.path.join(relative));
-        let Some(holder) = held.holder(&directory, &path, |place, bind| bind.is_writable && place == bind.path) else {
+        let Some(holder) = held.holder(&directory, &path, is_writable_bind_of) else {
             continue;
         };
         let Some(node) = holder.bind.node.clone() else { continue };
         let is_elsewhere = holder.bind.node != input.swarm.client_node;
-        // A path that has lost its writer, and that has files here, may be source code whose mount was narrowed.
+        // If no service goes on writing to the path and the client has files in it, it may be just source code, as when
+        // a mount changes from `.` to `./src`.
         let is_data = keeps_writer(input, holder.bind) || input.disk.find(&path).is_lacking();
         if is_elsewhere && is_data && !mounted.contains(path.as_path()) {
             found.push(NodeData {
@@ -47,6 +51,10 @@ pub(super) fn find(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<N
         }
     }
     found
+}
+
+fn is_writable_bind_of(place: &Path, bind: &HeldBind) -> bool {
+    bind.is_writable && place == bind.path
 }
 
 /// Returns whether a deployed service that the command leaves as it is can write to the bind.
