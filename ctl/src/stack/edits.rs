@@ -45,16 +45,16 @@ enum Editable {
 }
 
 async fn find_editable(client: &Client, project: &ProjectFlags) -> Result<Editable, Error> {
-    let mut given = None;
+    let mut project_without_mounts = None;
     if let Some(Outline { document, .. }) = project.given_outline(&[], &["volumes"])? {
         let stack = with_binds(project, &document)?;
         let has_secrets_or_configs = !document["secrets"].is_null() || !document["configs"].is_null();
         if !stack.binds.is_empty() || has_secrets_or_configs {
             return Ok(Editable::Project(Box::new(stack)));
         }
-        given = Some(stack);
+        project_without_mounts = Some(stack);
     }
-    // `up` may have had other Compose files.
+    // The command's Compose files, if any, name nothing to send. `up` may have had others, so look at the services.
     let services = stack_services(client, &project.name()?).await?;
     let with_files: Names = services
         .iter()
@@ -64,7 +64,7 @@ async fn find_editable(client: &Client, project: &ProjectFlags) -> Result<Editab
     if with_files.is_empty() {
         return Ok(Editable::Nothing);
     }
-    if let Some(stack) = given {
+    if let Some(stack) = project_without_mounts {
         return Ok(Editable::Project(Box::new(stack)));
     }
     match deployed_from_here(client, project, services).await {
@@ -172,26 +172,31 @@ pub(super) async fn send(client: &Client, project: &ProjectFlags, started: &Name
             disk: &LocalDisk::of(&stack),
         };
         Deployment::check_start(input)?;
-        for warning in Deployment::warn_of_undeclared(input) {
-            note(&warning);
-        }
-        for unsent in Deployment::unsent(input) {
-            match unsent {
-                Unsent::OtherCheckout { service } if started.contains(&service) => note(&format!(
-                    "WARNING: {service} keeps the files of another checkout; `shoal compose up` sends this checkout's"
-                )),
-                Unsent::UnrecordedSecrets { service } if started.contains(&service) => note(&format!(
-                    "WARNING: {service} keeps the secrets and configs of its last release; if you have edited their \
-                     files, `shoal up` sends them"
-                )),
-                Unsent::OtherCheckout { .. }
-                | Unsent::UnrecordedSecrets { .. }
-                | Unsent::Edited { .. }
-                | Unsent::Unknown { .. } => {}
-            }
-        }
+        warn_of_stale_files(input, started);
     }
     release_changes(client, &stack, deploy, prepared).await
+}
+
+/// Warns of the files that the `started` services keep, because this command cannot send their edits.
+fn warn_of_stale_files(input: Input<'_>, started: &Names) {
+    for warning in Deployment::warn_of_undeclared(input) {
+        note(&warning);
+    }
+    for unsent in Deployment::unsent(input) {
+        match unsent {
+            Unsent::OtherCheckout { service } if started.contains(&service) => note(&format!(
+                "WARNING: {service} keeps the files of another checkout; `shoal compose up` sends this checkout's"
+            )),
+            Unsent::UnrecordedSecrets { service } if started.contains(&service) => note(&format!(
+                "WARNING: {service} keeps the secrets and configs of its last release; if you have edited their \
+                 files, `shoal up` sends them"
+            )),
+            Unsent::OtherCheckout { .. }
+            | Unsent::UnrecordedSecrets { .. }
+            | Unsent::Edited { .. }
+            | Unsent::Unknown { .. } => {}
+        }
+    }
 }
 
 /// Releases the services that differ from the deployed ones, and waits until they have started.

@@ -86,7 +86,8 @@ impl<'a> Sender<'a> {
             remote.examine(comparison.paths_to_examine()).await?
         };
         let mut outcome = self.plan_edits(&comparison, &in_copy).await?;
-        // The plan has passed, so the user has chosen this copy over its successors.
+        // Another stack may have continued with this copy's data, as after a project is renamed. The plan has accepted
+        // this copy anyway, so record it as the newer of the two.
         for other in self.other_copies {
             if other.record.is_successor_of(&record, self.stack()) {
                 outcome.record.succeed(&other.record, &other.stack);
@@ -120,8 +121,9 @@ impl<'a> Sender<'a> {
         Ok(comparison.send_with_earlier(in_copy, &earlier)?)
     }
 
-    /// Says which data stopped services start with. The user may have stopped them to put a backup back, and a
-    /// directory that is moved into place leaves no trace in its files.
+    /// Reminds the user that stopped services start on the swarm's copy of a fetched path, and not on the local one.
+    /// The user may have stopped them to put a backup back. If that was done by renaming a directory, its files look
+    /// unchanged, so the comparison cannot notice it.
     fn note_fetched_paths(&self, comparison: &Comparison<'_>, outcome: &Outcome) {
         for mount in comparison.fetched_mounts() {
             // The list of sent edits says what happens to such a path.

@@ -1,4 +1,6 @@
-//! Traces the mounts of deployed services back to the checkout's paths.
+//! Traces the mounts of deployed services back to the paths of the *checkout*, the project's local directory.
+//!
+//! A *copy* is a volume that stands in for such paths. A node *fills* it from an image when it creates the volume.
 //!
 //! Whoever may update a service can change its mounts, and must not choose which of this user's files are sent. A path
 //! in a copy is therefore sent only if the Compose files mount it too.

@@ -1,4 +1,9 @@
-//! Finds what `start` and `restart` can give the deployed services. Their Compose files may differ from those of `up`.
+//! Compares the bind mounts in the Compose files with the deployed services' mounts, for `start` and `restart`.
+//!
+//! Those commands send local edits, but keep the deployed mounts. The two can disagree, because the command may have
+//! other Compose files than `up` had, or a mounted symlink may have changed since.
+//!
+//! A *checkout* is the project's local directory, and a *copy* is a volume that stands in for its paths.
 
 use std::path::{Path, PathBuf};
 
@@ -22,8 +27,11 @@ impl Deployment {
         read_label(spec).is_some() || mounts(spec).any(|mount| is_of_copy(mount) || is_sent_image(mount))
     }
 
-    /// For Compose files that the user has not named: returns those of their bind mounts that the services have, or
-    /// `None` if the stack was not deployed from their directory. The only facts needed are the services and claims.
+    /// Returns the files' bind mounts that the deployed services have too, or `None` if the stack was not deployed from
+    /// the files' directory.
+    ///
+    /// This is for a command with only `--project-name`, where the files in the current directory may be unrelated. Of
+    /// `input.swarm`, only `services` and `claims` need to be set.
     #[must_use]
     pub fn deployed_binds(input: Input<'_>) -> Option<Vec<DeclaredBind>> {
         let this_checkout = checkout(input);
@@ -87,12 +95,14 @@ impl Deployment {
     }
 }
 
-/// Returns whether the deployed service has the bind's path at its target, or may have an earlier target of its symlink.
+/// Returns whether the deployed service has this bind mount in any form. A source with a symlink matches any deployed
+/// path, because the link may have led there at `up`.
 fn is_deployed(input: Input<'_>, bind: &DeclaredBind) -> bool {
     let spelled = normalize(&bind.source);
     if let Some(path) = deployed_path(input, bind) {
         return path == spelled || has_symlink(input, &spelled);
     }
+    // A path that was sent as an image, a config or a secret is known only from the service's label.
     let label = input
         .swarm
         .deployed(&bind.service)
