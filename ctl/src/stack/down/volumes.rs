@@ -168,13 +168,21 @@ pub(super) async fn delete(client: &Client, deletion: Deletion<'_>) -> Result<()
         }
     }
     Error::all(failures)?;
-    // The managers drop a volume's record when its node next reports. Wait for that, because an `up` that still finds
-    // the record would not fill the project's paths again.
     if deleted.is_empty() || !facts.list.has_records {
         return Ok(());
     }
-    let records_deadline = deadline + VOLUME_RELEASE_WAIT;
-    while Instant::now() < records_deadline {
+    await_dropped_records(client, &mut follow, &deleted, deadline + VOLUME_RELEASE_WAIT).await
+}
+
+/// Waits until the managers have dropped the `deleted` volumes' records, which they do when each node next reports. An
+/// `up` that still finds a record would not fill the project's paths again. Reaching the deadline is not an error.
+async fn await_dropped_records(
+    client: &Client,
+    follow: &mut Follow,
+    deleted: &BTreeSet<&str>,
+    deadline: Instant,
+) -> Result<(), Error> {
+    while Instant::now() < deadline {
         let records: Vec<VolumeRecord> = client
             .get("/shoal/volume-records", "list the volume records")
             .fetch()
