@@ -1,7 +1,18 @@
 //! The target host's steps in moving a container or volumes (the *subject*) from another host.
 //!
-//! The target first *stages* a copy that no request can see. It then either *publishes* the copy, which turns it into a
-//! real container and volumes, or discards it. Until then the move's *fence* keeps requests away from their names.
+//! The target first *stages* a copy that no request can see, and then *publishes* it as a real container and volumes.
+//! Meanwhile the move's *fence* keeps requests away from their names. The steps run in this order:
+//!
+//! | Step | [`MoveStage`] afterwards |
+//! |---|---|
+//! | `stage_move` | `Staged` |
+//! | `prepare_move` | `Staged` |
+//! | `verify_move` | `Verified` |
+//! | `publish_move` | `Published`, with `awaits_start` if the container was running |
+//! | `start_moved` | `Published`, without `awaits_start` |
+//! | `discard_move` | None, because the move's record is deleted |
+//!
+//! `discard_move` ends every move, also a successful one. An aborted move skips to it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -107,11 +118,12 @@ impl Moves {
             .await
     }
 
-    /// Ends a move on the target: deletes what has not been published. A container that still awaits its start stays
-    /// stopped until a user starts it.
+    /// Ends a successful or aborted move on the target: deletes its record and whatever has not been published. A
+    /// container that still awaits its start stays stopped until a user starts it.
     pub async fn discard_move(self: &Arc<Self>, id: MoveId) -> Result<(), ContainerError> {
         if let Some(container) = self.fences.stopped_by(id) {
             let _lock = self.containers.lock(&container).await;
+            // Once the fence is gone, neither its restart policy nor auto-removal may act on the stopped container.
             self.lifecycle.park(&container).await?;
         }
         self.threads
@@ -158,7 +170,7 @@ impl Moves {
             manifest,
             stage: MoveStage::Staged,
         };
-        // The names are reserved first, so that nothing can take them after the check.
+        // `enforce` reserves the container's and the volumes' names, so that nothing can take them after the check.
         self.enforce(id, &record)?;
         self.checks.check_host(&record.manifest)?;
         self.save_move(id, &record)?;
@@ -166,7 +178,8 @@ impl Moves {
         Ok(trees)
     }
 
-    /// Saves the move's next stage. If that stage no longer fences the container, this unlocks it and its volumes.
+    /// Saves the move's next stage. Once a container is published and awaits no start, this unlocks it and its volumes.
+    /// Volumes that move without a container stay locked until [`Self::discard_move`].
     fn advance(&self, id: MoveId, record: &MoveRecord, stage: MoveStage) -> Result<(), ContainerError> {
         let record = MoveRecord {
             stage,
@@ -174,7 +187,8 @@ impl Moves {
         };
         self.save_move(id, &record)?;
         self.fences.insert(id, &record)?;
-        if record.manifest.container.is_some() && self.fences.fenced_by(id).is_none() {
+        let is_last_stage = record.stage == MoveStage::Published { awaits_start: false };
+        if is_last_stage && record.manifest.container.is_some() {
             self.volumes.unlock(id);
             self.fences.lift_fence(id);
         }
@@ -202,11 +216,13 @@ impl Moves {
                 // spec, and `register` does not add one to an existing entry.
                 self.containers.set_stored(&container, stored);
             }
-            let owner = Owner::User {
-                prepared: state.exit.is_some(),
-            };
+            let has_run = state.exit.is_some();
+            let owner = Owner::User { prepared: has_run };
             if let Some(exit) = state.exit {
-                self.containers.transition(&container, |_| true, RunState::Exited(exit));
+                // The container has not run on this host, so the source's exit replaces whatever state it has here.
+                let from_any_state = |_: &RunState| true;
+                self.containers
+                    .transition(&container, from_any_state, RunState::Exited(exit));
             }
             self.containers.update_record(&container, |record| {
                 record.created_at = moved.created_at;
