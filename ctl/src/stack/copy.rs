@@ -55,17 +55,9 @@ impl<'a> RemoteCopy<'a> {
     /// Describes the node's copy, with its record. Returns `None` if the node does not have the volume. Any other
     /// failure is returned in the copy's `error`.
     pub(super) async fn describe(self, swarm: &SwarmFacts) -> Option<CopyOnNode> {
-        let mut copy = CopyOnNode {
-            volume: self.volume.to_owned(),
-            node_id: self.node.to_owned(),
-            ..CopyOnNode::default()
-        };
+        let mut copy = self.unread();
         // A request to a node that is down would only time out.
-        let is_node_down = swarm
-            .nodes
-            .iter()
-            .any(|node| node.id == self.node && node.status.state == NodeState::Down);
-        if is_node_down {
+        if self.is_node_down(swarm) {
             copy.error = Some("the node is down".to_owned());
             return Some(copy);
         }
@@ -79,6 +71,29 @@ impl<'a> RemoteCopy<'a> {
             Err(error) => copy.error = Some(error.to_string()),
         }
         Some(copy)
+    }
+
+    /// Like [`Self::describe`], but fails if the copy is missing or cannot be read.
+    pub(super) async fn read(self) -> Result<CopyOnNode, Error> {
+        let mut copy = self.unread();
+        self.read_record(&mut copy).await.map_err(Error::or_unsupported)?;
+        Ok(copy)
+    }
+
+    pub(super) fn is_node_down(self, swarm: &SwarmFacts) -> bool {
+        swarm
+            .nodes
+            .iter()
+            .any(|node| node.id == self.node && node.status.state == NodeState::Down)
+    }
+
+    /// Returns a description with only the volume and the node.
+    fn unread(self) -> CopyOnNode {
+        CopyOnNode {
+            volume: self.volume.to_owned(),
+            node_id: self.node.to_owned(),
+            ..CopyOnNode::default()
+        }
     }
 
     async fn read_record(self, copy: &mut CopyOnNode) -> Result<(), Error> {

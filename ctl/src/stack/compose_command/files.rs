@@ -232,7 +232,7 @@ impl<'a> Copies<'a> {
 
         let planned_record = comparison.before_fetch(&found, &fetch);
         store_record(remote, copy, update, &planned_record).await?;
-        let current_copy = self.reread_copy(remote, &planned_record).await?;
+        let current_copy = reread_copy(remote, &planned_record).await?;
 
         set_aside(&comparison, &fetch.set_aside)?;
         apply_to_checkout(&fetch, update, &downloads)?;
@@ -248,18 +248,6 @@ impl<'a> Copies<'a> {
         let final_record = comparison.after_fetch(&found, &local_after_fetch);
         store_record(remote, &current_copy, update, &final_record).await?;
         self.report_fetch(&comparison, &fetch, &found, copy)
-    }
-
-    /// Reads a copy again after its record was stored, because [`RemoteCopy::apply`] refuses a copy that has changed
-    /// since it was read. Fails unless the copy has the `expected` record.
-    async fn reread_copy(&self, remote: RemoteCopy<'_>, expected: &SentRecord) -> Result<CopyOnNode, Error> {
-        match remote.describe(&self.swarm).await {
-            Some(copy) if copy.record.as_ref() == Some(expected) => Ok(copy),
-            Some(_) | None => Err(Error::Task {
-                message: "another command has changed the swarm's copy meanwhile".to_owned(),
-                hint: "run the command again".to_owned(),
-            }),
-        }
     }
 
     /// Prints the warnings and the summary of a finished fetch. `found` has the files of the copy.
@@ -309,6 +297,19 @@ async fn store_record(
     record: &SentRecord,
 ) -> Result<(), Error> {
     remote.apply(copy, &update.volume, Vec::new(), record).await
+}
+
+/// Reads a copy again after its record was stored, because [`RemoteCopy::apply`] refuses a copy that has changed
+/// since it was read. Fails unless the copy has the `expected` record.
+async fn reread_copy(remote: RemoteCopy<'_>, expected: &SentRecord) -> Result<CopyOnNode, Error> {
+    let copy = remote.read().await?;
+    if copy.record.as_ref() == Some(expected) {
+        return Ok(copy);
+    }
+    Err(Error::Task {
+        message: "another command has changed the swarm's copy meanwhile".to_owned(),
+        hint: "run the command again".to_owned(),
+    })
 }
 
 /// Loads enough of the project to know its bind mounts.
