@@ -224,13 +224,14 @@ pub(super) fn keep_owners(comparison: &Comparison<'_>, taken: &[String], found: 
             continue;
         }
         let outcome = lchown(&local, needs_owner.then_some(state.uid), Some(state.gid));
-        if needs_owner && outcome.is_err() {
+        if outcome.is_err() {
             chown_failed.push(path);
         }
     }
     if !chown_failed.is_empty() {
         note(&format!(
-            "You own {} here. Only the swarm's copy records the original owners; fetch as root to keep them in a backup",
+            "You own {} here. Only the swarm's copy records the original owners and groups; fetch as root to keep \
+             them in a backup",
             comparison.list(&chown_failed)
         ));
     }
