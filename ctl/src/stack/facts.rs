@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
 use hyper::Method;
-use shoal_api::types::{MountType, Node, NodeHostPaths, NodeState, Service, SystemInfo};
+use shoal_api::types::{MountType, Node, NodeHostPaths, Service, SystemInfo};
 use shoal_client::Client;
 use shoal_compose::{STACK_LABEL, Stack};
 use shoal_console::error::Error;
@@ -18,6 +18,7 @@ use shoal_plan::{
     Claim, CopyOnNode, CopyVolume, HOMES_VERSION, Input, Intent, OtherCopies, OtherCopy, Questions, SentRecord,
     SwarmFacts, UnreachableCopy, normalize, stack_of_copy,
 };
+use shoal_syntax::reason::ErrorCode;
 use tokio::net::UnixStream;
 use tokio::try_join;
 
@@ -166,8 +167,7 @@ pub(super) async fn earlier_records(client: &Client, stack: &str, swarm: &SwarmF
                 volume: &volume.name,
                 node: &volume.node_id,
             };
-            let described = copy.describe(swarm).await;
-            records.extend(described.and_then(|described| described.record));
+            records.extend(record_or_warn(copy, swarm).await);
         }
     }
     records
@@ -193,14 +193,8 @@ pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &Swarm
             });
         }
     }
-    let is_down = |id: &str| {
-        swarm
-            .nodes
-            .iter()
-            .any(|node| node.id == id && node.status.state == NodeState::Down)
-    };
     let mut unreachable: Vec<UnreachableCopy> = Vec::new();
-    for copy in copies.iter().filter(|copy| is_down(copy.node)) {
+    for copy in copies.iter().filter(|copy| copy.is_node_down(swarm)) {
         if unreachable.iter().all(|known| known.stack != copy.stack) {
             unreachable.push(UnreachableCopy {
                 stack: copy.stack.to_owned(),
@@ -210,11 +204,11 @@ pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &Swarm
         }
     }
     let read_record = async |copy: RemoteCopy<'_>| {
-        let described = copy.describe(swarm).await?;
+        let record = record_or_warn(copy, swarm).await?;
         Some(OtherCopy {
             stack: copy.stack.to_owned(),
-            volume: described.volume,
-            record: described.record?,
+            volume: copy.volume.to_owned(),
+            record,
         })
     };
     let records: Vec<_> = stream::iter(copies)
@@ -226,6 +220,37 @@ pub(super) async fn other_copies(client: &Client, own_stack: &str, swarm: &Swarm
         readable: records.into_iter().flatten().collect(),
         unreachable,
     })
+}
+
+/// Reads a record that the command can do without. Skips a node that is down, and warns of an unexpected failure.
+async fn record_or_warn(copy: RemoteCopy<'_>, swarm: &SwarmFacts) -> Option<SentRecord> {
+    if copy.is_node_down(swarm) {
+        return None;
+    }
+    match copy.read().await {
+        Ok(found) => found.record,
+        Err(error) if is_forbidden_or_no_copy(&error) => None,
+        Err(error) => {
+            note(&format!(
+                "WARNING: volume {} on {} is not checked for this project's files: {error}",
+                copy.volume,
+                swarm.hostname(copy.node)
+            ));
+            None
+        }
+    }
+}
+
+/// Returns whether the user may not read the volume, or the node has no such copy. Status 400 means that the volume is
+/// only named like a copy: it lacks the stack's label, or has a driver.
+fn is_forbidden_or_no_copy(error: &Error) -> bool {
+    let Error::Api { status, code, .. } = error else {
+        return false;
+    };
+    matches!(
+        (status, code),
+        (403, _) | (400, None) | (_, Some(ErrorCode::NoSuchVolume))
+    )
 }
 
 /// Returns whether the client sees the daemon's file system. A local socket does not prove that: it may be mounted into a
@@ -244,4 +269,27 @@ async fn shares_host(client: &Client, info: &SystemInfo) -> bool {
     // container.
     let peer = UnixStream::connect(socket).await.and_then(|stream| stream.peer_cred());
     peer.is_ok_and(|peer| peer.pid().is_some_and(|pid| pid > 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_forbidden_volume_or_one_that_is_no_copy_is_skipped_silently() {
+        let is_silent = |status, code| {
+            is_forbidden_or_no_copy(&Error::Api {
+                action: "read",
+                status,
+                code,
+                message: String::new(),
+            })
+        };
+        assert!(is_silent(403, None));
+        assert!(is_silent(400, None));
+        assert!(is_silent(404, Some(ErrorCode::NoSuchVolume)));
+        assert!(!is_silent(400, Some(ErrorCode::TooLarge)));
+        assert!(!is_silent(409, None));
+        assert!(!is_silent(503, None));
+    }
 }
