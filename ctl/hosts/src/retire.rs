@@ -407,9 +407,8 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
         HostSearch::Found(connection) => {
             let answer = connection.ask_daemon().await;
             match answer {
-                // The host has become another node.
-                Ok((_, info)) if info.swarm.local_node_state == LocalNodeState::Active => {}
-                // The daemon has left the swarm or cannot read its state, but the host still has its data.
+                Ok((_, info)) if is_another_node(&info, &node.id) => {}
+                // The daemon has just come back, has left the swarm or cannot read its state. The host still has its data.
                 Ok((daemon, _)) => {
                     let connection = *connection;
                     return Ok(Some(NodeLogin { connection, daemon }));
@@ -429,6 +428,11 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
         "WARNING: {name} is down, so its host is not checked or told to leave: {error}"
     ));
     Ok(None)
+}
+
+/// Returns whether the daemon is in a swarm under another ID than `node_id`.
+fn is_another_node(info: &SystemInfo, node_id: &str) -> bool {
+    info.swarm.local_node_state == LocalNodeState::Active && info.swarm.node_id != node_id
 }
 
 fn silent_daemon(name: &str, error: &Error) -> Error {
@@ -458,5 +462,19 @@ async fn find_node(client: &Client, id: &str) -> Result<Option<Node>, Error> {
         Ok(node) => Ok(Some(node)),
         Err(Error::Api { status: 404, .. }) => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_daemon_that_has_come_back_is_not_another_node() {
+        let mut info = SystemInfo::default();
+        info.swarm.local_node_state = LocalNodeState::Active;
+        info.swarm.node_id = "one".to_owned();
+        assert!(!is_another_node(&info, "one"));
+        assert!(is_another_node(&info, "two"));
     }
 }
