@@ -4,15 +4,16 @@
 //! which another job has yet to build. The result is a [`Pin`] for each image name, which identifies the built image.
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::Value;
 use shoal_api::types::ImageInspect;
 use shoal_client::Client;
 use shoal_client::images::with_tag;
 use shoal_client::limits::FAILURE_LOG_LINES;
-use shoal_compose::{Build, Stack, service_name};
+use shoal_compose::{Build, Stack, expand, service_name};
 use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_console::screen::{Line, Screen};
@@ -158,7 +159,7 @@ fn resolve_service_contexts(build: &mut Build, stack: &Stack) -> Result<(), Erro
 /// Returns the names that may be images which a build uses: the word after each `FROM` or `--from` in its Dockerfile,
 /// and the values of its arguments and contexts. The result only orders the builds, so it may have other words too.
 fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
-    let mut images = images_after_from(&read_dockerfile(build)?);
+    let mut images = images_after_from(&read_dockerfile(build)?, &build.args);
     for entry in build.args.iter().chain(&build.additional_contexts) {
         if let Some((_, value)) = entry.split_once('=') {
             images.insert(with_tag(value.trim_start_matches("docker-image://")));
@@ -167,8 +168,10 @@ fn inputs(build: &Build) -> Result<BTreeSet<String>, Error> {
     Ok(images)
 }
 
-/// Returns each word that follows `FROM`, `--from=` or a mount's `from=`, as an image name with a tag.
-fn images_after_from(dockerfile: &str) -> BTreeSet<String> {
+/// Returns each word that follows `FROM`, `--from=` or a mount's `from=`, as an image name with a tag. Variables in it
+/// get the values of the Dockerfile's global arguments.
+fn images_after_from(dockerfile: &str, build_args: &[String]) -> BTreeSet<String> {
+    let arguments = global_arguments(dockerfile, build_args);
     let mut words = Vec::new();
     for word in dockerfile.split_whitespace() {
         // A platform or a line continuation can stand between `FROM` and its image.
@@ -180,10 +183,42 @@ fn images_after_from(dockerfile: &str) -> BTreeSet<String> {
     let mut images = BTreeSet::new();
     for (word, next_word) in words.iter().zip(words.iter().skip(1)) {
         if word.trim_start_matches('-').eq_ignore_ascii_case("from") {
-            images.insert(with_tag(next_word));
+            images.insert(with_tag(&substitute(next_word, &arguments)));
         }
     }
     images
+}
+
+/// Returns the values of the `ARG`s before the first `FROM`. The `build_args` override their defaults.
+fn global_arguments(dockerfile: &str, build_args: &[String]) -> BTreeMap<String, String> {
+    let given: BTreeMap<&str, &str> = build_args.iter().filter_map(|entry| entry.split_once('=')).collect();
+    let mut arguments = BTreeMap::new();
+    let lines = dockerfile.lines().filter(|line| !line.trim_start().starts_with('#'));
+    // `ARG` is the only instruction that can precede `FROM`, so all other words there declare arguments.
+    for word in lines.flat_map(str::split_whitespace) {
+        if word.eq_ignore_ascii_case("from") {
+            break;
+        }
+        let (name, default) = word.split_once('=').unwrap_or((word, ""));
+        if let Some(&value) = given.get(name) {
+            arguments.insert(name.to_owned(), value.to_owned());
+        } else if !default.is_empty() {
+            let value = substitute(default, &arguments);
+            arguments.insert(name.to_owned(), value);
+        }
+    }
+    arguments
+}
+
+/// Removes the quotes from a word of a Dockerfile, and replaces its variables. The common forms, such as `$NAME` and
+/// `${NAME:-default}`, are the same as Compose's. A word with any other form is returned unchanged.
+fn substitute(word: &str, arguments: &BTreeMap<String, String>) -> String {
+    let mut value = Value::String(word.replace(['"', '\''], ""));
+    let is_compose = true;
+    match expand(&mut value, |name| arguments.get(name).cloned(), is_compose) {
+        Ok(_unset) => value.as_str().unwrap_or(word).to_owned(),
+        Err(_) => word.to_owned(),
+    }
 }
 
 /// Returns the text of the build's Dockerfile. It is empty if the file is in a remote context.
@@ -255,7 +290,15 @@ mod tests {
     #[test]
     fn a_base_image_is_found_behind_a_platform_and_in_a_mount() {
         let dockerfile = "FROM --platform=$BUILDPLATFORM \\\n  base AS one\nRUN --mount=from=tools:1,target=/t true";
-        let images = Vec::from_iter(images_after_from(dockerfile));
+        let images = Vec::from_iter(images_after_from(dockerfile, &[]));
         assert_eq!(images, ["base:latest", "tools:1"]);
+    }
+
+    #[test]
+    fn a_base_image_is_found_through_the_defaults_of_arguments() {
+        let dockerfile = "ARG TAG=1\nARG BASE=\"base:${TAG}\"\n# ARG BASE=old\nFROM $BASE\nARG BASE=local";
+        assert_eq!(Vec::from_iter(images_after_from(dockerfile, &[])), ["base:1"]);
+        let overridden = images_after_from(dockerfile, &["TAG=2".to_owned()]);
+        assert_eq!(Vec::from_iter(overridden), ["base:2"]);
     }
 }
