@@ -249,10 +249,14 @@ impl MergeFlags {
         env.retain(|known| !self.env_rm.iter().any(|name| name == variable_name(known)));
         for added in self.env_add.iter().map(|variable| with_inherited_value(variable)) {
             let name = variable_name(&added);
-            let existing = env.iter_mut().find(|known| variable_name(known) == name);
-            match existing {
-                Some(known) => *known = added,
-                None => env.push(added),
+            let mut is_new = true;
+            // A spec may repeat a variable, and any entry that kept the old value could override the new one.
+            for known in env.iter_mut().filter(|known| variable_name(known) == name) {
+                known.clone_from(&added);
+                is_new = false;
+            }
+            if is_new {
+                env.push(added);
             }
         }
     }
@@ -382,4 +386,20 @@ fn merge_sorted(list: &mut Vec<String>, add: &[String], remove: &[String]) {
     list.retain(|entry| !remove.contains(entry));
     list.sort();
     list.dedup();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn env_add_changes_every_entry_of_a_repeated_variable() {
+        let flags = MergeFlags {
+            env_add: vec!["A=3".to_owned(), "C=1".to_owned()],
+            ..MergeFlags::default()
+        };
+        let mut env = Vec::from(["A=1", "B=1", "A=2"].map(str::to_owned));
+        flags.apply_env(&mut env);
+        assert_eq!(env, ["A=3", "B=1", "A=3", "C=1"]);
+    }
 }
