@@ -171,6 +171,9 @@ impl Translator {
         let has_default_name = config.hostname == short_id(&container.id);
         if shares_network || has_hosts_name || has_default_name {
             config.hostname.clear();
+        }
+        // In these two, the domain name is the other container's or the host's. Otherwise the user has chosen it.
+        if shares_network || has_hosts_name {
             config.domainname.clear();
         }
         if shares_network {
@@ -338,4 +341,22 @@ pub(crate) fn network(network: &NetworkResource) -> Option<NetworkCreateRequest>
         ..network.ipam.clone()
     });
     Some(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_with_a_default_host_name_keeps_its_domain_name() {
+        let mut container = ContainerInspect {
+            id: "a".repeat(64),
+            ..ContainerInspect::default()
+        };
+        container.config.hostname = short_id(&container.id).to_owned();
+        container.config.domainname = "example.com".to_owned();
+        let config = Translator::default().container_config(&container);
+        assert_eq!(config.hostname, "");
+        assert_eq!(config.domainname, "example.com");
+    }
 }
