@@ -132,22 +132,25 @@ pub(crate) fn edited(input: Input<'_>, deployed: &ServiceSpec) -> Vec<EditedSecr
 
 /// Returns the declared secrets and configs whose data the command must not change, each with a service that uses it.
 ///
-/// In Compose, each container reads the file that it was created with. In a swarm, all services get the latest version
-/// of a secret the next time that they are updated, so a test's password could reach production. `prunes` says that the
-/// release removes the services that are not in the Compose files.
+/// Suppose that `compose.yaml` reads the secret `password` from `production.txt`, and `test.yaml` reads it from
+/// `test.txt`. In Compose, each container keeps the file that it was created with. A swarm has one secret of that name,
+/// so after a command with `test.yaml`, the production services would get the test's password at their next update.
+///
+/// `prunes` says that the release removes the services that are not in the Compose files.
 #[must_use]
 pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName, &ServiceSpec> {
     let Input {
         stack, intent, swarm, ..
     } = input;
     let mut protected = BTreeMap::new();
+    // `shoal up` follows a swarm's semantics, in which a new version of a secret is meant for all its services.
     if intent.meaning == Meaning::Swarm {
         return protected;
     }
     for deployed in swarm.deployed_services().map(|service| &service.spec) {
         for name in SecretName::used_by(deployed) {
             let is_declared = name.source(stack).is_some();
-            if is_declared && !may_change_data(input, &name, deployed, prunes) {
+            if is_declared && is_protected(input, &name, deployed, prunes) {
                 protected.insert(name, deployed);
             }
         }
@@ -155,28 +158,37 @@ pub fn protected_secrets(input: Input<'_>, prunes: bool) -> BTreeMap<SecretName,
     protected
 }
 
-/// Returns whether the command may change the data of a secret or config, although the `deployed` service uses it.
-fn may_change_data(input: Input<'_>, name: &SecretName, deployed: &ServiceSpec, prunes: bool) -> bool {
+/// Returns whether new data in a secret or config could reach the `deployed` service, although it is not meant for it.
+fn is_protected(input: Input<'_>, name: &SecretName, deployed: &ServiceSpec, prunes: bool) -> bool {
     let stack = input.stack;
     let own_file = name.own_file(input, deployed);
-    // A one-off task sends only the edits of a file that this checkout has sent before.
+    // A one-off task is no release of the service, so it may only pass on an edit of the service's own file.
     if input.intent.one_off.is_some() {
-        return own_file.is_some_and(|sent| is_edited(input, &sent));
+        let is_own_edit = own_file.is_some_and(|sent| is_edited(input, &sent));
+        return !is_own_edit;
     }
+    // The data comes from the very file that the service would have mounted in Compose.
     if own_file.is_some() {
-        return true;
+        return false;
     }
-    // A release may also change the data of a service that it removes or redefines.
-    let is_active = stack.services.iter().any(|service| service.spec.name == deployed.name);
-    let is_orphan = !is_active && !stack.inactive_services.contains(&deployed.name);
+    // A service that the Compose files do not define keeps using the secret, unless the release removes it.
+    let is_in_active_profile = stack.services.iter().any(|service| service.spec.name == deployed.name);
+    let is_orphan = !is_in_active_profile && !stack.inactive_services.contains(&deployed.name);
     if is_orphan {
-        return prunes;
+        return !prunes;
     }
-    let is_redefined = is_active && input.is_selected(&deployed.name) && !keeps_definition(input, &deployed.name);
-    // Any other service is protected only if it gets edits: it has a label that tracks its files, or bind mounts in the
-    // Compose files.
-    let gets_edits = read_label(deployed).is_some() || stack.binds.iter().any(|bind| bind.service == deployed.name);
-    is_redefined || !gets_edits
+    // Compose would recreate a selected service with the new file, unless `--no-recreate` keeps its definition.
+    let is_redefined =
+        is_in_active_profile && input.is_selected(&deployed.name) && !keeps_definition(input, &deployed.name);
+    if is_redefined {
+        return false;
+    }
+    // The remaining services keep their definitions, like `db` under `up web`. But sending the edits of a service's
+    // tracked files or bind mounts can update it, which also gives it the latest secrets. A service with neither, such
+    // as one whose only secret comes from a variable, gets no edits.
+    let has_tracked_files = read_label(deployed).is_some();
+    let has_bind_mounts = stack.binds.iter().any(|bind| bind.service == deployed.name);
+    has_tracked_files || has_bind_mounts
 }
 
 /// Returns the secrets and configs that a one-off task takes as the swarm has them: those whose files have not changed
