@@ -1,4 +1,14 @@
 //! Detects when one task blocks another by holding a resource that they cannot share.
+//!
+//! Throughout, `task` is an update's new task, and `holder` is the active task of the same service that it replaces.
+//! The holder is therefore among the service's tasks on its node. Each function serves one decision:
+//!
+//! - [`exclusive_conflict`]: must a start-first update stop the holder first after all? That causes downtime, so only
+//!   resources that the two can never share count. Capacity does not, including a node's limit on volumes.
+//! - [`capacity_conflict`]: why does a start-first update wait? It blames CPU or memory, so it reports nothing while a
+//!   volume is in the way too.
+//! - [`fits_after`]: may a stop-first update stop the holder? Everything that the holder releases counts, including its
+//!   share of a node's limit on volumes.
 
 use shoal_proto::model::{GenericAmount, Node, PortConfig, Task};
 use shoal_syntax::human::counted;
@@ -28,7 +38,10 @@ fn is_caused_by(tables: &Tables, reason: &FilterReason<'_>, holder: &Task) -> bo
             let is_same_port = |config: &PortConfig| config.protocol == protocol && config.published_port == port;
             holder.host_ports.iter().any(is_same_port)
         }
-        FilterReason::MaxReplicas { limit, current } => current <= limit,
+        FilterReason::MaxReplicas { limit, current } => {
+            let without_holder = current.saturating_sub(1);
+            without_holder < limit
+        }
         FilterReason::Generic { kind, needed, free, .. } => {
             free + holder.generic.get(kind).map_or(0, GenericAmount::count) >= needed
         }
@@ -49,7 +62,7 @@ pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> 
         return None;
     }
     let node = tables.node(holder.node?)?;
-    let mut load = tables.load(node.id);
+    let load = tables.load(node.id);
     let lacking = rejections(task, &Candidate::new(tables, node, Some(&load))).find_map(|reason| match reason {
         FilterReason::Cpus { needed, free, .. } => Some(counted(Cpus(needed - free), "CPU")),
         FilterReason::Memory { needed, free, .. } => {
@@ -59,9 +72,7 @@ pub(crate) fn capacity_conflict(tables: &Tables, task: &Task, holder: &Task) -> 
         }
         _ => None,
     })?;
-    load.subtract(holder);
-    let mut without_holder = Candidate::new(tables, node, Some(&load));
-    without_holder.service_tasks = tables.active_on(task.service, node.id).saturating_sub(1);
+    let without_holder = candidate_without(tables, holder, node);
     rejections(task, &without_holder).next().is_none().then_some(lacking)
 }
 
@@ -89,16 +100,7 @@ pub(crate) fn fits_after(tables: &Tables, task: &Task, holder: &Task) -> bool {
 
 /// Returns whether `task` would fit on the node if `holder` had stopped.
 fn fits_without(tables: &Tables, task: &Task, holder: &Task, node: &Node) -> bool {
-    let mut load = tables.load(node.id);
-    let mut service_tasks = tables.active_on(task.service, node.id);
-    if holder.node == Some(node.id) {
-        load.subtract(holder);
-        service_tasks = service_tasks.saturating_sub(1);
-    }
-    let candidate = Candidate {
-        service_tasks,
-        ..Candidate::new(tables, node, Some(&load))
-    };
+    let candidate = candidate_without(tables, holder, node);
     // The holder releases its cluster volumes when it stops. That does not help if a volume is missing or unusable.
     rejections(task, &candidate).all(|reason| {
         let FilterReason::Volume(obstacle) = reason else {
@@ -106,6 +108,16 @@ fn fits_without(tables: &Tables, task: &Task, holder: &Task, node: &Node) -> boo
         };
         holder.has_cluster_volumes() && matches!(obstacle.cause, ObstacleCause::InUse | ObstacleCause::NodeFull)
     })
+}
+
+/// Returns the node without the holder's load and replica. Its cluster volumes still count as used.
+fn candidate_without<'a>(tables: &'a Tables, holder: &Task, node: &'a Node) -> Candidate<'a> {
+    let mut candidate = Candidate::for_service(tables, node, holder.service);
+    if holder.node == Some(node.id) {
+        candidate.load.to_mut().subtract(holder);
+        candidate.service_tasks = candidate.service_tasks.saturating_sub(1);
+    }
+    candidate
 }
 
 #[cfg(test)]
