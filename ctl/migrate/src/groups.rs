@@ -96,7 +96,8 @@ impl GroupVolume {
 /// Returns the groups in the order of their names. `begun` are the groups that have begun or completed their move to
 /// Shoal; their volumes are not counted as unused.
 pub(crate) fn groups(inventory: &Inventory, begun: &[Group]) -> Vec<Group> {
-    let candidates = ties::candidates(inventory);
+    let mut candidates = ties::candidates(inventory);
+    ties::tie_nested_paths(&mut candidates, begun);
     let mut groups: BTreeMap<String, Group> = BTreeMap::new();
     for tied in connected_sets(&candidates) {
         let group = merge(&tied);

@@ -1,7 +1,7 @@
 //! Describes each of Docker's services and standalone containers as a group of its own, with its *ties*: the things
 //! that it may share with others. Those that have a tie in common end up in one group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use shoal_api::types::{ContainerInspect, MountType, RestartCondition, ServiceSpec, TaskState};
@@ -51,6 +51,31 @@ pub(super) fn candidates(inventory: &Inventory) -> Vec<Candidate> {
         }
     }
     candidates
+}
+
+/// Ties each candidate to those that write to a directory above one of its own written paths. The root directory does
+/// not count, because a tool that mounts the whole host would join unrelated groups.
+///
+/// These ties do not reach into or out of a group that has `begun` to move. An earlier release may have formed it
+/// without them, and its name and members must not change.
+pub(super) fn tie_nested_paths(candidates: &mut [Candidate], begun: &[Group]) {
+    let mut written = BTreeSet::new();
+    for candidate in candidates.iter() {
+        let group = candidate.position_in(begun);
+        written.extend(candidate.written_paths().into_iter().map(|path| (group, path)));
+    }
+    for candidate in candidates {
+        let group = candidate.position_in(begun);
+        for path in candidate.written_paths() {
+            // The first slash is the root directory.
+            for (end, _) in path.match_indices('/').skip(1) {
+                let above = path[..end].to_owned();
+                if written.contains(&(group, above.clone())) {
+                    candidate.ties.push(Tie::Path(above));
+                }
+            }
+        }
+    }
 }
 
 impl Candidate {
@@ -159,6 +184,24 @@ impl Candidate {
         }
     }
 
+    /// Returns the index of the group that has this service or container.
+    fn position_in(&self, groups: &[Group]) -> Option<usize> {
+        let own_id = self.group.member_ids().next()?;
+        groups
+            .iter()
+            .position(|group| group.member_ids().any(|id| id == own_id))
+    }
+
+    fn written_paths(&self) -> Vec<String> {
+        let mut paths = Vec::new();
+        for tie in &self.ties {
+            if let Tie::Path(path) = tie {
+                paths.push(path.clone());
+            }
+        }
+        paths
+    }
+
     fn add_written_path(&mut self, path: &str) {
         let is_system_path = SYSTEM_DIRECTORIES
             .iter()
@@ -222,4 +265,33 @@ fn referenced_containers(container: &ContainerInspect) -> Vec<&str> {
         }
     }
     references
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn writer(path: &str) -> Candidate {
+        let mut candidate = Candidate::new(path, None);
+        candidate.group.services.push(GroupService {
+            id: path.to_owned(),
+            ..GroupService::default()
+        });
+        candidate.add_written_path(path);
+        candidate
+    }
+
+    fn are_tied(paths: [&str; 2], begun: &[Group]) -> bool {
+        let mut candidates = paths.map(writer);
+        tie_nested_paths(&mut candidates, begun);
+        candidates[0].ties.iter().any(|tie| candidates[1].ties.contains(tie))
+    }
+
+    #[test]
+    fn the_writers_of_nested_paths_are_tied() {
+        assert!(are_tied(["/srv/app/data/db", "/srv/app/"], &[]));
+        assert!(!are_tied(["/srv/app", "/srv/app2"], &[]));
+        assert!(!are_tied(["/srv/app", "/"], &[]));
+        assert!(!are_tied(["/srv/app", "/srv"], &[writer("/srv").group]));
+    }
 }
