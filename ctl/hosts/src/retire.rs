@@ -408,7 +408,7 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
             let answer = connection.ask_daemon().await;
             match answer {
                 Ok((_, info)) if is_another_node(&info, &node.id) => {}
-                // The daemon has just come back, has left the swarm or cannot read its state. The host still has its data.
+                // The daemon is back, has left the swarm or cannot read its state. The host still has its data.
                 Ok((daemon, _)) => {
                     let connection = *connection;
                     return Ok(Some(NodeLogin { connection, daemon }));

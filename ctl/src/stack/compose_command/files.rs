@@ -211,7 +211,7 @@ impl<'a> Copies<'a> {
     /// Brings the changes in one node's copy into the checkout. It has four phases:
     ///
     /// 1. Download into staging directories, so that an interruption leaves no file half written, and compare.
-    /// 2. Record the files that are about to arrive, so that after an interruption they do not look like the user's own.
+    /// 2. Record the incoming files, so that after an interruption they do not look like the user's own.
     /// 3. Change the checkout.
     /// 4. Record what the checkout has now.
     async fn fetch(&self, update: &CopyUpdate, copy: &CopyOnNode) -> Result<(), Error> {
