@@ -218,11 +218,8 @@ impl Dirty {
     fn mark_cluster_volume(&mut self, difference: &Difference<Volume>, tables: &Tables) {
         self.volumes.extend(difference.id(|volume| volume.id));
         self.schedule = true;
-        // An update keeps the old task until the new task's volumes are created, active and released by other tasks.
-        let readiness = |volume: &Volume| {
-            let usage = (volume.users.len(), volume.publications.len());
-            (volume.info.is_some(), volume.spec.availability, usage)
-        };
+        // A stop-first update keeps the old task until the new task's volumes are created and active.
+        let readiness = |volume: &Volume| (volume.info.is_some(), volume.spec.availability);
         if difference.before.as_deref().map(readiness) != difference.after.as_deref().map(readiness) {
             let updating = tables.services().filter(|service| service.is_updating());
             self.services.extend(updating.map(|service| service.id));

@@ -18,7 +18,7 @@ use super::filter::rejections;
 use super::filter_reasons::FilterReason;
 use super::units::{Cpus, Mebibytes};
 use super::volume_affinity::VolumeAffinity;
-use super::volumes::{ObstacleCause, waits_for_other_user};
+use super::volumes::ObstacleCause;
 use crate::store::{Tables, occupies};
 
 /// Describes the exclusive resource that `holder` holds and `task` needs, if that is all that keeps `task` off the
@@ -27,12 +27,12 @@ pub(crate) fn exclusive_conflict(tables: &Tables, task: &Task, holder: &Task) ->
     let node = tables.node(holder.node?)?;
     let candidate = Candidate::for_service(tables, node, task.service);
     let first_rejection = rejections(task, &candidate).next()?;
-    let is_only_obstacle = rejections(task, &candidate).all(|reason| is_caused_by(tables, &reason, task, holder, node));
+    let is_only_obstacle = rejections(task, &candidate).all(|reason| is_caused_by(tables, &reason, holder));
     is_only_obstacle.then(|| first_rejection.detail())
 }
 
 /// Returns whether the rejection is about an exclusive resource that `holder` releases when it stops.
-fn is_caused_by(tables: &Tables, reason: &FilterReason<'_>, task: &Task, holder: &Task, node: &Node) -> bool {
+fn is_caused_by(tables: &Tables, reason: &FilterReason<'_>, holder: &Task) -> bool {
     match *reason {
         FilterReason::HostPort { protocol, port } => {
             let is_same_port = |config: &PortConfig| config.protocol == protocol && config.published_port == port;
@@ -49,7 +49,7 @@ fn is_caused_by(tables: &Tables, reason: &FilterReason<'_>, task: &Task, holder:
             matches!(holder.generic.get(kind), Some(GenericAmount::Names(names)) if names.contains(name))
         }
         FilterReason::Volume(obstacle) => {
-            obstacle.cause == ObstacleCause::InUse && !waits_for_other_user(tables, task, holder, node)
+            obstacle.cause == ObstacleCause::InUse && tables.task_volumes(holder).next().is_some()
         }
         _ => false,
     }
@@ -106,8 +106,7 @@ fn fits_without(tables: &Tables, task: &Task, holder: &Task, node: &Node) -> boo
         let FilterReason::Volume(obstacle) = reason else {
             return false;
         };
-        let may_be_released = matches!(obstacle.cause, ObstacleCause::InUse | ObstacleCause::NodeFull);
-        may_be_released && holder.has_cluster_volumes() && !waits_for_other_user(tables, task, holder, node)
+        holder.has_cluster_volumes() && matches!(obstacle.cause, ObstacleCause::InUse | ObstacleCause::NodeFull)
     })
 }
 
@@ -123,26 +122,18 @@ fn candidate_without<'a>(tables: &'a Tables, holder: &Task, node: &'a Node) -> C
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::{
-        Availability, CsiNode, Id, Mount, MountKind, NodeId, NodeState, Role, ServiceSpec, TaskId, Timestamp, Volume,
-        VolumeId, VolumeInfo, VolumeSpec, VolumeUse,
-    };
+    use shoal_proto::model::{Availability, Id, Mount, MountKind, NodeId, NodeState, Role, ServiceSpec, Timestamp};
 
     use super::*;
     use crate::plan::tasks::sample_task;
-    use crate::store::{PendingState, new_node};
-
-    fn ready_node() -> Node {
-        let mut node = new_node(NodeId::from_random(1), Role::Worker, Availability::Active, Timestamp(1));
-        node.status.state = NodeState::Ready;
-        node.description.format_version = shoal_proto::format::FormatVersion::CURRENT;
-        node
-    }
+    use crate::store::new_node;
 
     #[test]
     fn stopping_a_task_does_not_provide_a_missing_cluster_volume() {
         let tables = Tables::default();
-        let node = ready_node();
+        let mut node = new_node(NodeId::from_random(1), Role::Worker, Availability::Active, Timestamp(1));
+        node.status.state = NodeState::Ready;
+        node.description.format_version = shoal_proto::format::FormatVersion::CURRENT;
         let mounting = |source: &str| {
             let mut spec = ServiceSpec::default();
             let kind = MountKind::Cluster {
@@ -155,50 +146,5 @@ mod tests {
         let without_volume = sample_task(&tables, &ServiceSpec::default());
         assert!(fits_without(&tables, &without_volume, &holder, &node));
         assert!(!fits_without(&tables, &mounting("missing"), &holder, &node));
-    }
-
-    #[test]
-    fn stopping_a_task_does_not_free_the_cluster_volume_of_another() {
-        let mut node = ready_node();
-        node.description.csi.insert("san".to_owned(), CsiNode::default());
-        let mounting = |sources: &[&str]| {
-            let mut spec = ServiceSpec::default();
-            for &source in sources {
-                let kind = MountKind::Cluster {
-                    source: source.to_owned(),
-                };
-                spec.task.container.mounts.push(Mount::new(kind, "/data"));
-            }
-            sample_task(&Tables::default(), &spec)
-        };
-        let mut state = PendingState::new(Tables::default(), 1, Timestamp(1));
-        state.put(node.clone());
-        for (number, name) in [(1, "own"), (2, "other")] {
-            let spec = VolumeSpec {
-                name: name.to_owned(),
-                driver: "san".to_owned(),
-                ..VolumeSpec::default()
-            };
-            let mut volume = Volume::new(VolumeId::from_random(number), spec);
-            volume.info = Some(VolumeInfo::default());
-            let user = VolumeUse {
-                node: node.id,
-                mounts: [0].into(),
-                writes: true,
-            };
-            volume.users.insert(TaskId::from_random(number), user);
-            state.put(volume);
-        }
-        let tables = state.tables();
-        let mut holder = mounting(&["own"]);
-        holder.id = TaskId::from_random(1);
-        let with_own = mounting(&["own"]);
-        let with_both = mounting(&["own", "other"]);
-        assert!(fits_without(tables, &with_own, &holder, &node));
-        assert!(!fits_without(tables, &with_both, &holder, &node));
-
-        holder.node = Some(node.id);
-        assert!(exclusive_conflict(tables, &with_own, &holder).is_some());
-        assert_eq!(exclusive_conflict(tables, &with_both, &holder), None);
     }
 }

@@ -91,27 +91,6 @@ type VolumeChoice = BTreeMap<VolumeId, VolumeUse>;
 /// If several mounts fail, returns the obstacle that is furthest from success. A volume that the task's predecessor
 /// still uses must not hide a missing one.
 pub(super) fn choose<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> Result<VolumeChoice, VolumeObstacle<'a>> {
-    let (chosen, obstacles) = choose_available(tables, task, node);
-    match obstacles.into_iter().min_by_key(|obstacle| obstacle.cause) {
-        Some(obstacle) => Err(obstacle),
-        None => Ok(chosen),
-    }
-}
-
-/// Returns whether `task` waits for a volume that is in use, but not by `holder`. Stopping `holder` cannot free it.
-pub(super) fn waits_for_other_user(tables: &Tables, task: &Task, holder: &Task, node: &Node) -> bool {
-    let is_used_by_holder = |source: &str| {
-        let mut volumes = tables.volumes_by_source(&volume_name(task, &node.description, source));
-        volumes.any(|volume| volume.users.contains_key(&holder.id))
-    };
-    let (_, obstacles) = choose_available(tables, task, node);
-    obstacles
-        .iter()
-        .any(|obstacle| obstacle.cause == ObstacleCause::InUse && !is_used_by_holder(obstacle.source))
-}
-
-/// Returns the volumes for the mounts that can be satisfied, and an obstacle for each of the others.
-fn choose_available<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> (VolumeChoice, Vec<VolumeObstacle<'a>>) {
     let mut chosen = VolumeChoice::new();
     let mut obstacles = Vec::new();
     for (index, mount) in task.spec.container.mounts.iter().enumerate() {
@@ -150,7 +129,10 @@ fn choose_available<'a>(tables: &'a Tables, task: &'a Task, node: &Node) -> (Vol
         volume_user.mounts.insert(index);
         volume_user.writes |= !mount.read_only;
     }
-    (chosen, obstacles)
+    match obstacles.into_iter().min_by_key(|obstacle| obstacle.cause) {
+        Some(obstacle) => Err(obstacle),
+        None => Ok(chosen),
+    }
 }
 
 /// Returns the nodes that have an unused volume published that the task could use, which avoids another attach.
