@@ -53,8 +53,7 @@ impl LeaderState {
         self.fault_reports.on_connect(node, self.now);
         self.clock_offsets.remove(node);
         self.update_suspects();
-        self.cache.volumes.forget(node);
-        self.problems.on_report(node, None);
+        self.forget_host_reports(node);
         self.traffic.on_session(self.now);
         self.distribution.open(node, session, &description);
         let now = self.now;
@@ -140,6 +139,7 @@ impl LeaderState {
         if rejection.is_none() {
             self.cache.volumes.record(self.pending_state.tables(), node, report);
             self.dirty.volume_nodes.insert(node);
+            // The swarm upgrades to storing volume records once it has a local volume. This may report its first.
             self.dirty.volume_upgrade = true;
             // The choice of a home may have waited for this report.
             self.dirty.schedule |= self.pending_state.tables().has_groups();
@@ -234,12 +234,17 @@ impl LeaderState {
         self.distribution.close(node, session);
         if self.dispatcher.is_open(node, session) {
             self.dispatcher.ended(node, session);
-            self.problems.on_report(node, None);
-            self.cache.volumes.forget(node);
+            self.forget_host_reports(node);
             self.fault_reports.remove(node);
             self.clock_offsets.remove(node);
             self.update_suspects();
         }
+    }
+
+    /// Discards a node's volume and health reports, which are valid only for the session that sent them.
+    fn forget_host_reports(&mut self, node: NodeId) {
+        self.cache.volumes.forget(node);
+        self.problems.on_report(node, None);
     }
 
     /// Stores the status that a worker reports for one of its tasks, if it is news.
@@ -248,20 +253,13 @@ impl LeaderState {
             return;
         };
         sanitize::bound_status(&mut report.status, task);
-        // After a reboot, the worker starts the task again, but its stored state must not go back from `Running`.
-        if task.status.state == TaskState::Running && is_starting(report.status.state) {
-            report.status = restarting(report.status);
-        }
-        // A worker may give a reason only for a Compose container that runs but is not ready. The managers set all
-        // other reasons.
-        let may_give_reason = report.status.runs_unready() && task.has_compose_life_cycle();
-        if !may_give_reason {
-            report.status.stored_reason = None;
-        }
-        // The worker does not know why it was asked to stop an evicted task, so keep the managers' explanation.
-        if task.status.reason() == Some(TaskReason::Evicted) {
+        report.status.stored_reason = reason_to_store(task, &report.status);
+        if is_evicted(task) {
+            // Keep the managers' explanation along with their reason.
             report.status.error.clone_from(&task.status.error);
-            report.status.stored_reason = task.status.stored_reason;
+        }
+        if is_starting_again(task, &report.status) {
+            report.status = restarting(report.status);
         }
         // A worker may report only its own tasks, and the observed state never goes backwards.
         if task.node != Some(node) || !is_status_update(task, &report.status) {
@@ -321,28 +319,44 @@ fn is_status_update(task: &Task, status: &TaskStatus) -> bool {
     status.state > known.state || (status.state == known.state && !has_same_details)
 }
 
-fn is_starting(state: TaskState) -> bool {
-    (TaskState::Accepted..TaskState::Running).contains(&state)
+fn is_evicted(task: &Task) -> bool {
+    task.status.reason() == Some(TaskReason::Evicted)
 }
 
-/// Returns the status of a running task that its worker is starting again. It is marked as draining so that it gets no
-/// traffic until it runs.
+/// Returns whether the worker is starting a task that was already running, as it does after a reboot.
+fn is_starting_again(task: &Task, reported: &TaskStatus) -> bool {
+    let is_starting = (TaskState::Accepted..TaskState::Running).contains(&reported.state);
+    task.status.state == TaskState::Running && is_starting
+}
+
+/// Decides which reason to store with a status as the worker reported it, before [`restarting`] rewrites it.
+///
+/// A worker may give a reason only for a Compose container that runs but is not ready. With that reason, the task gets
+/// connections through its names and published ports, but not through its routes. The managers set all other reasons.
+fn reason_to_store(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
+    // The worker does not know why it was asked to stop an evicted task.
+    if is_evicted(task) {
+        return task.status.stored_reason;
+    }
+    // Every restarting task is stored as `draining`, so only dropping the reason takes its connections away.
+    let is_about_to_stop = reported.draining;
+    if is_about_to_stop && is_starting_again(task, reported) {
+        return None;
+    }
+    let may_give_reason = reported.runs_unready() && task.has_compose_life_cycle();
+    if may_give_reason { reported.stored_reason } else { None }
+}
+
+/// Returns the status to store for a task that is starting again.
+///
+/// The stored state must not go back from `Running`, so a restart is encoded as `Running` with `draining` and no PID.
+/// [`TaskStatus::is_restarting`] tests for that. In any other status, `draining` means that the task is about to stop.
 fn restarting(reported: TaskStatus) -> TaskStatus {
-    let message = "starting again: its host has restarted".to_owned();
-    // The only reason that a worker may report is "running but not ready", and a task with it gets connections. If the
-    // worker also reports `draining`, it is about to stop the container. That flag cannot show this, because it is
-    // always set below, so drop the reason to keep connections away.
-    let stored_reason = if reported.draining {
-        None
-    } else {
-        reported.stored_reason
-    };
     TaskStatus {
         state: TaskState::Running,
         draining: true,
         pid: None,
-        message,
-        stored_reason,
+        message: "starting again: its host has restarted".to_owned(),
         ..reported
     }
 }
