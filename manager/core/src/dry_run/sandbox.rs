@@ -1,5 +1,10 @@
-//! Simulates the swarm for a dry run. The real reconcilers run on a copy of the leader's state until nothing changes
-//! any more. Workers act instantly and never fail, and no further requests arrive.
+//! Simulates the swarm for a dry run. The real reconcilers run on a copy of the leader's state, and no further requests
+//! arrive. There are two ways to run a sandbox:
+//!
+//! - [`Sandbox::run`] forecasts one change for `plan_result`. It alternates between rounds of the reconcilers and
+//!   simulated workers, which act instantly and never fail, until nothing changes any more.
+//! - [`Sandbox::replace_lost`] serves `failure_analysis`, which asks for each failure domain whether its tasks would
+//!   find other nodes. It only creates and schedules the replacements. No worker acts, and no time passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -58,9 +63,18 @@ pub(super) struct RunningCounts {
 /// The number of reconcilers that examine every slot of a service.
 const SLOT_RECONCILERS: usize = 3;
 
-/// The remaining units of work. The last pass may exceed it.
+/// The remaining units of work. The last round may exceed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Budget(pub(crate) u64);
+
+/// Why [`Sandbox::reconcile`] returned.
+enum ReconcileEnd {
+    /// The reconcilers have nothing left to do.
+    Settled,
+    /// [`PASS_ROUNDS`] rounds have run, and work may be left.
+    RoundsExhausted,
+    BudgetSpent,
+}
 
 /// A sandbox as the target of a reconcile round.
 struct SandboxTarget<'a> {
@@ -102,7 +116,7 @@ impl ReconcileTarget for SandboxTarget<'_> {
     }
 
     fn spend_and_may_continue(&mut self, _: usize) -> bool {
-        // The budget is checked between passes.
+        // The budget is checked between rounds.
         true
     }
 
@@ -183,7 +197,8 @@ impl Sandbox {
         self.dirty
             .services
             .extend(self.pending_state.tables().node_tasks(node).map(|task| task.service));
-        // Only a node that is actually up gets the message that marks its loss as assumed.
+        // The scheduler and `explain` recognize the message `ASSUMED_LOST` with `is_assumed_lost`. They then neither
+        // ask the user to repair the node nor count it as rejecting a task. A node that is really down must not get it.
         let is_really_down = self
             .tables()
             .node(node)
@@ -200,8 +215,9 @@ impl Sandbox {
     /// Runs until nothing changes any more. Returns false if the budget ran out; the run can be resumed with a new one.
     pub(crate) fn run(&mut self, cache: &LeaderCache, budget: &mut Budget) -> bool {
         loop {
-            if !self.settle(cache, budget) {
-                return false;
+            match self.reconcile(cache, budget) {
+                ReconcileEnd::Settled | ReconcileEnd::RoundsExhausted => {}
+                ReconcileEnd::BudgetSpent => return false,
             }
             let next = self.pending_state.now() + DRY_RUN_STEP;
             let workers_acted = self.simulate_workers();
@@ -248,8 +264,10 @@ impl Sandbox {
 
     /// Reschedules the tasks that lost their node, as far as capacity allows.
     pub(super) fn replace_lost(&mut self, cache: &LeaderCache, budget: &mut Budget) {
+        // No time passes here, so commit the automatic volume failovers at once. Their tasks can then be placed.
         crate::backups::switch::assume_failovers(&mut self.pending_state, &mut self.random);
         self.absorb_changes();
+        // The other dirty flags select the steps of a full round. The steps below run regardless of them.
         let services = std::mem::take(&mut self.dirty).services;
         let tables = self.tables();
         let slots: usize = services.iter().map(|id| slots_to_examine(tables, *id)).sum();
@@ -258,25 +276,25 @@ impl Sandbox {
         let Ok(()) = replace_lost(&mut SandboxTarget { sandbox: self, cache }, services);
     }
 
-    /// Reconciles until only workers have anything left to do. Returns false if the budget ran out.
-    fn settle(&mut self, cache: &LeaderCache, budget: &mut Budget) -> bool {
+    /// Runs rounds of the reconcilers until they have nothing left to do, or a limit is reached.
+    fn reconcile(&mut self, cache: &LeaderCache, budget: &mut Budget) -> ReconcileEnd {
         for _ in 0..PASS_ROUNDS {
             self.absorb_changes();
             if self.dirty.is_empty() {
-                return true;
+                return ReconcileEnd::Settled;
             }
             if budget.is_spent() {
-                return false;
+                return ReconcileEnd::BudgetSpent;
             }
             budget.spend(self.estimate_work());
             let mut dirty = std::mem::take(&mut self.dirty);
             let Ok(()) = run_round(&mut SandboxTarget { sandbox: self, cache }, &mut dirty);
             self.dirty = dirty;
         }
-        true
+        ReconcileEnd::RoundsExhausted
     }
 
-    /// Estimates the cost of the next pass, as the number of objects examined.
+    /// Estimates the cost of the next round, as the number of objects examined.
     fn estimate_work(&self) -> u64 {
         let tables = self.tables();
         let orchestrated: usize = self.dirty.services.iter().map(|id| slots_to_examine(tables, *id)).sum();
