@@ -25,7 +25,7 @@ use shoal_proto::model::{
 };
 use shoal_spawn::spawn_blocking;
 use shoal_worker_core::Input;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -114,21 +114,75 @@ pub(super) struct Stream {
     announcer: SessionAnnouncer,
     /// The departure that heartbeats carry, if one has been announced.
     announced: Announcement,
-    /// Signals when the host is renamed after registration.
-    hostname: watch::Receiver<String>,
-    /// The peer address that this session registered.
-    peer_address: Option<String>,
+    registration: Registration,
     /// Upper bound, in nanoseconds, on how far this node's clock was ahead of the manager's at the last reply.
     ahead_ns_max: Option<i64>,
-    /// The tunnel keys that this session registered.
-    registered_keys: Vec<TunnelKey>,
-    /// The host routes that this session registered.
+    pressure: PressureGauge,
+    /// Marked as changed until this session has sent the current list of local volumes.
+    unsent_volumes: watch::Receiver<VolumeReport>,
+}
+
+/// The facts about this node that only the `Register` frame carries. Changing one takes a new session.
+#[derive(Clone)]
+struct Registration {
+    tunnel_keys: Vec<TunnelKey>,
     routes: Vec<HostRoute>,
+    peer_address: Option<String>,
+    /// Signals when the host is renamed after registration.
+    hostname: watch::Receiver<String>,
     /// Signals when the plugins change after registration.
     plugins: watch::Receiver<NodePlugins>,
-    pressure: PressureGauge,
-    /// Marked as changed until this session has sent the current value.
-    local_volumes: watch::Receiver<VolumeReport>,
+}
+
+impl Registration {
+    /// Waits until one of the facts is out of date.
+    async fn changed(mut self, parts: &SessionParts) -> SessionEnd {
+        let mut current_keys = parts.tunnel_keys.clone();
+        let mut current_address = parts.peer_address.clone();
+        let registered_address = self.peer_address;
+        let address_changed = async {
+            current_address
+                .wait_for(|address| *address != registered_address)
+                .await
+                .is_ok()
+        };
+        tokio::select! {
+            () = current_keys.changed_from(&self.tunnel_keys) => SessionEnd::KeysChanged,
+            () = host_routes_changed_from(&self.routes) => SessionEnd::RoutesChanged,
+            Ok(()) = self.plugins.changed() => SessionEnd::PluginsChanged,
+            Ok(()) = self.hostname.changed() => SessionEnd::HostRenamed,
+            true = address_changed => SessionEnd::AddressChanged,
+        }
+    }
+}
+
+/// The channels that wake a session to send a report. They are separate from [`Stream`], which is borrowed while it
+/// waits for the next frame.
+struct ReportSources {
+    released: watch::Receiver<ReleasedVolumes>,
+    /// Only wakes the loop. [`Stream::unsent_volumes`] tracks what was sent, because the list also goes out ahead of
+    /// task statuses.
+    volume_wakeup: watch::Receiver<VolumeReport>,
+    load: broadcast::Receiver<LoadReport>,
+    health: watch::Receiver<Option<HealthReport>>,
+    open_requests: watch::Receiver<BTreeSet<TaskId>>,
+}
+
+impl ReportSources {
+    fn subscribe(parts: &SessionParts) -> Self {
+        let mut sources = Self {
+            released: parts.volumes.released(),
+            volume_wakeup: parts.local_volumes.clone(),
+            load: parts.load.subscribe(),
+            health: parts.health.clone(),
+            open_requests: parts.open_requests.clone(),
+        };
+        // Every session starts by sending the current values of these.
+        sources.released.mark_changed();
+        sources.volume_wakeup.mark_changed();
+        sources.health.mark_changed();
+        sources
+    }
 }
 
 /// What had been sent up to a heartbeat. The reply to the heartbeat acknowledges it.
@@ -153,7 +207,7 @@ impl Stream {
 
     async fn register(channel: Channel, parts: &SessionParts) -> Result<Self, SessionEnd> {
         let (frames, outbound) = mpsc::channel(FRAME_QUEUE_CAPACITY);
-        let registered_keys = parts.tunnel_keys.current();
+        let tunnel_keys = parts.tunnel_keys.current();
         let routes = spawn_blocking(host_routes).await.map_err(|_| SessionEnd::Stopped)?;
         let mut plugins = parts.volumes.node_info();
         let NodePlugins { csi, drivers } = plugins.borrow_and_update().clone();
@@ -162,7 +216,7 @@ impl Stream {
         let description = NodeDescription {
             peer_address: peer_address.clone(),
             hostname: hostname.borrow_and_update().clone(),
-            tunnel_keys: registered_keys.clone(),
+            tunnel_keys: tunnel_keys.clone(),
             routes: routes.clone(),
             csi,
             plugins: [parts.description.plugins.clone(), drivers].concat(),
@@ -191,20 +245,22 @@ impl Stream {
             open_requests: parts.open_requests.clone(),
             announcer: parts.announcer.open_session(),
             announced: Announcement::default(),
-            hostname,
-            peer_address,
+            registration: Registration {
+                tunnel_keys,
+                routes,
+                peer_address,
+                hostname,
+                plugins,
+            },
             ahead_ns_max: None,
-            registered_keys,
-            routes,
-            plugins,
             pressure: PressureGauge::new(parts.is_disk_full.clone()),
-            local_volumes: parts.local_volumes.clone(),
+            unsent_volumes: parts.local_volumes.clone(),
         };
-        stream.local_volumes.mark_changed();
+        stream.unsent_volumes.mark_changed();
         let FromManager::Welcome(welcome) = stream.next_frame().await? else {
             return Err(SessionEnd::Protocol("the first frame is not a welcome"));
         };
-        parts.tunnel_keys.acknowledge(stream.registered_keys.clone());
+        parts.tunnel_keys.acknowledge(stream.registration.tunnel_keys.clone());
         // A leader that is too old to send its format version leaves the field at zero.
         stream.leader_version = FormatVersion(welcome.format_version).max(FormatVersion::V1);
         stream.leader = welcome.leader_id.parse().ok();
@@ -216,25 +272,10 @@ impl Stream {
     pub(super) async fn serve(mut self, parts: &SessionParts, manager_picker: &mut ManagerPicker) -> SessionEnd {
         let mut next_heartbeat = Instant::now() + self.heartbeat_period;
         let mut last_received = Instant::now();
-        // `select!` borrows `self` for the next frame, so the other branches watch clones. Those that are marked as
-        // changed send their current value at the start of the session.
-        let mut tunnel_keys = parts.tunnel_keys.clone();
-        let registered_keys = self.registered_keys.clone();
-        let routes = self.routes.clone();
-        let mut routes_changed = std::pin::pin!(host_routes_changed_from(&routes));
-        let mut plugins = self.plugins.clone();
-        let mut released = parts.volumes.released();
-        released.mark_changed();
-        let mut hostname = self.hostname.clone();
+        // This future outlives the iterations, so that they do not restart its timer for polling the host's routes.
+        let mut registration_changed = std::pin::pin!(self.registration.clone().changed(parts));
         let mut announcements = self.announcer.subscribe();
-        let mut peer_address = parts.peer_address.clone();
-        let registered_address = self.peer_address.clone();
-        let mut local_volumes = self.local_volumes.clone();
-        local_volumes.mark_changed();
-        let mut load = parts.load.subscribe();
-        let mut health = parts.health.clone();
-        health.mark_changed();
-        let mut open_requests = parts.open_requests.clone();
+        let mut sources = ReportSources::subscribe(parts);
         loop {
             let deadline = self
                 .reply_due
@@ -259,25 +300,23 @@ impl Stream {
                     self.send_heartbeat(NO_RENEWAL).await
                 }
                 () = tokio::time::sleep_until(deadline) => Err(SessionEnd::Timeout),
-                // These are sent only at registration, so a change ends the session.
-                () = tunnel_keys.changed_from(&registered_keys) => Err(SessionEnd::KeysChanged),
-                () = &mut routes_changed => Err(SessionEnd::RoutesChanged),
-                Ok(()) = plugins.changed() => Err(SessionEnd::PluginsChanged),
-                Ok(()) = hostname.changed() => Err(SessionEnd::HostRenamed),
-                true = async { peer_address.wait_for(|address| *address != registered_address).await.is_ok() } => {
-                    Err(SessionEnd::AddressChanged)
-                }
+                end = &mut registration_changed => Err(end),
                 Ok(()) = announcements.changed() => {
                     let announcement = *announcements.borrow_and_update();
                     self.announce(announcement, parts).await
                 }
-                Ok(()) = local_volumes.changed() => self.send_local_volumes().await,
+                Ok(()) = sources.volume_wakeup.changed() => self.send_local_volumes().await,
                 // The `Applied` frame also lists the tasks with open requests, so repeat it.
-                Ok(()) = open_requests.changed() => self.send_applied(self.applied_revision).await,
-                Ok(()) = health.changed() => self.send_health(&mut health).await,
-                report = load.recv() => self.send_load(report.ok()).await,
-                Ok(()) = released.changed() => {
-                    let volumes = released.borrow_and_update().clone();
+                Ok(()) = sources.open_requests.changed() => self.send_applied(self.applied_revision).await,
+                Ok(()) = sources.health.changed() => self.send_health(&mut sources.health).await,
+                received = sources.load.recv() => match received {
+                    Ok(report) => self.send_load(report).await,
+                    // The lost reports may have counted requests, so the leader could scale a busy service to zero.
+                    // End the session, because the leader postpones scaling to zero whenever a new one opens.
+                    Err(_lagged) => Err(SessionEnd::Timeout),
+                },
+                Ok(()) = sources.released.changed() => {
+                    let volumes = sources.released.borrow_and_update().clone();
                     self.send_released(&volumes).await
                 }
             };
@@ -386,12 +425,7 @@ impl Stream {
         send(&self.frames, ToManager::VolumesReleased(VolumesReleased { volumes })).await
     }
 
-    /// Sends a load report. `None` means that this session has fallen behind and missed reports. That ends the session,
-    /// because the leader assumes missed reports only at the start of a new one.
-    async fn send_load(&mut self, report: Option<LoadReport>) -> Result<(), SessionEnd> {
-        let Some(report) = report else {
-            return Err(SessionEnd::Timeout);
-        };
+    async fn send_load(&mut self, report: LoadReport) -> Result<(), SessionEnd> {
         let report = codec::encode(&report)?.into();
         // A leader before version 11 does not know this frame. It never asks for samples, but after a restore the node
         // may still have assignments from a newer leader.
@@ -415,10 +449,10 @@ impl Stream {
     /// Sends the list of local volumes if it has changed.
     async fn send_local_volumes(&mut self) -> Result<(), SessionEnd> {
         // A leader before version 6 does not know this frame.
-        if self.leader_version < FormatVersion::V6 || !self.local_volumes.has_changed().unwrap_or(false) {
+        if self.leader_version < FormatVersion::V6 || !self.unsent_volumes.has_changed().unwrap_or(false) {
             return Ok(());
         }
-        let report = codec::encode(&*self.local_volumes.borrow_and_update())?.into();
+        let report = codec::encode(&*self.unsent_volumes.borrow_and_update())?.into();
         send(&self.frames, ToManager::LocalVolumes(LocalVolumes { report })).await
     }
 
