@@ -290,6 +290,25 @@ fn only_routers_that_win_the_same_requests_matter() {
 }
 
 #[test]
+fn a_plain_route_does_not_stand_in_for_an_https_router_that_is_left_out() {
+    for (entry_point, routes) in [
+        ("web", "http://a.test/admin:80"),
+        ("websecure", "a.test:80,a.test/admin:80"),
+    ] {
+        let outcome = import(&format!(
+            "routers.site.rule=Host(`a.test`)
+             routers.admin.rule=Host(`a.test`) && PathPrefix(`/admin`)
+             routers.admin.entrypoints=websecure
+             routers.admin.middlewares=bouncer@file
+             routers.other.rule=Host(`a.test`) && PathPrefix(`/admin`)
+             routers.other.entrypoints={entry_point}
+             routers.other.priority=99"
+        ));
+        assert_eq!(outcome.labels()["shoal.route"], routes, "{}", outcome.notes);
+    }
+}
+
+#[test]
 fn a_router_in_the_dynamic_file_guards_its_path_too() {
     let file = "http: {routers: {a.test: {rule: 'Host(`a.test`) && PathPrefix(`/admin`)', service: nas}}}";
     let mut services = app("routers.site.rule=Host(`a.test`)");

@@ -60,11 +60,7 @@ fn check(router: &Router, converted: &Converted, routers: &[Router]) -> Result<(
     }
     for route in converted.routes.iter().filter(|route| !is_replaced(route, routers)) {
         for rival in routers.iter().filter(|other| is_rival(other, router)) {
-            if rival
-                .terms
-                .iter()
-                .any(|term| takes_requests(&route.term, term, routers))
-            {
+            if rival.terms.iter().any(|term| takes_requests(route, term, routers)) {
                 let state = if rival.outcome.is_ok() {
                     "has no lower priority"
                 } else {
@@ -96,9 +92,9 @@ fn is_rival(other: &Router, router: &Router) -> bool {
     other.name != router.name && other.priority >= router.priority && may_share_scheme
 }
 
-/// Returns whether Shoal would send a request that matches `rival` to the route for `own`. Each term is a host and a
-/// path prefix.
-fn takes_requests(own: &Term, rival: &Term, routers: &[Router]) -> bool {
+/// Returns whether `route` would take requests that match `rival`, a host and a path prefix of another router.
+fn takes_requests(route: &Route, rival: &Term, routers: &[Router]) -> bool {
+    let own = &route.term;
     // Traefik matches the rival's prefix as plain text, but Shoal matches a route's path by whole segments.
     let paths_overlap = own.path.starts_with(&rival.path) || is_below(&rival.path, &own.path);
     if !own.shares_host(rival) || !paths_overlap {
@@ -110,7 +106,9 @@ fn takes_requests(own: &Term, rival: &Term, routers: &[Router]) -> bool {
     } else {
         own.covers(&rival.host)
     };
-    let has_route = routes(routers).any(|(_, route)| route.term.has_same_address(rival));
+    // Traefik never sends HTTPS requests to a plain HTTP router, so its route cannot stand in for an HTTPS rival.
+    let suits_scheme = |other: &Route| other.is_tls || !route.is_tls;
+    let has_route = routes(routers).any(|(_, other)| other.term.has_same_address(rival) && suits_scheme(other));
     let rival_keeps_requests = is_more_specific && has_route;
     !rival_keeps_requests
 }
