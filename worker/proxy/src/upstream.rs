@@ -100,8 +100,9 @@ impl Upstream {
         self.backends.load().iter().any(|backend| backend.load() > 0)
     }
 
-    /// Picks the task of the sticky session, or else the one with the fewest open requests. Ties are broken
-    /// round-robin. Tasks that are in `tried` or have just failed come last. Returns `None` if there is no task.
+    /// Picks a task, or returns `None` if there is none. In order of importance, it prefers a task that is not in
+    /// `tried`, belongs to the sticky session, has not just failed, and has the fewest open requests. A session thus
+    /// stays with a task that has failed another request. Ties are broken round-robin.
     pub(crate) fn pick(&self, session: Option<&str>, tried: &[TaskId], thread: usize) -> Option<Lease> {
         let backends = self.backends.load();
         let turn = self.turn.fetch_add(1, Relaxed);
