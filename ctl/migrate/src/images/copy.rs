@@ -203,6 +203,7 @@ async fn save_and_load(from: &SurveyedHost, to: &SurveyedHost, id: &str) -> io::
         .start(&format!("{DOCKER} save -- {}", quote(id)))
         .await?;
     let mut loading = to.connection.start(&format!("{SHOAL} load --quiet")).await?;
+    // If `docker save` fails, the last read of its output returns its error, so `saving` needs no `finish`.
     tokio::io::copy_buf(&mut saving.stream, &mut loading.stream).await?;
     loading.finish().await
 }
