@@ -1,5 +1,5 @@
-//! Defines a job, which is the work on one certificate record, and its error, whose kind decides when the work is
-//! retried.
+//! Defines a job and its error. A job is the work on one certificate record, such as obtaining or renewing the
+//! certificate from an ACME CA. The core's `record_failure` chooses the time of the next attempt from the error's kind.
 
 use shoal_manager_core::routes::certificates::Failure;
 use shoal_manager_core::store::Tables;
@@ -21,6 +21,7 @@ pub(super) struct JobError {
 }
 
 impl JobError {
+    /// The CA or the swarm's settings rule the request out. The ACME order is dropped, and the back-off grows to hours.
     pub(super) fn refusal(message: impl Into<String>) -> Self {
         Self {
             failure: Failure::Refusal,
@@ -28,6 +29,7 @@ impl JobError {
         }
     }
 
+    /// The CA has made no decision. The ACME order stays open, and the back-off grows from seconds to minutes.
     pub(super) fn outage(message: String) -> Self {
         Self {
             failure: Failure::Outage,
@@ -50,14 +52,21 @@ impl Job<'_> {
         self.manager
             .call(ControlRequest::PutCertificate { certificate })
             .await?;
-        // If the stored record has another order, it is not the one just written. The old version is then kept, so that
-        // the next save cannot overwrite that record.
+        self.adopt_stored_version().await;
+        Ok(())
+    }
+
+    /// Reads the record's version back from the store, because the reply to a write does not contain it.
+    ///
+    /// A newer leader may have written the record meanwhile, and this job must not overwrite that leader's ACME order.
+    /// If the orders differ, or the record cannot be read, the job keeps its old version, so its next save is refused.
+    /// Equal orders, or none on both sides, do not prove who wrote last, but leave no other order to protect.
+    async fn adopt_stored_version(&mut self) {
         if let Some(tables) = self.manager.tables().await
             && let Some(stored) = tables.certificate_of(&self.certificate.subject)
             && stored.order == self.certificate.order
         {
             self.certificate.meta = stored.meta;
         }
-        Ok(())
     }
 }
