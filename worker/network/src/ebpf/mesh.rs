@@ -9,9 +9,11 @@
 //! - `leave`, for containers' packets on bridges.
 //! - `relay`, for frames on the ports of overlay bridges.
 //!
-//! A *slot* holds one backend of a port, and a *station* is a MAC address on a bridge. The `hosts` map leads from a
-//! remote station to the host that has it. The *host list* is something else: the entries of the `stations` map that
-//! are marked [`IS_HOST`], which are the other hosts' own MAC addresses on the ingress network.
+//! The *fast path* redirects a frame straight to a container's interface, or encapsulates it for another host. It
+//! bypasses the Linux bridge, netfilter and conntrack. A *station* is a MAC address on an overlay bridge.
+//!
+//! The *ingress peers* are the other hosts' own MAC addresses on the ingress network. They form an allow-list, which
+//! keeps tasks from reaching each other over that network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,8 +30,8 @@ use nix::time::{ClockId, clock_gettime};
 use super::backends::{SetChange, SetEntry};
 use super::layout::{self, Flow, Slot, SlotKey, Tuple};
 use super::mesh_maps::{
-    BridgeInfo, ContainerPort, DenyRules, FastPath, Hosts, IS_HOST, MeshFlow, MeshPort, MeshTables, PortEntry,
-    PortKind, deny_rules_key, port_value, station_key, verdicts_value,
+    BridgeInfo, ContainerPort, DenyRules, FastPath, Hosts, MeshFlow, MeshPort, MeshTables, PortEntry, PortKind,
+    deny_rules_key, ingress_peers_key, port_value, station_key, verdicts_value,
 };
 use super::pins::{EbpfError, Maps, Pins, ignore_missing, pin_classifier, program};
 use super::port_counters::CounterMap;
@@ -40,14 +42,23 @@ use crate::limits::{FLOW_IDLE_OPENING, FLOW_IDLE_OPENING_UNDER_LOAD, FLOWS_HIGH_
 #[derive(Debug)]
 pub(crate) struct MeshPrograms {
     pins: Pins,
+    /// Published port and host address -> its set of backends.
     published: HashMap<MapData, layout::Front, layout::Published>,
+    /// Position in a set of backends -> the task's address.
     slots: HashMap<MapData, SlotKey, Slot>,
+    /// Interface and published port -> the client subnets that the host firewall allows or denies.
     deny_rules: HashMap<MapData, layout::VerdictsKey, layout::Verdicts>,
+    /// Bridge's interface index -> its MAC address, MTU, subnets and masquerading settings.
     bridges: HashMap<MapData, u32, layout::MeshBridge>,
-    ports: HashMap<MapData, u32, layout::BridgePort>,
+    /// Bridge port's interface index -> its bridge, and whether it leads to a container or is a VXLAN interface.
+    bridge_ports: HashMap<MapData, u32, layout::BridgePort>,
+    /// Local station -> its bridge port. Also holds the ingress peers, under [`ingress_peers_key`].
     stations: HashMap<MapData, layout::Station, u32>,
+    /// Bridge or VNI -> the network's VXLAN interface and encapsulation settings.
     tunnels: HashMap<MapData, layout::TunnelKey, layout::Tunnel>,
+    /// Remote station -> the underlay address of its host.
     hosts: HashMap<MapData, layout::Station, [u8; 4]>,
+    /// Published port -> its connection and byte counts.
     pub(crate) counters: CounterMap,
     arrive: SchedClassifier,
     leave: SchedClassifier,
@@ -75,9 +86,16 @@ pub(crate) enum AttachPoint {
 /// The object built by `program/build.sh`.
 pub(super) static OBJECT: &[u8] = aya::include_bytes_aligned!("program/mesh.bpf.o");
 
+// The C names under which these maps are pinned.
 const DENY_RULE_MAP: &str = "judgements";
 const BRIDGE_MAP: &str = "faces";
+const BRIDGE_PORT_MAP: &str = "ports";
+/// Position in [`TAIL_CALLS`] -> that program.
 const TAIL_CALL_MAP: &str = "steps";
+/// Hash of a recently closed connection -> the host through which its client came.
+const TIME_WAIT_MAP: &str = "rests";
+/// Fragmented datagram from a task -> the address translation for its later fragments, which have no UDP header.
+const FRAGMENT_MAP: &str = "pieces";
 
 const MAPS: Maps = Maps {
     names: &[
@@ -85,7 +103,7 @@ const MAPS: Maps = Maps {
         DENY_RULE_MAP,
         "slots",
         BRIDGE_MAP,
-        "ports",
+        BRIDGE_PORT_MAP,
         "stations",
         "tunnels",
         "hosts",
@@ -93,18 +111,16 @@ const MAPS: Maps = Maps {
         "flows",
         // Connections that have ended, kept for retransmissions, and those for which `flows` had no room.
         "closing",
-        // The host through which the client of each recently closed connection came.
-        "rests",
-        // The translation for the later fragments of a datagram that a task sends.
-        "pieces",
+        TIME_WAIT_MAP,
+        FRAGMENT_MAP,
         "traffic",
     ],
     // The maps that survive an upgrade, each with its key size and value size in bytes.
     persistent: &[
         ("flows", size_of::<Tuple>(), size_of::<Flow>()),
         ("closing", size_of::<Tuple>(), size_of::<Flow>()),
-        // Only the programs use this map of recently closed connections, so its types have no Rust mirror.
-        ("rests", 4, 64),
+        // Only the programs use this map, so its types have no Rust mirror.
+        (TIME_WAIT_MAP, 4, 64),
         ("traffic", size_of::<layout::Port>(), size_of::<layout::Traffic>()),
     ],
 };
@@ -113,9 +129,15 @@ const BPF_ANY: u64 = 0;
 const ARRIVE: &str = "arrive";
 const LEAVE: &str = "leave";
 const RELAY: &str = "relay";
-/// The tail-call targets, in the order of the `steps` map: for VXLAN packets, for client packets forwarded by another
-/// host, and for unusual packets.
-const TAIL_CALLS: [&str; 3] = ["unwrap", "receive", "leave_rest"];
+/// The tail-call targets, in the order of their map.
+const TAIL_CALLS: [&str; 3] = [
+    // Decapsulates VXLAN packets.
+    "unwrap",
+    // Delivers client packets that another host has forwarded.
+    "receive",
+    // Handles the packets that `leave` cannot parse: fragments and SCTP.
+    "leave_rest",
+];
 /// The tc priority. These programs run early, and other programs see the packets that they pass on.
 const PRIORITY: u16 = 10;
 
@@ -129,7 +151,7 @@ impl MeshPrograms {
             slots: pins.map("slots")?,
             deny_rules: pins.map(DENY_RULE_MAP)?,
             bridges: pins.map(BRIDGE_MAP)?,
-            ports: pins.map("ports")?,
+            bridge_ports: pins.map(BRIDGE_PORT_MAP)?,
             stations: pins.map("stations")?,
             tunnels: pins.map("tunnels")?,
             hosts: pins.map("hosts")?,
@@ -194,16 +216,16 @@ impl MeshPrograms {
         Ok(MeshTables::from_maps(entries, slots))
     }
 
-    /// Sets the bridges behind which tasks publish ports, by interface index. `closed_ports` are the VXLAN ports, to
-    /// which containers must not send.
+    /// Sets the bridges behind which tasks publish ports, by interface index. Containers must not send to
+    /// `vxlan_udp_ports`.
     pub(crate) fn set_bridges(
         &mut self,
         desired: &BTreeMap<u32, BridgeInfo>,
-        closed_ports: [u16; 2],
+        vxlan_udp_ports: [u16; 2],
     ) -> Result<(), EbpfError> {
         let values = desired
             .iter()
-            .map(|(link, info)| (*link, info.value(closed_ports)))
+            .map(|(link, info)| (*link, info.value(vxlan_udp_ports)))
             .collect();
         replace(&mut self.bridges, &values).map_err(map_error("update the bridge map"))
     }
@@ -224,12 +246,13 @@ impl MeshPrograms {
             .iter()
             .map(|(station, link)| (station_key(*station), *link))
             .collect();
-        // Tasks may send only to hosts on the ingress network. Until those are known again after a restart, keep the
-        // previous run's list of them, so that tasks stay isolated.
-        let has_host_list = desired.stations.keys().any(|(bridge, _)| bridge & IS_HOST != 0);
-        for (bridge, tunnel) in &desired.tunnels {
-            if !has_host_list && matches!(tunnel.kind, PortKind::MeshTunnel(_)) {
-                stations.extend(self.read_host_list(*bridge)?);
+        // Without a list of ingress peers, the programs let a task send to every station, including other tasks. After
+        // a restart, keep the previous run's list until the peers are known again.
+        if !desired.has_ingress_peers() {
+            for (bridge, tunnel) in &desired.tunnels {
+                if matches!(tunnel.kind, PortKind::MeshTunnel(_)) {
+                    stations.extend(self.read_ingress_peers(*bridge)?);
+                }
             }
         }
         replace(&mut self.stations, &stations).map_err(map_error("update the MAC address map"))?;
@@ -239,30 +262,30 @@ impl MeshPrograms {
             .flat_map(|(bridge, tunnel)| tunnel.entries(*bridge))
             .collect();
         replace(&mut self.tunnels, &tunnels).map_err(map_error("update the tunnel map"))?;
-        let ports = desired
+        let bridge_ports = desired
             .ports
             .iter()
             .map(|(link, port)| (*link, port_value(*port)))
             .collect();
-        replace(&mut self.ports, &ports).map_err(map_error("update the bridge-port map"))
+        replace(&mut self.bridge_ports, &bridge_ports).map_err(map_error("update the bridge-port map"))
     }
 
-    /// Reads an ingress bridge's host list from the kernel.
-    fn read_host_list(&self, bridge: u32) -> Result<Vec<(layout::Station, u32)>, EbpfError> {
+    /// Reads a bridge's list of ingress peers from the kernel.
+    fn read_ingress_peers(&self, bridge: u32) -> Result<Vec<(layout::Station, u32)>, EbpfError> {
         // After an upgrade it is in the previous build's map.
         let previous = self
             .pins
             .previous_maps::<HashMap<MapData, layout::Station, u32>>("stations")?;
-        let mut hosts = Vec::new();
+        let mut peers = Vec::new();
         for map in previous.iter().chain([&self.stations]) {
             for entry in map {
                 let (station, link) = entry.map_err(map_error("read the MAC address map"))?;
-                if station.network == bridge | IS_HOST {
-                    hosts.push((station, link));
+                if station.network == ingress_peers_key(bridge) {
+                    peers.push((station, link));
                 }
             }
         }
-        Ok(hosts)
+        Ok(peers)
     }
 
     /// Adds one container to the fast path.
@@ -272,13 +295,13 @@ impl MeshPrograms {
             .insert(station_key(port.station), port.station_value(), BPF_ANY)
             .map_err(failed())?;
         let value = port_value((port.bridge(), PortKind::Container));
-        self.ports.insert(port.link, value, BPF_ANY).map_err(failed())
+        self.bridge_ports.insert(port.link, value, BPF_ANY).map_err(failed())
     }
 
     /// Removes one container from the fast path.
     pub(crate) fn remove_port(&mut self, port: ContainerPort) -> Result<(), EbpfError> {
         ignore_missing(self.stations.remove(&station_key(port.station)))
-            .and_then(|()| ignore_missing(self.ports.remove(&port.link)))
+            .and_then(|()| ignore_missing(self.bridge_ports.remove(&port.link)))
             .map_err(map_error("remove a bridge port"))
     }
 

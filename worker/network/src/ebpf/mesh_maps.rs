@@ -212,6 +212,11 @@ pub(crate) struct FastPath {
 }
 
 impl FastPath {
+    /// Returns whether `stations` includes the list of ingress peers, even an empty one.
+    pub(super) fn has_ingress_peers(&self) -> bool {
+        self.stations.keys().any(|(bridge, _)| bridge & IS_INGRESS_PEER != 0)
+    }
+
     pub(crate) fn add(&mut self, port: ContainerPort) {
         self.ports.insert(port.link, (port.bridge(), PortKind::Container));
         self.stations.insert(port.station, port.station_value());
@@ -286,9 +291,14 @@ pub(crate) enum DirectClients {
 /// A flag in a station's port index: the container's own rules track which host forwarded a connection.
 const TRACKS_RETURN_PATH: u32 = 1 << 31;
 
-/// A flag in a station's bridge index: the station is a host on the ingress network. An entry with a zero MAC address
-/// means that all hosts are known.
-pub(crate) const IS_HOST: u32 = 1 << 31;
+/// A flag in a station's bridge index, `OF_HOSTS` in C: the station is an *ingress peer*, which is another host on the
+/// ingress network. An entry with a zero MAC address means that all peers are known.
+const IS_INGRESS_PEER: u32 = 1 << 31;
+
+/// Returns the number that replaces the bridge's index (`network` in C) in the station keys of its ingress peers.
+pub(crate) fn ingress_peers_key(bridge: InterfaceIndex) -> u32 {
+    bridge | IS_INGRESS_PEER
+}
 
 /// An Ethernet station on an overlay network: its bridge's interface index and its MAC address.
 pub(crate) type Station = (InterfaceIndex, MacAddress);

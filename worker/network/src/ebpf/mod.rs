@@ -35,8 +35,8 @@ pub(super) use backends::SetChange;
 pub(super) use layout::VERDICTS_MAX;
 pub(super) use mesh::{AttachPoint, MeshFlows, MeshPrograms, detach_from_link};
 pub(super) use mesh_maps::{
-    BridgeInfo, ContainerPort, DenyRules, DirectClients, FastPath, Hosts, IS_HOST, MeshPort, MeshTables, PortEntry,
-    PortHalf, PortKind, PublishedSets, Tunnel,
+    BridgeInfo, ContainerPort, DenyRules, DirectClients, FastPath, Hosts, MeshPort, MeshTables, PortEntry, PortHalf,
+    PortKind, PublishedSets, Tunnel, ingress_peers_key,
 };
 pub(super) use notify::Notifier;
 pub(super) use pins::{EbpfError, remove_programs};

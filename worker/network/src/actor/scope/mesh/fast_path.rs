@@ -3,8 +3,8 @@
 //! A *station* is a MAC address on a bridge. The maps lead from each station to its port, or to the host that has it.
 //! A *tunnel* here is a network's VXLAN interface, which is one of its bridge's ports.
 //!
-//! The station map also holds the *list of hosts*: the other hosts' MAC addresses on the ingress network, which are the
-//! only ones that tasks may send to there. These entries have the `IS_HOST` bit set in their bridge index.
+//! The station map also holds the *ingress peers*: the other hosts' MAC addresses on the ingress network, which are the
+//! only ones that tasks may send to there. These entries have [`ingress_peers_key`] in place of their bridge index.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,14 +14,14 @@ use nix::net::if_::if_nametoindex;
 use super::{bridged_packets_are_filtered, failed};
 use crate::actor::host_links::underlay_link;
 use crate::actor::scope::DataPath;
-use crate::ebpf::{AttachPoint, ContainerPort, DirectClients, FastPath, Hosts, IS_HOST, PortKind, Tunnel};
+use crate::ebpf::{AttachPoint, ContainerPort, DirectClients, FastPath, Hosts, PortKind, Tunnel, ingress_peers_key};
 use crate::plan::{Interface, OverlayRecord};
 use crate::{AttachmentNetwork, MacAddress, NetworkError};
 
-/// The port index of a station that is behind no port: the bridge itself, or an entry in the list of hosts.
+/// The port index of a station that is behind no port: the bridge itself, or an entry in the list of ingress peers.
 const NO_PORT: u32 = 0;
 
-/// An entry with this address in the list of hosts tells the program that the list is complete.
+/// An entry with this address in the list of ingress peers tells the program that the list is complete.
 const HOSTS_ARE_KNOWN: MacAddress = MacAddress([0; 6]);
 
 /// What the fast path should look like.
@@ -203,7 +203,7 @@ impl DataPath<'_> {
         {
             let host_macs = hosts.iter().copied().map(MacAddress::from_ip);
             for mac in host_macs.chain([HOSTS_ARE_KNOWN]) {
-                desired.maps.stations.insert((bridge | IS_HOST, mac), NO_PORT);
+                desired.maps.stations.insert((ingress_peers_key(bridge), mac), NO_PORT);
             }
         }
         desired.ports.insert(name.clone());
