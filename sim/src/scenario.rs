@@ -108,7 +108,7 @@ pub(crate) struct Latencies {
     /// The run time of a job, in milliseconds.
     pub(crate) job_millis: Range<u64>,
     /// The share of jobs that fail, in thousandths.
-    pub(crate) job_failures: u32,
+    pub(crate) job_failures_per_mille: u32,
 }
 
 impl Latencies {
@@ -121,7 +121,7 @@ impl Latencies {
         stop_millis: 1..300,
         ignores_stop: 20,
         job_millis: 20..2_500,
-        job_failures: 150,
+        job_failures_per_mille: 150,
     };
 
     /// Returns the latency range of a worker operation, in microseconds.

@@ -182,7 +182,7 @@ fn any_member_moves_the_whole_group_and_a_finished_job_does_not_run_again() {
             .scenario
             .starts
             .iter()
-            .filter(|(.., name)| name.starts_with("s_key"))
+            .filter(|start| start.command.starts_with("s_key"))
             .count(),
         1
     );

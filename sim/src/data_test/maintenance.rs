@@ -170,8 +170,8 @@ fn a_database_restarts_in_place_during_maintenance_and_an_update_adds_no_second_
     shut_down(&mut swarm, home);
     boot_and_end(&mut swarm, home);
     swarm.run_while("the update runs", |swarm| {
-        let (.., command) = swarm.world.scenario.starts.last().unwrap();
-        command != "db new"
+        let latest = swarm.world.scenario.starts.last().unwrap();
+        latest.command != "db new"
     });
     assert_eq!(swarm.writers(), [home]);
 }

@@ -142,7 +142,7 @@ pub(super) struct Project {
 impl Project {
     pub(super) fn new(seed: u64) -> Self {
         let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "groups");
-        swarm.world.latencies.job_failures = 0;
+        swarm.world.latencies.job_failures_per_mille = 0;
         swarm.allows_overlap = true;
         swarm.shared = Some(SharedData::default());
         Self { swarm, releases: 0 }

@@ -4,6 +4,9 @@
 //! one-off task that runs before its service starts. Tests name a container by its *command*, which is its service and
 //! its arguments: `s_api 2` is version 2 of `api` in the stack `s`.
 //!
+//! The simulator runs a hook as a job, so `job_millis` and `job_failures_per_mille` apply to hooks. `rng.chance` also
+//! takes thousandths.
+//!
 //! `SHOAL_RELEASE_SEEDS=COUNT` runs more seeds.
 
 mod programs;
@@ -29,6 +32,12 @@ const ATOMIC: ReleasePolicy = ReleasePolicy {
     keeps_failed: false,
     is_compose: false,
 };
+
+/// The target of a rollback to the last good revision before the current one.
+const PREVIOUS_REVISION: ReleaseTarget = ReleaseTarget::Revision(None);
+
+/// The managers' limit on the length of a stack's history.
+const REVISIONS_KEPT: usize = 20;
 
 /// Returns the service `s_NAME`. `needs` is the label of its dependencies, such as `db:healthy`, and may be empty.
 fn service(name: &str, version: u32, needs: &str) -> ServiceSpec {
@@ -88,7 +97,7 @@ struct Releases {
 impl Releases {
     fn new(seed: u64, first: StackSpecs) -> Self {
         let mut swarm = Swarm::form(seed, FormatVersion::CURRENT, "releases");
-        swarm.world.latencies.job_failures = 0;
+        swarm.world.latencies.job_failures_per_mille = 0;
         let mut releases = Self {
             swarm,
             count: 0,
@@ -140,7 +149,7 @@ impl Releases {
     fn wait_start(&mut self, command: &str) {
         self.swarm.wait_until(command, |swarm| {
             let starts = &swarm.world.scenario.starts;
-            starts.iter().any(|(.., started)| started == command)
+            starts.iter().any(|start| start.command == command)
         });
     }
 
@@ -164,7 +173,7 @@ impl Releases {
             .scenario
             .starts
             .drain(..)
-            .map(|(.., command)| command)
+            .map(|start| start.command)
             .collect()
     }
 
@@ -185,10 +194,12 @@ impl Releases {
     }
 
     fn crash(&mut self, service: &str) {
-        for (task, start, command) in self.swarm.world.scenario.starts.clone() {
-            if command.starts_with(service) {
+        for start in self.swarm.world.scenario.starts.clone() {
+            if start.command.starts_with(service) {
                 for host in 0..HOSTS {
-                    self.swarm.world.on_container_exit(HostId(host), task, start, 1);
+                    self.swarm
+                        .world
+                        .on_container_exit(HostId(host), start.task, start.number, 1);
                 }
             }
         }
@@ -205,11 +216,11 @@ impl Releases {
         {
             let elapsed = self.swarm.world.now().since(begin);
             assert!(elapsed < Duration::from_secs(400), "the release does not end");
-            for (task, start, command) in self.swarm.world.scenario.starts.clone() {
-                if let Some(host) = self.host_running(task)
-                    && let Some(code) = exit(&command, elapsed)
+            for start in self.swarm.world.scenario.starts.clone() {
+                if let Some(host) = self.host_running(start.task)
+                    && let Some(code) = exit(&start.command, elapsed)
                 {
-                    self.swarm.world.on_container_exit(host, task, start, code);
+                    self.swarm.world.on_container_exit(host, start.task, start.number, code);
                 }
             }
             self.swarm.run_for(Duration::from_millis(500));
@@ -244,7 +255,7 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
     for seed in 0..seeds {
         let mut rng = SimRng::new(seed);
         let mut releases = Releases::new(seed, stack(1));
-        releases.swarm.world.latencies.job_failures = 150;
+        releases.swarm.world.latencies.job_failures_per_mille = 150;
         let mut good = 1;
         for version in 2..6 {
             let request = releases.request(ReleaseTarget::Specs(stack(version)));
@@ -281,12 +292,13 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
                 format!("api={good} db={good} worker={good}"),
                 "seed {seed}"
             );
+            let one_good_task_per_service = [good; 3];
             releases.swarm.run_until("only that version runs", |tables| {
                 tables
                     .tasks()
                     .filter(|task| task.status.state == TaskState::Running)
                     .map(|task| task.spec.container.args[0].parse())
-                    .eq([good; 3].map(Ok))
+                    .eq(one_good_task_per_service.map(Ok))
             });
         }
         let starts = releases.take_starts();
@@ -295,10 +307,9 @@ fn under_faults_every_release_is_whole_and_no_hook_runs_twice() {
                 .iter()
                 .filter(|start| **start == format!("s_api hook {version}"))
                 .count();
-            assert!(
-                hooks == 1 || (hooks == 0 && !starts.contains(&format!("s_api {version}"))),
-                "seed {seed}: {starts:?}"
-            );
+            let service_started = starts.contains(&format!("s_api {version}"));
+            let ended_before_hook = hooks == 0 && !service_started;
+            assert!(hooks == 1 || ended_before_hook, "seed {seed}: {starts:?}");
         }
     }
     assert!(outcomes.contains(&RevisionState::Succeeded) && outcomes.contains(&RevisionState::Reverted));
@@ -346,7 +357,7 @@ fn a_release_keeps_its_order_and_a_rollback_runs_no_hook_or_job() {
             "s_extra 2"
         ]
     );
-    releases.send(ReleaseTarget::Revision(None)).unwrap();
+    releases.send(PREVIOUS_REVISION).unwrap();
     assert_eq!(releases.finish(), RevisionState::Succeeded);
     assert_eq!(releases.take_starts(), ["s_db 1", "s_api 1", "s_worker 1"]);
     assert_eq!(releases.versions(), "api=1 db=1 seed=1 worker=1");
@@ -355,10 +366,14 @@ fn a_release_keeps_its_order_and_a_rollback_runs_no_hook_or_job() {
 #[test]
 fn a_superseding_release_that_fails_returns_to_the_last_good_one() {
     let mut releases = Releases::new(2, stack(1));
+    // The hook of version 2 hangs, which keeps its release in progress.
     releases.swarm.world.latencies.job_millis = 100_000..100_001;
     releases.deploy(stack(2));
     releases.wait_start("s_api hook 2");
     releases.deploy(stack(2));
+    assert_eq!(releases.states().len(), 2, "repeating the release adds no revision");
+
+    // The hook of version 3 ends at once, but its worker fails.
     releases.swarm.world.latencies.job_millis = 20..21;
     releases.deploy(stack(3));
     releases.wait_monitoring();
@@ -445,7 +460,7 @@ fn a_revert_restores_swapped_ports_and_keeps_a_service_that_was_to_be_pruned() {
 fn without_atomic_a_failed_hook_stops_only_its_dependents() {
     let mut releases = Releases::new(5, stack(1));
     releases.policy = ReleasePolicy::default();
-    releases.swarm.world.latencies.job_failures = 1000;
+    releases.swarm.world.latencies.job_failures_per_mille = 1000;
     let mut second = stack(2);
     second.services.push((service("other", 2, "db:healthy"), Vec::new()));
     releases.deploy(second);
@@ -456,14 +471,19 @@ fn without_atomic_a_failed_hook_stops_only_its_dependents() {
 #[test]
 fn scaling_and_a_drain_leave_a_release_running_but_an_update_ends_it() {
     let mut releases = Releases::new(6, stack(1));
+    // The release is revision 2. Scaling is a direct change, which the managers only record, as revision 3.
     releases.deploy(stack(2));
     releases.update("s_worker", |spec| spec.mode = ServiceMode::Replicated { replicas: 5 });
     releases.wait_start("s_worker 2");
     assert!(releases.swarm.set_availability(HostId(4), Availability::Drain));
     releases.finish();
     assert_eq!(
-        releases.states()[1..],
-        [RevisionState::Succeeded, RevisionState::Recorded]
+        releases.states(),
+        [
+            RevisionState::Succeeded,
+            RevisionState::Succeeded,
+            RevisionState::Recorded
+        ]
     );
     assert_eq!(
         releases
@@ -476,17 +496,28 @@ fn scaling_and_a_drain_leave_a_release_running_but_an_update_ends_it() {
             .mode,
         ServiceMode::Replicated { replicas: 5 }
     );
+
+    let next_release = releases.states().len();
     releases.deploy(stack(3));
     releases.update("s_api", |spec| spec.task.container.args = vec!["fix".to_owned()]);
     releases.wait_start("s_api fix");
-    assert_eq!(releases.states()[3], RevisionState::Superseded);
-    for count in 0..25 {
+    assert_eq!(releases.states()[next_release], RevisionState::Superseded);
+}
+
+#[test]
+fn the_history_drops_the_oldest_revisions_with_their_entries() {
+    let mut releases = Releases::new(6, stack(1));
+    // Each update of the same service adds a revision with one entry.
+    for count in 0..REVISIONS_KEPT + 5 {
         releases.update("s_db", |spec| {
             drop(spec.labels.insert("count".to_owned(), count.to_string()))
         });
     }
-    assert_eq!(releases.states().len(), 20);
-    assert_eq!(releases.swarm.tables().unwrap().revision_entries().count(), 20);
+    assert_eq!(releases.states().len(), REVISIONS_KEPT);
+    assert_eq!(
+        releases.swarm.tables().unwrap().revision_entries().count(),
+        REVISIONS_KEPT
+    );
 }
 
 #[test]
@@ -528,6 +559,7 @@ fn a_dependency_that_is_down_delays_no_restart() {
 #[test]
 fn a_hook_runs_where_its_service_has_its_volume() {
     let mut releases = Releases::new(9, stack(1));
+    // The hook writes to the volume while the service's old task still runs. Two writers would otherwise fail the test.
     releases.swarm.allows_overlap = true;
     for version in 2..6 {
         let mut specs = stack(version);
@@ -563,7 +595,7 @@ fn a_reboot_does_not_repeat_a_hook() {
     let mut releases = Releases::new(1, stack(1));
     releases.deploy(stack(2));
     releases.wait_start("s_api hook 2");
-    let task = releases.swarm.world.scenario.starts.last().unwrap().0;
+    let task = releases.swarm.world.scenario.starts.last().unwrap().task;
     let host = releases.host_running(task).unwrap();
     releases.swarm.inject(host, Fault::Reboot, Duration::from_millis(100));
     assert_eq!(releases.finish(), RevisionState::Reverted);

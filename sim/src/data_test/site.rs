@@ -105,8 +105,8 @@ impl Site {
 
     fn version(&self, task: &TaskId) -> String {
         let starts = &self.swarm.world.scenario.starts;
-        let (.., command) = starts.iter().find(|(started, ..)| started == task).unwrap();
-        command.replace("db ", "")
+        let start = starts.iter().find(|start| start.task == *task).unwrap();
+        start.command.replace("db ", "")
     }
 
     /// Returns the service's entry in the host's route table.
@@ -139,12 +139,14 @@ impl Site {
 
     pub(super) fn crash(&mut self, version: &str) {
         let starts = self.swarm.world.scenario.starts.clone();
-        for (task, start, _) in starts
+        for start in starts
             .into_iter()
-            .filter(|(.., command)| *command == format!("db {version}"))
+            .filter(|start| start.command == format!("db {version}"))
         {
             for host in 0..HOSTS {
-                self.swarm.world.on_container_exit(HostId(host), task, start, 1);
+                self.swarm
+                    .world
+                    .on_container_exit(HostId(host), start.task, start.number, 1);
             }
         }
     }

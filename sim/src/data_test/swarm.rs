@@ -41,6 +41,16 @@ const TEST_CLIENT: usize = 0;
 /// A slot's number and a volume's name. The standalone container has slot 0.
 type SlotVolume = (u64, String);
 
+/// One start of a task's container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ContainerStart {
+    pub(super) task: TaskId,
+    /// Counts the starts on the host, and so tells two runs of one container apart.
+    pub(super) number: u64,
+    /// The task's service and arguments.
+    pub(super) command: String,
+}
+
 /// The scenario, which only records what happens.
 #[derive(Debug, Default)]
 pub(super) struct Observer {
@@ -52,8 +62,8 @@ pub(super) struct Observer {
     pub(super) milestones: usize,
     /// The service and arguments of each task that a worker has created.
     commands: BTreeMap<TaskId, String>,
-    /// Each start of a container, in order: its task, the number of the start, and its entry in `commands`.
-    pub(super) starts: Vec<(TaskId, u64, String)>,
+    /// Each start of a container, in order.
+    pub(super) starts: Vec<ContainerStart>,
     /// The mounts of each task that a worker has created.
     pub(super) mounts: BTreeMap<TaskId, Vec<Mount>>,
     /// The responses to the managers' alert notifiers: the request's `attempt` number, and whether it succeeded.
@@ -95,7 +105,11 @@ impl Scenario for Observer {
         let Some(container) = world.hosts[host.0].kernel.containers.get(&task) else {
             return;
         };
-        let start = (task, container.start, world.scenario.commands[&task].clone());
+        let start = ContainerStart {
+            task,
+            number: container.start,
+            command: world.scenario.commands[&task].clone(),
+        };
         if !world.scenario.starts.contains(&start) {
             world.scenario.starts.push(start);
         }

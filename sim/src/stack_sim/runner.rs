@@ -357,7 +357,7 @@ fn latencies(times: OperationTimes) -> Latencies {
         stop_millis: exactly(times.stop.as_millis()),
         ignores_stop: 0,
         job_millis: exactly(JOB.as_millis()),
-        job_failures: 0,
+        job_failures_per_mille: 0,
     }
 }
 

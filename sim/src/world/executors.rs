@@ -198,7 +198,7 @@ impl<S: Scenario> World<S> {
         {
             let start = container.start;
             let after = self.rng.millis(self.latencies.job_millis.clone());
-            let fails = self.rng.chance(self.latencies.job_failures);
+            let fails = self.rng.chance(self.latencies.job_failures_per_mille);
             let code = i32::from(fails);
             self.queue.schedule(
                 after,

@@ -111,9 +111,10 @@ impl Directories {
         let mut running = Vec::new();
         for host in &swarm.world.hosts {
             for id in host.kernel.running() {
-                let Some((_, _, command)) = starts.iter().find(|(task, ..)| *task == id) else {
+                let Some(start) = starts.iter().find(|start| start.task == id) else {
                     continue;
                 };
+                let command = &start.command;
                 let service = command.split(' ').next().unwrap();
                 let mounts = &swarm.world.scenario.mounts[&id];
                 write_to_disk(machines, host.id, mounts);

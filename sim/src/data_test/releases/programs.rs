@@ -65,7 +65,7 @@ fn project<const N: usize>(services: [ServiceSpec; N]) -> StackSpecs {
 impl Releases {
     fn empty(seed: u64, version: FormatVersion) -> Self {
         let mut swarm = Swarm::form(seed, version, "programs");
-        swarm.world.latencies.job_failures = 0;
+        swarm.world.latencies.job_failures_per_mille = 0;
         swarm.allows_overlap = true;
         Self {
             swarm,
@@ -92,7 +92,7 @@ impl Releases {
             .scenario
             .starts
             .iter()
-            .filter(|(.., started)| started == command)
+            .filter(|start| start.command == command)
             .count()
     }
 
@@ -291,14 +291,14 @@ fn a_failed_first_release_can_stay_and_the_next_one_retries_only_what_failed() {
     };
     let mut releases = Releases::empty(8, FormatVersion::CURRENT);
     releases.policy.keeps_failed = true;
-    releases.swarm.world.latencies.job_failures = 1000;
+    releases.swarm.world.latencies.job_failures_per_mille = 1000;
     for starts in [&["s_db 1", "s_seed 1"][..], &["s_seed 1"]] {
         releases.deploy(specs(1));
         assert_eq!(releases.finish(), RevisionState::Failed);
         assert_eq!(releases.versions(), "app=1 db=1 seed=1");
         assert_eq!(releases.take_starts(), starts);
     }
-    releases.swarm.world.latencies.job_failures = 0;
+    releases.swarm.world.latencies.job_failures_per_mille = 0;
     releases.deploy(specs(1));
     assert_eq!(releases.finish(), RevisionState::Succeeded);
     assert_eq!(releases.take_starts(), ["s_seed 1", "s_app 1"]);
