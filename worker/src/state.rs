@@ -68,10 +68,14 @@ impl StateFiles {
 
     /// Writes the changed files to the exec-root without syncing, so that they survive a daemon crash.
     pub(crate) fn save_volatile(&self, record: &StateUpdate) -> Result<(), WorkerError> {
-        for (name, bytes) in encoded(record)? {
-            if let Err(error) = replace_unsynced(&self.volatile_directory, name, &bytes) {
-                // A stale copy would be mistaken for being newer than the durable file.
-                remove(&self.volatile_directory.join(name))?;
+        let files = encoded(record)?;
+        for (index, (name, bytes)) in files.iter().enumerate() {
+            if let Err(error) = replace_unsynced(&self.volatile_directory, name, bytes) {
+                // The copies of this file and of the remaining ones are now stale, and would be mistaken for being
+                // newer than the durable files.
+                for (unwritten, _) in &files[index..] {
+                    remove(&self.volatile_directory.join(unwritten))?;
+                }
                 return Err(error);
             }
         }
@@ -191,7 +195,7 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 mod tests {
     use std::sync::Arc;
 
-    use shoal_proto::model::{AssignmentSet, Drained};
+    use shoal_proto::model::{AssignmentSet, Drained, Timestamp};
 
     use super::*;
 
@@ -281,5 +285,29 @@ mod tests {
             files.load().unwrap().assignments.as_ref(),
             record(2).assignments.as_ref()
         );
+    }
+
+    #[test]
+    fn failed_volatile_write_of_the_assignments_loses_no_ended_task() {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().join("data");
+        let exec = root.path().join("exec");
+        let files = StateFiles::open(&data, &exec).unwrap();
+        let older = StateUpdate {
+            ended: Some(Arc::default()),
+            ..record(1)
+        };
+        files.save_volatile(&older).unwrap();
+
+        let mut state = PersistedState::default();
+        state.interrupt(crate::testing::task_id(1), Timestamp(1));
+        let newer = StateUpdate {
+            ended: Some(Arc::clone(&state.ended)),
+            ..record(2)
+        };
+        fs::create_dir(exec.join("worker/assignments.new")).unwrap();
+        files.save_volatile(&newer).unwrap_err();
+        files.save(&newer).unwrap();
+        assert_eq!(files.load().unwrap().ended, state.ended);
     }
 }
