@@ -35,7 +35,7 @@ pub enum CfsslError {
         #[source]
         source: std::io::Error,
     },
-    /// The response is not a CFSSL response.
+    /// The response has neither a certificate nor a CFSSL error message.
     #[error(
         "the external CA at {url} responded with status {status} and no certificate: the URL must end in CFSSL's sign path"
     )]
@@ -158,20 +158,7 @@ impl Cfssl {
     /// Sends a signing request and returns the PEM certificate.
     pub(super) async fn sign(&self, request: &SignRequest) -> Result<String, CfsslError> {
         let (status, body) = self.with_timeout(self.post(request)).await?;
-        let url = self.url.clone();
-        let Ok(response) = serde_json::from_slice::<SignResponse>(&body) else {
-            return Err(CfsslError::InvalidResponse { url, status });
-        };
-        match response.result {
-            Some(signed) if response.success => Ok(signed.certificate),
-            _ => {
-                let reasons: Vec<String> = response.errors.into_iter().map(|error| error.message).collect();
-                Err(CfsslError::Refused {
-                    url,
-                    reason: reasons.join("; "),
-                })
-            }
-        }
+        parse_response(self.url.clone(), status, &body)
     }
 
     async fn with_timeout<T>(&self, work: impl Future<Output = Result<T, CfsslError>>) -> Result<T, CfsslError> {
@@ -217,5 +204,59 @@ impl Cfssl {
             response_max: EXTERNAL_CA_RESPONSE_BYTES,
         };
         post.send(stream).await.map_err(broken)
+    }
+}
+
+/// Returns the PEM certificate in the response to a signing request.
+fn parse_response(url: String, status: u16, body: &[u8]) -> Result<String, CfsslError> {
+    let Ok(response) = serde_json::from_slice::<SignResponse>(body) else {
+        return Err(CfsslError::InvalidResponse { url, status });
+    };
+    if response.success
+        && let Some(signed) = response.result
+    {
+        return Ok(signed.certificate);
+    }
+    let reasons: Vec<String> = response.errors.into_iter().map(|error| error.message).collect();
+    // Every field has a default, so unrelated JSON, such as a proxy's error, parses too.
+    if reasons.iter().all(String::is_empty) {
+        return Err(CfsslError::InvalidResponse { url, status });
+    }
+    Err(CfsslError::Refused {
+        url,
+        reason: reasons.join("; "),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(status: u16, body: &str) -> Result<String, CfsslError> {
+        parse_response("https://ca.example".to_owned(), status, body.as_bytes())
+    }
+
+    #[test]
+    fn a_response_without_a_certificate_or_a_reason_is_reported_with_its_status() {
+        for body in [
+            "not found",
+            r#"{"message":"not found"}"#,
+            r#"{"success":true}"#,
+            r#"{"errors":[{"message":""}]}"#,
+        ] {
+            let error = parse(404, body).unwrap_err();
+            assert!(
+                matches!(error, CfsslError::InvalidResponse { status: 404, .. }),
+                "{body}: {error}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_cfssl_response_gives_its_certificate_or_its_reasons() {
+        let signed = parse(200, r#"{"success":true,"result":{"certificate":"PEM"}}"#);
+        assert_eq!(signed.unwrap(), "PEM");
+        let error = parse(400, r#"{"errors":[{"message":"a"},{"message":"b"}]}"#).unwrap_err();
+        assert!(error.to_string().ends_with("refused to sign: a; b"), "{error}");
     }
 }
