@@ -277,7 +277,14 @@ impl Foreground<'_> {
                 Some(exit) => Ok(self.report_exit(exit)),
                 None => Err(Error::Body { action: WAIT, source: "the daemon closed the connection".into() }),
             },
-            true = is_detached => Ok(EXIT_SUCCESS),
+            true = is_detached => {
+                if self.job.is_some() {
+                    // The cursor is still on the container's last line, such as a prompt.
+                    note("");
+                    note("WARNING: detaching ends the one-off job, and stops its unfinished command");
+                }
+                Ok(EXIT_SUCCESS)
+            }
         }
     }
 

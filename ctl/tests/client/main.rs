@@ -30,6 +30,7 @@ mod route_import;
 mod route_logs;
 mod routes;
 mod sandbox;
+mod service_run;
 mod ssh;
 mod stack;
 mod stack_project;
