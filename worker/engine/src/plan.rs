@@ -5,6 +5,9 @@
 //! Here, `spec` is the engine's [`ContainerSpec`], and `container` is the runtime's type of the same name. A spec has
 //! an `owner` if a client such as the agent supervises the container. A sandbox is the container's own network
 //! namespace.
+//!
+//! The daemon's default IPC and cgroup namespace modes are applied here only to specs with an owner. A standalone
+//! container's spec already has them, from the node's `convert::container_create`.
 
 mod cdi;
 mod devices;
@@ -17,7 +20,7 @@ mod storage;
 
 use std::path::{Path, PathBuf};
 
-use shoal_image::{ImageRecord, Rootfs};
+use shoal_image::{ContainerConfig, ImageRecord, Rootfs};
 use shoal_proto::model::{LogDriver, SHORT_ID, Timestamp};
 use shoal_runtime::defaults::SHM_SIZE;
 use shoal_runtime::host::HostSupport;
@@ -80,7 +83,7 @@ pub(crate) struct ContainerPlan {
 }
 
 /// Fails if the spec has a value that the runtime cannot apply.
-pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError> {
+pub(crate) fn plan(mut input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError> {
     let spec = &input.stored.spec;
     let hostname = hostname(&input)?;
     let config = merge(&input.image.config, spec);
@@ -88,7 +91,6 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     process.no_new_privileges |= input.defaults.no_new_privileges && !spec.allow_new_privileges;
     check_command(spec)?;
     check_devices(spec)?;
-    let command = process.args.clone();
     let mut container =
         runtime::ContainerSpec::new(runtime_id(input.id)?, rootfs(&input.rootfs, spec.read_only), process);
     container.hostname = (!spec.host_namespaces.uts).then(|| hostname.clone());
@@ -101,6 +103,31 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
     confine(&mut container, spec, input.defaults)?;
     configure(&mut container, &input)?;
     container.mounts = runtime_mounts(&input);
+    container.stop_timeout_s = Some(stop_timeout_s(spec));
+    let dir = input.dir;
+    let devices = std::mem::take(&mut input.host.devices);
+    add_devices(&mut container, devices, spec, dir);
+
+    // Logging is planned last, because the log's attributes come from the record.
+    let driver = log_driver(spec, input.defaults);
+    let mut record = new_record(input, &container, config, hostname, support);
+    (record.log, container.log) = plan_log(driver, &record, dir)?;
+    Ok(ContainerPlan {
+        spec: container,
+        record,
+        warnings,
+    })
+}
+
+/// Builds the record that describes `container`, except for its log settings.
+fn new_record(
+    input: PlanInput<'_>,
+    container: &runtime::ContainerSpec,
+    config: ContainerConfig,
+    hostname: String,
+    support: HostSupport,
+) -> ContainerRecord {
+    let spec = &input.stored.spec;
     let is_shareable_by_default = spec.owner.is_some() && input.defaults.shareable_ipc;
     let options = ContainerOptions {
         shm_size: Some(shm_size(&input)),
@@ -109,23 +136,15 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         id_mappings: input.defaults.id_mappings_of(spec).cloned(),
         ..ContainerOptions::of(spec, container.apparmor.name(support.apparmor))
     };
-    add_devices(&mut container, input.host.devices, spec, input.dir);
-    let mut record = ContainerRecord {
+    ContainerRecord {
         id: input.id.to_owned(),
         name: spec.name.clone(),
         key: input.stored.key,
-        owner: match spec.owner {
-            Some(_) => Owner::Client,
-            None => Owner::User {
-                // `prepared` says that a process has been created. A standalone container is planned just before each
-                // of its processes. It is also planned when it is created, and that caller resets this to false.
-                prepared: input.stored.should_run || input.sandbox.is_some(),
-            },
-        },
+        owner: owner(&input),
         image: spec.image.clone(),
         image_id: input.image.id.to_string(),
         created_at: input.created_at,
-        command,
+        command: container.process.args.clone(),
         hostname,
         config,
         tty: spec.tty,
@@ -138,17 +157,27 @@ pub(crate) fn plan(input: PlanInput<'_>) -> Result<ContainerPlan, ContainerError
         mounts: input.mounts.into_iter().map(|mounted| mounted.point).collect(),
         network: network_settings(spec, input.sandbox),
         log: LogSettings::default(),
-        stop_timeout_s: spec
-            .stop_timeout
-            .map_or(STOP_TIMEOUT_SECONDS, |timeout| timeout.as_secs()),
-    };
-    container.stop_timeout_s = Some(record.stop_timeout_s);
-    (record.log, container.log) = plan_log(log_driver(spec, input.defaults), &record, input.dir)?;
-    Ok(ContainerPlan {
-        spec: container,
-        record,
-        warnings,
-    })
+        stop_timeout_s: stop_timeout_s(spec),
+    }
+}
+
+/// Returns the owner to record when a process is created from this plan. Creating a standalone container creates no
+/// process, so that caller resets `prepared` to false.
+fn owner(input: &PlanInput<'_>) -> Owner {
+    if input.stored.spec.owner.is_some() {
+        return Owner::Client;
+    }
+    let was_started = input.stored.should_run;
+    // An attach creates the process before the start. That counts only if the container has its own network namespace.
+    let has_sandbox = input.sandbox.is_some();
+    Owner::User {
+        prepared: was_started || has_sandbox,
+    }
+}
+
+fn stop_timeout_s(spec: &ContainerSpec) -> u64 {
+    spec.stop_timeout
+        .map_or(STOP_TIMEOUT_SECONDS, |timeout| timeout.as_secs())
 }
 
 fn namespaces(input: &PlanInput<'_>, support: HostSupport) -> Result<runtime::Namespaces, ContainerError> {
@@ -160,7 +189,6 @@ fn namespaces(input: &PlanInput<'_>, support: HostSupport) -> Result<runtime::Na
     };
     // As in Docker, privileged containers default to the host's cgroup namespace on cgroup v1.
     let is_privileged_on_v1 = spec.privileged && support.cgroup_version == 1;
-    // The daemon's default applies only to containers with an owner, because other specs state their namespace.
     let defaults_to_host = spec.owner.is_some() && (input.defaults.host_cgroup_namespace || is_privileged_on_v1);
     Ok(runtime::Namespaces {
         network: match (spec.network_container(), input.sandbox) {
