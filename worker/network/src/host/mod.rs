@@ -245,7 +245,7 @@ impl HostNetworks {
         spec: LocalNetworkSpec,
         taken: Vec<Cidr>,
     ) -> Result<LocalNetworkRecord, HostNetworkError> {
-        spec.check()?;
+        spec.check_name_and_flags()?;
         let _creating = self.inner.creating.lock().await;
         let is_name_taken = self
             .state()

@@ -1,6 +1,9 @@
 //! The stored form of a local network, and the choice of its subnets and gateways.
 //!
 //! A config-only network has no containers. It is a template from which other networks take their settings.
+//!
+//! A spec's *first* subnet is the one in its `subnet` field. A record's *primary* subnet leads the list of all
+//! subnets, specified or chosen, with IPv4 before IPv6. They differ if the first is IPv6 and the network also has IPv4.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -24,7 +27,8 @@ pub struct LocalNetworkSpec {
     pub options: Labels,
     /// The first subnet. With `None`, one is taken from the address pools.
     pub subnet: Option<Cidr>,
-    /// The part of the first subnet from which addresses are allocated.
+    /// The part of the first subnet from which addresses are allocated. In a record's spec, it belongs to the primary
+    /// subnet instead, if there is one.
     pub range: Option<Cidr>,
     /// The gateway of the first subnet.
     pub gateway: Option<IpAddr>,
@@ -50,10 +54,11 @@ pub struct LocalNetworkSpec {
 pub struct LocalNetworkRecord {
     pub id: NetworkId,
     pub created_at: Timestamp,
+    /// As requested, except that `new` replaces `range` with the primary subnet's.
     pub spec: LocalNetworkSpec,
-    /// The first subnet. A config-only network has none.
+    /// The primary subnet. A config-only network has none.
     pub subnet: Option<Cidr>,
-    /// The gateway of the first subnet.
+    /// The gateway of the primary subnet.
     pub gateway: Option<IpAddr>,
     #[serde(default, rename = "further")]
     pub extra_subnets: Vec<LocalSubnet>,
@@ -65,7 +70,9 @@ impl LocalNetworkSpec {
     /// # Errors
     /// Fails if the name, an option or the combination of fields is invalid.
     pub fn validate(&self) -> Result<(), HostNetworkError> {
-        self.check()?;
+        self.check_name_and_flags()?;
+        // A config-only network has the options, and the network that uses it has the driver. The options can be
+        // parsed only after `with_config` has combined the two.
         if self.config_only || self.config_from.is_some() {
             Ok(())
         } else {
@@ -73,8 +80,8 @@ impl LocalNetworkSpec {
         }
     }
 
-    /// Validates the name and the combination of fields.
-    pub(super) fn check(&self) -> Result<(), HostNetworkError> {
+    /// Validates the name, and that a config-only network is neither internal nor attachable.
+    pub(super) fn check_name_and_flags(&self) -> Result<(), HostNetworkError> {
         let valid_start = self.name.starts_with(|letter: char| letter.is_ascii_alphanumeric());
         let valid_characters = self
             .name
@@ -130,38 +137,38 @@ impl LocalNetworkSpec {
         specified
     }
 
-    /// Whether the network has this IP version.
+    /// Whether the network has IPv4, or IPv6 if `is_ipv4` is false.
     #[must_use]
-    pub fn has_family(&self, ipv4: bool) -> bool {
+    pub fn has_family(&self, is_ipv4: bool) -> bool {
         let is_enabled = match self.families {
-            AddressFamilies::Ipv4 => ipv4,
-            AddressFamilies::Ipv6 => !ipv4,
+            AddressFamilies::Ipv4 => is_ipv4,
+            AddressFamilies::Ipv6 => !is_ipv4,
             AddressFamilies::Both => true,
         };
-        is_enabled || self.has_subnet(ipv4)
+        is_enabled || self.has_subnet(is_ipv4)
     }
 
     /// Whether a subnet must be chosen for this IP version.
-    pub(super) fn needs_subnet(&self, ipv4: bool) -> bool {
-        self.has_family(ipv4) && !self.has_subnet(ipv4)
+    pub(super) fn needs_subnet(&self, is_ipv4: bool) -> bool {
+        self.has_family(is_ipv4) && !self.has_subnet(is_ipv4)
     }
 
-    fn has_subnet(&self, ipv4: bool) -> bool {
+    fn has_subnet(&self, is_ipv4: bool) -> bool {
         self.specified_subnets()
             .iter()
-            .any(|config| config.subnet.address.is_ipv4() == ipv4)
+            .any(|config| config.subnet.address.is_ipv4() == is_ipv4)
     }
 
-    /// The specified subnets plus the chosen `ipv4` and `ipv6`, each with its gateway.
-    pub(super) fn subnets(&self, ipv4: Option<Cidr>, ipv6: Option<Cidr>) -> Vec<LocalSubnet> {
+    /// The specified subnets plus the chosen ones, IPv4 first, each with its gateway.
+    pub(super) fn subnets(&self, chosen_ipv4: Option<Cidr>, chosen_ipv6: Option<Cidr>) -> Vec<LocalSubnet> {
         let specified = self.specified_subnets();
         let chosen = |subnet: Cidr| IpamConfig {
             subnet,
             range: None,
             gateway: None,
         };
-        let chosen_ipv4 = ipv4.map(chosen);
-        let chosen_ipv6 = ipv6.map(chosen);
+        let chosen_ipv4 = chosen_ipv4.map(chosen);
+        let chosen_ipv6 = chosen_ipv6.map(chosen);
         let all = chosen_ipv4.into_iter().chain(specified).chain(chosen_ipv6);
         let subnets = all.filter_map(|IpamConfig { subnet, range, gateway }| {
             let subnet = subnet.network();
@@ -176,42 +183,42 @@ impl LocalNetworkSpec {
 
 impl LocalNetworkRecord {
     pub(super) fn new(id: NetworkId, created_at: Timestamp, spec: LocalNetworkSpec, subnets: &[LocalSubnet]) -> Self {
-        let (first, extra_subnets) = match subnets {
-            [first, extra_subnets @ ..] => (Some(first), extra_subnets.to_vec()),
+        let (primary, extra_subnets) = match subnets {
+            [primary, extra_subnets @ ..] => (Some(primary), extra_subnets.to_vec()),
             [] => (None, Vec::new()),
         };
-        // The stored format keeps the first subnet's range in the spec.
-        let range = first.map_or(spec.range, |first| first.range);
+        // The stored format keeps the primary subnet's range in the spec.
+        let range = primary.map_or(spec.range, |primary| primary.range);
         let spec = LocalNetworkSpec { range, ..spec };
         Self {
             id,
             created_at,
             spec,
-            subnet: first.map(|first| first.subnet),
-            gateway: first.map(|first| first.gateway),
+            subnet: primary.map(|primary| primary.subnet),
+            gateway: primary.map(|primary| primary.gateway),
             extra_subnets,
         }
     }
 
     /// All subnets, IPv4 first. A config-only network has none.
     pub fn subnets(&self) -> impl Iterator<Item = LocalSubnet> {
-        let first = self.subnet.zip(self.gateway);
-        let first = first.map(|(subnet, gateway)| LocalSubnet {
+        let primary = self.subnet.zip(self.gateway);
+        let primary = primary.map(|(subnet, gateway)| LocalSubnet {
             subnet,
             range: self.spec.range,
             gateway,
         });
-        first.into_iter().chain(self.extra_subnets.iter().copied())
+        primary.into_iter().chain(self.extra_subnets.iter().copied())
     }
 
     /// The gateway for an IP version, or `None` if the network has no external access.
-    pub(super) fn gateway_for(&self, ipv4: bool) -> Option<IpAddr> {
+    pub(super) fn gateway_for(&self, is_ipv4: bool) -> Option<IpAddr> {
         let is_isolated =
             self.spec.internal || DriverOptions::parse(&self.spec).is_ok_and(|options| options.excludes_host());
         if is_isolated {
             return None;
         }
-        let part = self.subnets().find(|part| part.subnet.address.is_ipv4() == ipv4)?;
+        let part = self.subnets().find(|part| part.subnet.address.is_ipv4() == is_ipv4)?;
         Some(part.gateway)
     }
 
