@@ -100,6 +100,13 @@ impl CronContext<'_> {
             });
             self.state.processed_until = due;
         } else if !self.is_busy() {
+            // A run is identified by the version of its log entry, so two runs must not start in the same one. All
+            // rounds of a pass have the same time and may share an entry, so wait for a later time.
+            let has_just_started_run = self.state.runs.last().is_some_and(|run| run.started_at == self.now);
+            if has_just_started_run {
+                plan.wake_at(self.now + std::time::Duration::from_nanos(1));
+                return;
+            }
             self.state.processed_until = due;
             self.start_run(due);
         } else if let Some(deadline) = self.schedule.start_deadline {
@@ -181,14 +188,18 @@ mod tests {
         Timestamp(i64::try_from(number).unwrap() * 60_000_000_000)
     }
 
-    /// Evaluates a job that is due every minute, and was last handled at minute 1, until it asks for no further pass
-    /// at `now`. Returns the due times of its runs.
-    fn catch_up(concurrency: &str, now: Timestamp) -> Vec<Timestamp> {
+    fn every_minute(concurrency: &str) -> Schedule {
         let labels = Labels::from([
             (SCHEDULE.to_owned(), "* * * * *".to_owned()),
             (SCHEDULE_CONCURRENCY.to_owned(), concurrency.to_owned()),
         ]);
-        let schedule = Schedule::from_labels(&labels).unwrap().unwrap();
+        Schedule::from_labels(&labels).unwrap().unwrap()
+    }
+
+    /// Evaluates a job that is due every minute, and was last handled at minute 1, until it asks for no further pass
+    /// at `now`. Returns the due times of its runs.
+    fn catch_up(concurrency: &str, now: Timestamp) -> Vec<Timestamp> {
+        let schedule = every_minute(concurrency);
         let state = CronState {
             processed_until: minute(1),
             ..CronState::default()
@@ -216,6 +227,34 @@ mod tests {
                 let now = minute(1 + missed);
                 assert_eq!(catch_up(concurrency, now), [now], "{concurrency}, {missed} missed");
             }
+        }
+    }
+
+    #[test]
+    fn a_manual_run_and_a_due_run_start_in_separate_passes() {
+        for concurrency in ["allow", "replace"] {
+            let schedule = every_minute(concurrency);
+            let state = CronState {
+                processed_until: minute(1),
+                run_requested: true,
+                ..CronState::default()
+            };
+            let now = minute(2);
+            let mut context = CronContext {
+                schedule: &schedule,
+                state,
+                now,
+            };
+            let later = Timestamp(now.0 + 1);
+            for _round in 0..2 {
+                let mut plan = Plan::default();
+                context.evaluate(&mut plan);
+                assert_eq!(context.state.runs.len(), 1, "{concurrency}");
+                assert_eq!(plan.wake, Some(later), "{concurrency}");
+            }
+            context.now = later;
+            context.evaluate(&mut Plan::default());
+            assert_eq!(context.state.runs.len(), 2, "{concurrency}");
         }
     }
 }
