@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use shoal_fs::disk::reserve;
 use shoal_fs::state_file::{self, Durability};
@@ -158,10 +159,22 @@ fn lock(flag: &'static str, root: &Path) -> Result<Flock<File>, RootError> {
         .write(true)
         .open(&path)
         .map_err(failed(&path))?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| RootError::InUse {
-        flag,
-        path: root.to_owned(),
-    })
+    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| lock_error(flag, root, errno))
+}
+
+/// Only `EWOULDBLOCK` means that another process holds the lock.
+fn lock_error(flag: &'static str, root: &Path, errno: Errno) -> RootError {
+    if errno == Errno::EWOULDBLOCK {
+        RootError::InUse {
+            flag,
+            path: root.to_owned(),
+        }
+    } else {
+        RootError::Io {
+            path: root.join(LOCK_FILE),
+            source: errno.into(),
+        }
+    }
 }
 
 fn check_version(root: &Path) -> Result<(), RootError> {
@@ -246,5 +259,15 @@ mod tests {
             read(&root.path().join(VERSION_FILE)).unwrap(),
             Some(FORMAT_VERSION.to_string())
         );
+    }
+
+    #[test]
+    fn only_a_held_lock_is_reported_as_another_daemon() {
+        let root = tempfile::tempdir().unwrap();
+        let _held = lock("data-root", root.path()).unwrap();
+        let error = lock("data-root", root.path()).unwrap_err();
+        assert!(matches!(error, RootError::InUse { .. }), "{error}");
+        let error = lock_error("data-root", root.path(), Errno::ENOLCK);
+        assert!(matches!(error, RootError::Io { .. }), "{error}");
     }
 }
