@@ -17,9 +17,11 @@ admit_nodes() {
     done
 }
 
-# These rules admit everyone, so they go only to the zone of the interface with the preferred default route.
+# These rules admit everyone, so they go only to the default zone, and to that of the preferred default route.
 admit_visitors() {
     uplink=$({ ip -4 route show default; ip -6 route show default; } | sed -n 's/.* dev \([^ ]*\).*/\1/p' | head -n 1)
-    zone=$(firewall-cmd --get-zone-of-interface="$uplink" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
-    add_rules --zone="$zone" "$@"
+    default_zone=$(firewall-cmd --get-default-zone)
+    zone=$(firewall-cmd --get-zone-of-interface="$uplink" 2>/dev/null) || zone=$default_zone
+    add_rules --zone="$default_zone" "$@"
+    if [ "$zone" != "$default_zone" ]; then add_rules --zone="$zone" "$@"; fi
 }

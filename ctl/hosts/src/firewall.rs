@@ -252,7 +252,7 @@ mod tests {
     "#;
 
     #[test]
-    fn firewalld_admits_nodes_in_all_zones_and_visitors_only_in_that_of_the_default_route() {
+    fn firewalld_admits_nodes_in_all_zones_and_visitors_only_in_the_default_one_and_the_uplinks() {
         let network = NetworkSettings {
             admits_visitors: true,
             ..NetworkSettings::default()
@@ -260,7 +260,7 @@ mod tests {
         let commands = Firewall::Firewalld.commands(&network, &[IpAddr::from([192, 0, 2, 7])]);
         // The name of a shell function cannot have a hyphen.
         let commands = commands.replace("firewall-cmd", "firewall_cmd");
-        for (uplink, zone) in [("eth0", "external"), ("eth1", "public")] {
+        for (uplink, zones) in [("eth0", vec!["public", "external"]), ("eth1", vec!["public"])] {
             let script = format!("UPLINK={uplink}{FAKE_HOST}{commands}");
             let output = std::process::Command::new("sh")
                 .args(["-ec", &script])
@@ -269,8 +269,12 @@ mod tests {
             let changes = String::from_utf8(output.stdout).unwrap();
             assert!(changes.contains("--zone=internal --add-rich-rule=rule family=ipv4 source address=192.0.2.7"));
             let for_visitors: Vec<&str> = changes.lines().filter(|line| line.contains("--add-port")).collect();
-            let flags = format!("--zone={zone} --add-port=80/tcp --add-port=443/tcp");
-            assert_eq!(for_visitors.join("\n"), format!("{flags}\n--permanent {flags}"));
+            let mut expected = Vec::new();
+            for zone in zones {
+                let flags = format!("--zone={zone} --add-port=80/tcp --add-port=443/tcp");
+                expected.extend([flags.clone(), format!("--permanent {flags}")]);
+            }
+            assert_eq!(for_visitors, expected);
         }
     }
 }
