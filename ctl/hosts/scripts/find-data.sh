@@ -2,12 +2,16 @@
 # Finds the paths that have files on this host's own disks.
 #
 # Input: SERVICE:PATH on each line of stdin. A template in the path, such as {{.Task.Slot}}, matches any text.
-# Output: SERVICE:PATH for each path that has files.
+# Output: SERVICE:PATH for each path that has files, and ?SERVICE:PATH for each on a network file system or a tmpfs.
 
 report_if_used() {
-    [ -e "$1" ] || return 0
+    [ -d "$1" ] || [ -f "$1" ] || return 0
     case $(stat -f -c %T -- "$1") in
-    nfs* | cifs | smb* | ceph | tmpfs | proc | sysfs | cgroup* | devpts) return 0 ;;
+    nfs* | cifs | smb* | ceph | tmpfs)
+        printf '?%s:%s\n' "$service" "$1"
+        return 0
+        ;;
+    proc | sysfs | cgroup* | devpts) return 0 ;;
     esac
     if [ -n "$(find -H "$1" -type f -print -quit)" ]; then printf '%s:%s\n' "$service" "$1"; fi
 }

@@ -11,6 +11,7 @@ use shoal_console::streams::note;
 use shoal_syntax::label::FLOATING_ADDRESSES;
 
 use crate::context;
+use crate::findings::Severity;
 use crate::locate::Locator;
 use crate::plan::{SetupRequest, is_part_of_finished_swarm};
 use crate::runner::{self, wait_until};
@@ -83,7 +84,14 @@ impl<'a> Creation<'a> {
     #[must_use]
     pub fn describe(&self) -> Option<String> {
         let mut text = self.setup.describe()?;
-        if let Some(existing) = &self.setup.existing {
+        let has_obstacle = self
+            .setup
+            .plan
+            .findings
+            .iter()
+            .any(|finding| finding.severity == Severity::Obstacle);
+        let is_refused = has_obstacle || !self.setup.problems.is_empty();
+        if !is_refused && let Some(existing) = &self.setup.existing {
             let id = &existing.cluster.id;
             text += &format!("This continues the existing swarm {id}, and creates no new one.\n");
         }

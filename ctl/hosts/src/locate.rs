@@ -42,7 +42,9 @@ pub(crate) enum HostSearch {
     Found(Box<Connection>),
     /// A machine answers, but runs no command as root, so it may be the host.
     Refused,
-    /// Nothing answers, or only machines with other names or host keys do.
+    /// Only machines with other names or host keys answer.
+    OtherMachine,
+    /// Nothing answers.
     Gone,
 }
 
@@ -91,10 +93,15 @@ impl Locator {
         Ok(destination)
     }
 
+    /// Returns whether `--ssh` names the node's destination.
+    pub(crate) fn is_explicit(&self, node: &Node) -> bool {
+        self.destinations.iter().any(|(name, _)| is_named(node, name))
+    }
+
     /// Returns the destinations to try for a node. Only those that `--ssh` names are certain.
     fn candidates(&self, client: &Client, node: &Node) -> Result<Vec<Destination>, Error> {
         let usual = self.destination(client, node)?;
-        if self.destinations.iter().any(|(name, _)| is_named(node, name)) {
+        if self.is_explicit(node) {
             return Ok(vec![usual]);
         }
         let Some(user) = &self.user else {
@@ -157,6 +164,7 @@ impl Locator {
         match ssh.connect_to_any(&candidates, identify).await {
             Ok(connection) => HostSearch::Found(Box::new(connection)),
             Err(error) if is_refusal(&error) => HostSearch::Refused,
+            Err(error) if is_other_machine(&error) => HostSearch::OtherMachine,
             Err(_) => HostSearch::Gone,
         }
     }
@@ -176,6 +184,15 @@ fn is_refusal(error: &Error) -> bool {
         Error::NotFound { .. } | Error::SshProgram { .. } => false,
         // All other failures, such as those of sudo, come after a login.
         _ => true,
+    }
+}
+
+/// Returns whether a failure of [`Locator::search`] comes from a machine with another name or host key.
+fn is_other_machine(error: &Error) -> bool {
+    match error {
+        Error::Handshake { reason, .. } => reason.contains(SSH_KEY_CHANGED),
+        Error::Several(failures) => failures.iter().any(is_other_machine),
+        other => matches!(other, Error::NotFound { .. }),
     }
 }
 
@@ -219,6 +236,14 @@ mod tests {
             reason: reason.to_owned(),
             hint: "",
         }
+    }
+
+    #[test]
+    fn another_machine_is_told_from_a_dead_host() {
+        let name = "web1".to_owned();
+        assert!(is_other_machine(&Error::NotFound { kind: "host", name }));
+        assert!(is_other_machine(&failed_login(SSH_KEY_CHANGED)));
+        assert!(!is_other_machine(&failed_login("No route to host")));
     }
 
     #[test]

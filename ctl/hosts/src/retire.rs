@@ -5,6 +5,7 @@
 //! A *run* is the managers' record of the command, and a *grant* is the leader's permission to take the node down.
 
 mod facts;
+mod leftovers;
 mod losses;
 mod obstacles;
 mod paths;
@@ -37,7 +38,7 @@ const ACTION: &str = "retire the node";
 #[derive(Debug)]
 pub struct RetireOptions {
     pub moves_volumes: bool,
-    /// The paths, read-only volumes, images and standby copies of the host that may be left behind.
+    /// The paths, read-only or anonymous volumes, images and standby copies of the host that may be left behind.
     pub abandoned: Vec<String>,
     pub locator: Locator,
 }
@@ -63,7 +64,9 @@ pub struct Retirement<'a> {
     abandoned: Vec<String>,
     /// The paths with data that stays on the host.
     left_paths: MountedPaths,
-    /// The system paths that services may write to, which are not searched for data.
+    /// The plan's lines about the host's volumes.
+    volume_lines: Vec<String>,
+    /// The mounted paths that are not searched for data.
     unchecked_paths: MountedPaths,
     maintenance: Maintenance,
 }
@@ -114,7 +117,16 @@ impl<'a> Retirement<'a> {
         let drain = DrainFacts::gather(client, &node).await?;
         problems.extend(obstacles::lost_data(&node, &data, volumes, &abandoned));
         problems.extend(obstacles::stranded_services(&node, &data, &drain));
+        let host = &node.description.hostname;
+        for value in &abandoned {
+            if !leftovers::is_on_host(value, host, &data) {
+                note(&format!(
+                    "WARNING: --abandon {value} matches nothing that was found on {host}"
+                ));
+            }
+        }
         Error::all(problems)?;
+        let volume_lines = leftovers::describe_volumes(&node, &data, volumes);
         let own_context = context_starting_at(client, &locator, &node).await?;
         Ok(Self {
             ssh,
@@ -129,7 +141,8 @@ impl<'a> Retirement<'a> {
             volumes,
             abandoned,
             left_paths: data.host.paths_with_data,
-            unchecked_paths: paths::writable_host_paths(&data.services),
+            volume_lines,
+            unchecked_paths: data.host.unchecked_paths,
             maintenance,
         })
     }
@@ -158,6 +171,10 @@ impl<'a> Retirement<'a> {
         for status in self.backups.iter().filter(|status| status.standby_node == self.name()) {
             lines.push(format!("  give up its standby copy of {}", status.subject));
         }
+        if !self.has_checked_host() {
+            lines.push("  leave all its volumes behind unchecked".to_owned());
+        }
+        lines.extend_from_slice(&self.volume_lines);
         for (path, service) in &self.left_paths {
             lines.push(format!(
                 "  leave the files of {} in {path} behind",
@@ -166,7 +183,8 @@ impl<'a> Retirement<'a> {
         }
         for (path, service) in &self.unchecked_paths {
             lines.push(format!(
-                "  leave {path} behind unchecked, where service {service} may have written files"
+                "  leave {path} behind unchecked, where {} may have files",
+                paths::describe_user(service)
             ));
         }
         lines
@@ -407,21 +425,26 @@ async fn log_in(ssh: &Ssh, client: &Client, locator: &Locator, node: &Node) -> R
         HostSearch::Found(connection) => {
             let answer = connection.ask_daemon().await;
             match answer {
-                Ok((_, info)) if is_another_node(&info, &node.id) => {}
+                Ok((_, info)) if is_another_node(&info, &node.id) => {
+                    if locator.is_explicit(node) {
+                        return Err(other_machine(name));
+                    }
+                }
                 // The daemon is back, has left the swarm or cannot read its state. The host still has its data.
                 Ok((daemon, _)) => {
                     let connection = *connection;
                     return Ok(Some(NodeLogin { connection, daemon }));
                 }
-                Err(_) => {
+                Err(failure) => {
                     let should_have_daemon = connection.has_shoal().await?;
                     if should_have_daemon {
-                        return Err(silent_daemon(name, &error));
+                        return Err(silent_daemon(name, &failure));
                     }
                 }
             }
         }
-        HostSearch::Gone => {}
+        HostSearch::OtherMachine if locator.is_explicit(node) => return Err(other_machine(name)),
+        HostSearch::OtherMachine | HostSearch::Gone => {}
         HostSearch::Refused => return Err(refused_login(node, &error)),
     }
     note(&format!(
@@ -435,8 +458,18 @@ fn is_another_node(info: &SystemInfo, node_id: &str) -> bool {
     info.swarm.local_node_state == LocalNodeState::Active && info.swarm.node_id != node_id
 }
 
+fn other_machine(name: &str) -> Error {
+    Error::usage(
+        format!("the --ssh destination of {name} is another machine: its host name, host key or node ID differs"),
+        format!("correct the destination, or leave it out if {name} no longer exists"),
+    )
+}
+
 fn silent_daemon(name: &str, error: &Error) -> Error {
-    let message = format!("{name} is up, but its daemon does not answer, so its data cannot be checked: {error}");
+    // The error may end with a hint of the host's own client, which does not apply here.
+    let text = error.to_string();
+    let cause = text.split("hint:").next().unwrap_or_default().trim_end();
+    let message = format!("{name} is up, but its daemon does not answer, so its data cannot be checked: {cause}");
     let hint = format!("start shoald there; or power the host off, or give it up with `shoal node rm {name}`");
     Error::usage(message, hint)
 }

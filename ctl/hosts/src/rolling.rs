@@ -525,8 +525,8 @@ fn unfinished_maintenance(all: &[Node], selected: &[Node]) -> Vec<Error> {
         if spare::is_in_maintenance(node) && !is_selected {
             let name = &node.description.hostname;
             let hint = format!(
-                "finish it with `shoal node reboot {name}` and the same --run as before, or give it up with `shoal swarm \
-                 maintenance --cancel`; if no run is left, remove the node's label {MAINTENANCE}"
+                "finish it by repeating `shoal node reboot` with the same nodes (or --all) and --run as before, or give \
+                 it up with `shoal swarm maintenance --cancel`; if no run is left, remove the node's label {MAINTENANCE}"
             );
             problems.push(Error::usage(format!("node {name} is still in maintenance"), hint));
         }

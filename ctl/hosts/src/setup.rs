@@ -53,7 +53,7 @@ pub struct Setup<'a> {
     pub(crate) existing: Option<ExistingSwarm>,
     /// What has gone wrong while the facts were gathered. [`Self::check`] fails with these.
     pub problems: Vec<Error>,
-    plan: Plan,
+    pub(crate) plan: Plan,
 }
 
 fn facts(hosts: &[SurveyedHost]) -> Vec<&Facts> {

@@ -64,7 +64,7 @@ pub(crate) struct RetireArgs {
     /// Move tasks with their local volumes to other nodes
     #[arg(long)]
     move_volumes: bool,
-    /// A path, read-only volume, image or standby copy of the host that may be left behind
+    /// A path, read-only or anonymous volume, image or standby copy of the host that may be left behind
     #[arg(long, value_name = "path")]
     abandon: Vec<String>,
     #[command(flatten)]
@@ -154,7 +154,8 @@ pub(crate) async fn retire(args: RetireArgs, client: &Client) -> Result<u8, Erro
     print_line(&format!("Node {} is retired.", retirement.name()))?;
     if retirement.has_checked_host() {
         note(
-            "Its volumes and the paths of current services were checked. Other files, such as a removed service's, were not.",
+            "Only its volumes and the paths of current services were checked, except those that the plan lists as \
+             unchecked. Look at those and at any other files before you delete the machine.",
         );
     } else {
         note("WARNING: its host was not checked for data; if it still exists, look before you delete it");

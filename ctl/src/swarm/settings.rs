@@ -6,7 +6,7 @@ use shoal_client::Client;
 use shoal_client::floating::{check_added, listed_addresses};
 use shoal_client::swarm::{fetch_swarm, fetch_unlock_key, limited_logs};
 use shoal_console::error::Error;
-use shoal_console::streams::{print, print_line};
+use shoal_console::streams::{note, print, print_line};
 use shoal_syntax::label::{
     ALERT_DELAY, ENCRYPT_NETWORKS, NODE_GRACE_PERIOD, ROUTE_OPTION_PREFIX, USERS_NAMES, USERS_PORT, WAIT_FOR_VOLUMES,
 };
@@ -179,7 +179,17 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<(), Erro
     if spec.encryption_config.auto_lock_managers && !was_autolocked {
         print(&unlock_text(&fetch_unlock_key(client).await?))?;
     }
-    check_added(client, &added_addresses, &listed_addresses(&swarm.cluster.spec)).await
+    let earlier = listed_addresses(&swarm.cluster.spec);
+    let outcome = check_added(client, &added_addresses, &earlier).await;
+    if outcome.is_err() {
+        let kept = listed_addresses(&spec);
+        for address in earlier.iter().filter(|address| !kept.contains(address)) {
+            note(&format!(
+                "WARNING: {address} stays removed; restore it with `shoal swarm update --floating-address-add {address}`"
+            ));
+        }
+    }
+    outcome
 }
 
 /// Fails if the daemon is too old for swarm-wide defaults of route options. It would store their labels and ignore

@@ -15,14 +15,17 @@ use crate::locate::NodeLogin;
 use crate::nodes::list_tasks;
 
 /// Where the swarm's data is.
+#[derive(Default)]
 pub(super) struct DataFacts {
     pub(super) nodes: Vec<Node>,
     pub(super) services: Vec<Service>,
+    /// The tasks of all nodes, including those that have ended.
+    pub(super) tasks: Vec<Task>,
     pub(super) records: Vec<VolumeRecord>,
     pub(super) backups: Vec<BackupStatus>,
     /// The images that are in no registry and on no other node, each as `IMAGE of SERVICE`.
     pub(super) sole_images: Vec<String>,
-    /// Empty if the host cannot be reached.
+    /// Has only unchecked paths if the host cannot be reached.
     pub(super) host: HostContents,
 }
 
@@ -33,13 +36,22 @@ impl DataFacts {
         let nodes = list_nodes(client).await?;
         let backups: Option<Vec<BackupStatus>> = client.get("/shoal/protection", ACTION).fetch_if_found().await?;
         let backups = backups.unwrap_or_default();
+        // A daemon from before format version 17 cannot list the homes of all stacks.
+        let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
+        let homes = homes.unwrap_or_default();
+        let all_paths = paths::all_paths(node, &services, &homes, &backups);
+        let searchable = paths::mounted_paths(node, &services, &homes, &backups);
         let host = match login {
-            Some(login) => HostContents::gather(client, node, login, &services, &backups).await?,
-            None => HostContents::default(),
+            Some(login) => HostContents::gather(login, all_paths, searchable).await?,
+            None => HostContents {
+                unchecked_paths: all_paths,
+                ..HostContents::default()
+            },
         };
         Ok(Self {
             nodes,
             services,
+            tasks: client.get("/tasks", ACTION).fetch().await?,
             records,
             backups,
             sole_images: sole_images(client, node).await?,
@@ -61,26 +73,24 @@ pub(super) struct HostContents {
     pub(super) containers: Vec<ContainerSummary>,
     pub(super) volumes: Vec<Volume>,
     pub(super) paths_with_data: MountedPaths,
+    /// The mounted paths that were not searched.
+    pub(super) unchecked_paths: MountedPaths,
 }
 
 impl HostContents {
-    async fn gather(
-        client: &Client,
-        node: &Node,
-        login: &NodeLogin,
-        services: &[Service],
-        backups: &[BackupStatus],
-    ) -> Result<Self, Error> {
+    async fn gather(login: &NodeLogin, all_paths: MountedPaths, searchable: MountedPaths) -> Result<Self, Error> {
         let NodeLogin { connection, daemon } = login;
         let containers = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
         let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
-        // A daemon from before format version 17 cannot list the homes of all stacks.
-        let homes: Option<Vec<Home>> = client.get("/shoal/homes", ACTION).fetch_if_found().await?;
-        let candidates = paths::mounted_paths(node, services, &homes.unwrap_or_default(), backups);
+        let found = paths::search(connection, &searchable).await?;
+        let mut unchecked_paths = all_paths;
+        unchecked_paths.retain(|path, _| !searchable.contains_key(path));
+        unchecked_paths.extend(found.skipped);
         Ok(Self {
             containers,
             volumes: usage.volumes.unwrap_or_default(),
-            paths_with_data: paths::with_data(connection, candidates).await?,
+            paths_with_data: found.with_data,
+            unchecked_paths,
         })
     }
 }

@@ -25,7 +25,7 @@ use crate::spare::{has_home, has_local_data, writes_to_host};
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
 /// The slot number of a global service's tasks, which never move to another node.
-const GLOBAL_SLOT: u64 = 0;
+pub(super) const GLOBAL_SLOT: u64 = 0;
 
 /// The types of local volumes whose data is not on the host's disk.
 const TYPES_NOT_ON_DISK: [&str; 4] = ["nfs", "nfs4", "cifs", "tmpfs"];
@@ -252,7 +252,7 @@ fn takes_tasks(node: &Node) -> bool {
 }
 
 /// A move takes along the data that a replica currently uses, unless it is on a host's device or directory.
-fn is_movable(record: &VolumeRecord) -> bool {
+pub(super) fn is_movable(record: &VolumeRecord) -> bool {
     record.current && record.written && record.slot != GLOBAL_SLOT && record.device.is_empty()
 }
 
@@ -420,15 +420,15 @@ pub(super) fn read_only_problems(
     problems
 }
 
-fn has_data(volume: &Volume) -> bool {
+pub(super) fn has_data(volume: &Volume) -> bool {
     volume.usage_data.as_ref().is_some_and(|usage| usage.size != 0)
 }
 
-fn is_anonymous(volume: &Volume) -> bool {
+pub(super) fn is_anonymous(volume: &Volume) -> bool {
     volume.labels.contains_key(ANONYMOUS_LABEL)
 }
 
-fn is_on_disk(volume: &Volume) -> bool {
+pub(super) fn is_on_disk(volume: &Volume) -> bool {
     let kind = volume.options.as_ref().and_then(|options| options.get("type"));
     volume.driver == "local" && kind.is_none_or(|kind| !TYPES_NOT_ON_DISK.contains(&kind.as_str()))
 }

@@ -5,7 +5,7 @@ use shoal_console::error::Error;
 
 use super::facts::{DataFacts, DrainFacts};
 use super::losses::{self, LocalVolumes};
-use super::paths;
+use super::{leftovers, paths};
 
 /// Returns an error for all data that only this host has, unless it moves or the user has `abandoned` it.
 pub(super) fn lost_data(node: &Node, data: &DataFacts, volumes: LocalVolumes, abandoned: &[String]) -> Vec<Error> {
@@ -16,6 +16,7 @@ pub(super) fn lost_data(node: &Node, data: &DataFacts, volumes: LocalVolumes, ab
         backups,
         sole_images,
         host,
+        ..
     } = data;
     let mut problems = losses::data_problems(node, records, services, volumes);
     if volumes == LocalVolumes::Move {
@@ -27,6 +28,7 @@ pub(super) fn lost_data(node: &Node, data: &DataFacts, volumes: LocalVolumes, ab
     problems.extend(losses::image_problems(node, sole_images, abandoned));
     problems.extend(losses::standalone_problems(name, &host.containers));
     problems.extend(losses::anonymous_problems(name, &host.containers, &host.volumes));
+    problems.extend(leftovers::stopped_task_problems(name, data, abandoned));
     problems.extend(losses::unrecorded_problems(node, &host.volumes, records));
     problems.extend(losses::read_only_problems(node, &host.volumes, records, abandoned));
     problems.extend(paths::problems(name, &host.paths_with_data, abandoned));

@@ -33,7 +33,10 @@ const EXACT_SYSTEM_PATHS: [&str; 8] = [
 /// Like [`EXACT_SYSTEM_PATHS`], but everything below these belongs to the host too.
 const SYSTEM_TREES: [&str; 6] = ["/dev", "/lib", "/proc", "/run", "/sys", "/var/run"];
 
-/// A read-only mount below these shows the host's programs, settings or logs, so only a writable one is searched.
+/// Kernel file systems and devices, which the plan does not mention.
+const KERNEL_TREES: [&str; 3] = ["/dev", "/proc", "/sys"];
+
+/// A read-only mount below these usually shows the host's own files, so only a writable one is searched.
 const SYSTEM_TREES_IF_READ_ONLY: [&str; 8] = [
     "/bin",
     "/boot",
@@ -48,20 +51,47 @@ const SYSTEM_TREES_IF_READ_ONLY: [&str; 8] = [
 /// Maps a host path to the name of a service that uses it, or once did. The name is empty for the swarm's own backups.
 pub(super) type MountedPaths = BTreeMap<String, String>;
 
-/// Lists the paths that services mount on any node, the backup repositories, and the paths that
-/// the managers remember on this one.
+/// Lists the paths to search. In a system path, a search could not tell a service's files from the host's own.
 pub(super) fn mounted_paths(
     node: &Node,
     services: &[Service],
     homes: &[Home],
     backups: &[BackupStatus],
 ) -> MountedPaths {
+    let mut paths = collect_paths(node, services, homes, backups, |mount| {
+        writes_to_host(mount) || may_read_user_data(mount)
+    });
+    paths.retain(|path, _| !belongs_to_host(Path::new(path)));
+    paths
+}
+
+/// Lists the paths that must be either searched or named as unchecked.
+pub(super) fn all_paths(node: &Node, services: &[Service], homes: &[Home], backups: &[BackupStatus]) -> MountedPaths {
+    let mut paths = collect_paths(node, services, homes, backups, |mount| {
+        mount.kind == Some(MountType::Bind)
+    });
+    paths.retain(|path, _| {
+        let is_kernel_path = KERNEL_TREES.iter().any(|tree| Path::new(path).starts_with(tree));
+        !is_kernel_path && !path.ends_with(".sock")
+    });
+    paths
+}
+
+/// Lists the paths of the wanted mounts on any node, the backup repositories, and the paths that the managers remember
+/// on this one.
+fn collect_paths(
+    node: &Node,
+    services: &[Service],
+    homes: &[Home],
+    backups: &[BackupStatus],
+    is_wanted: fn(&Mount) -> bool,
+) -> MountedPaths {
     let mut paths = MountedPaths::new();
     for home in homes.iter().filter(|home| home.node_id == node.id) {
         paths.extend(home.paths.iter().map(|path| (path.clone(), home.service.clone())));
     }
     for service in services {
-        for mount in mounts(service).filter(|mount| writes_to_host(mount) || may_read_user_data(mount)) {
+        for mount in mounts(service).filter(|mount| is_wanted(mount)) {
             let path = mount
                 .source
                 .replace("{{.Node.Hostname}}", &node.description.hostname)
@@ -72,21 +102,6 @@ pub(super) fn mounted_paths(
     }
     for status in backups.iter().filter(|status| status.repository.starts_with('/')) {
         paths.insert(status.repository.clone(), status.service.clone());
-    }
-    paths.retain(|path, _| !belongs_to_host(Path::new(path)));
-    paths
-}
-
-/// Lists those of the [`EXACT_SYSTEM_PATHS`] that a service may write to. A search cannot tell its files from the
-/// host's own.
-pub(super) fn writable_host_paths(services: &[Service]) -> MountedPaths {
-    let mut paths = MountedPaths::new();
-    for service in services {
-        for mount in mounts(service) {
-            if writes_to_host(mount) && is_exact_system_path(Path::new(&mount.source)) {
-                paths.insert(mount.source.clone(), service.spec.name.clone());
-            }
-        }
     }
     paths
 }
@@ -111,8 +126,16 @@ fn belongs_to_host(path: &Path) -> bool {
     is_exact_system_path(path) || SYSTEM_TREES.iter().any(|tree| path.starts_with(tree))
 }
 
-/// Returns those of the paths that have files on the host. A path with a template stands for all that it may expand to.
-pub(super) async fn with_data(connection: &Connection, paths: MountedPaths) -> Result<MountedPaths, Error> {
+/// The outcome of [`search`].
+#[derive(Default)]
+pub(super) struct FoundPaths {
+    pub(super) with_data: MountedPaths,
+    /// The paths on a network file system or a tmpfs, which are not searched.
+    pub(super) skipped: MountedPaths,
+}
+
+/// Finds those of the paths that have files on the host. A path with a template stands for all that it may expand to.
+pub(super) async fn search(connection: &Connection, paths: &MountedPaths) -> Result<FoundPaths, Error> {
     let list: String = paths
         .iter()
         .flat_map(|(path, service)| [service.as_str(), ":", path, "\n"])
@@ -121,10 +144,14 @@ pub(super) async fn with_data(connection: &Connection, paths: MountedPaths) -> R
     let output = connection
         .run_with("look for the services' data", &script, list.as_bytes())
         .await?;
-    let found = output.lines().filter_map(|line| line.split_once(':'));
-    Ok(found
-        .map(|(service, path)| (path.to_owned(), service.to_owned()))
-        .collect())
+    let mut found = FoundPaths::default();
+    for (service, path) in output.lines().filter_map(|line| line.split_once(':')) {
+        match service.strip_prefix('?') {
+            Some(service) => found.skipped.insert(path.to_owned(), service.to_owned()),
+            None => found.with_data.insert(path.to_owned(), service.to_owned()),
+        };
+    }
+    Ok(found)
 }
 
 /// Describes a value of [`MountedPaths`] for a message.
@@ -167,16 +194,16 @@ mod tests {
     }
 
     #[test]
-    fn a_system_path_is_named_if_a_service_may_write_to_it() {
+    fn only_kernel_paths_and_sockets_go_unmentioned() {
         let container = json!({"Mounts": [
             {"Type": "bind", "Source": "/tmp/"},
-            {"Type": "bind", "Source": "/etc", "ReadOnly": true},
+            {"Type": "bind", "Source": "/usr/share/site", "ReadOnly": true},
             {"Type": "bind", "Source": "/proc"},
-            {"Type": "bind", "Source": "/var/www"},
+            {"Type": "bind", "Source": "/run/docker.sock"},
         ]});
         let service = from_value(json!({"Spec": {"TaskTemplate": {"ContainerSpec": container}}})).unwrap();
-        let paths = writable_host_paths(&[service]);
-        assert_eq!(paths.keys().collect::<Vec<_>>(), ["/tmp/"]);
+        let paths = all_paths(&Node::default(), &[service], &[], &[]);
+        assert_eq!(paths.keys().collect::<Vec<_>>(), ["/tmp/", "/usr/share/site"]);
     }
 
     #[test]

@@ -1,0 +1,134 @@
+//! Accounts for what a retirement leaves on the host: stopped tasks' data, other volumes, and what the user has
+//! abandoned. Does no I/O.
+
+use std::path::Path;
+
+use shoal_api::types::{Node, Task, TaskState};
+use shoal_console::error::Error;
+
+use super::facts::DataFacts;
+use super::losses::{GLOBAL_SLOT, LocalVolumes, has_data, is_anonymous, is_movable, is_on_disk};
+use crate::nodes::TASK_LABEL;
+
+/// Names the anonymous volumes with data of each slot's latest task if that is not running, unless the user has
+/// `abandoned` them. The host deletes them when it leaves the swarm.
+pub(super) fn stopped_task_problems(host: &str, data: &DataFacts, abandoned: &[String]) -> Vec<Error> {
+    let mut problems = Vec::new();
+    for container in &data.host.containers {
+        let task_id = container.labels.get(TASK_LABEL);
+        let Some(task) = data.tasks.iter().find(|task| Some(&task.id) == task_id) else {
+            continue;
+        };
+        if container.state == "running" || !is_latest(task, &data.tasks) {
+            continue;
+        }
+        for mount in &container.mounts {
+            let name = &mount.name;
+            let volume = data.host.volumes.iter().find(|volume| volume.name == *name);
+            let would_lose_data = volume.is_some_and(|volume| is_anonymous(volume) && has_data(volume));
+            if would_lose_data && !abandoned.contains(name) {
+                problems.push(Error::usage(
+                    format!(
+                        "a stopped task keeps {} in the anonymous volume {name} on {host}",
+                        mount.destination
+                    ),
+                    format!("save what you need, and add --abandon {name}"),
+                ));
+            }
+        }
+    }
+    problems
+}
+
+/// Returns whether no later task of the same slot has run. A replacement that still waits has no data yet.
+fn is_latest(task: &Task, tasks: &[Task]) -> bool {
+    !tasks.iter().any(|other| {
+        let is_same_slot = other.service_id == task.service_id
+            && other.slot == task.slot
+            && (task.slot != GLOBAL_SLOT || other.node_id == task.node_id);
+        let has_run = matches!(
+            other.status.state,
+            TaskState::Running | TaskState::Complete | TaskState::Failed
+        );
+        is_same_slot && has_run && other.created_at > task.created_at
+    })
+}
+
+/// Returns a line of the plan for each volume of the host that is not known to be empty.
+pub(super) fn describe_volumes(node: &Node, data: &DataFacts, volumes: LocalVolumes) -> Vec<String> {
+    let mut lines = Vec::new();
+    for volume in &data.host.volumes {
+        if volume.usage_data.is_some() && !has_data(volume) {
+            continue;
+        }
+        let name = &volume.name;
+        let can_move = data
+            .records
+            .iter()
+            .any(|record| record.node_id == node.id && record.name == *name && is_movable(record));
+        lines.push(if can_move && volumes == LocalVolumes::Move {
+            format!("  move volume {name}")
+        } else if is_anonymous(volume) {
+            format!("  give up the files in the anonymous volume {name}, which may be deleted")
+        } else if is_on_disk(volume) {
+            format!("  leave the files in volume {name} behind")
+        } else {
+            format!("  leave volume {name} behind unchecked")
+        });
+    }
+    lines.sort();
+    lines
+}
+
+/// Returns whether a value of `--abandon` names a path, volume, image or standby copy of the host.
+pub(super) fn is_on_host(value: &str, host: &str, data: &DataFacts) -> bool {
+    let mut paths = data.host.paths_with_data.keys().chain(data.host.unchecked_paths.keys());
+    let is_path = paths.any(|path| Path::new(path) == Path::new(value));
+    let is_volume = data.host.volumes.iter().any(|volume| volume.name == value);
+    let is_image = data
+        .sole_images
+        .iter()
+        .any(|entry| entry.split(' ').next() == Some(value));
+    let is_standby = data
+        .backups
+        .iter()
+        .any(|status| status.standby_node == host && status.subject == value);
+    is_path || is_volume || is_image || is_standby
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn stopped_task(replacement_state: &str) -> DataFacts {
+        let mut data = DataFacts::default();
+        let container = json!({"State": "exited", "Labels": {TASK_LABEL: "old"}, "Mounts": [{"Name": "db"}]});
+        data.host.containers.push(from_value(container).unwrap());
+        let volume = json!({"Name": "db", "Labels": {"com.docker.volume.anonymous": ""}, "UsageData": {"Size": 9}});
+        data.host.volumes.push(from_value(volume).unwrap());
+        data.tasks = from_value(json!([
+            {"ID": "old", "Slot": 1, "CreatedAt": "2025-01-01T00:00:00Z"},
+            {"ID": "new", "Slot": 1, "CreatedAt": "2025-01-02T00:00:00Z", "Status": {"State": replacement_state}},
+        ]))
+        .unwrap();
+        data
+    }
+
+    #[test]
+    fn the_anonymous_volume_of_a_slots_latest_task_must_be_abandoned() {
+        let data = stopped_task("pending");
+        assert_eq!(stopped_task_problems("a", &data, &[]).len(), 1);
+        assert!(stopped_task_problems("a", &data, &["db".to_owned()]).is_empty());
+        assert!(is_on_host("db", "a", &data));
+        assert!(!is_on_host("typo", "a", &data));
+    }
+
+    #[test]
+    fn the_anonymous_volume_of_a_replaced_task_is_only_named() {
+        let data = stopped_task("running");
+        assert!(stopped_task_problems("a", &data, &[]).is_empty());
+        assert_eq!(describe_volumes(&Node::default(), &data, LocalVolumes::Stay).len(), 1);
+    }
+}
