@@ -38,6 +38,7 @@ mod transfer;
 mod tree;
 mod up;
 mod wait;
+mod warnings;
 
 pub(crate) use command::StackCommand;
 pub(crate) use compose_command::ComposeArgs;

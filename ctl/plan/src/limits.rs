@@ -16,7 +16,8 @@ pub(crate) const FILES_NAMED_MAX: usize = 10;
 pub(crate) const FETCHING_CHECKOUTS_MAX: usize = 8;
 /// The origins that a record keeps for each copied path, by which another stack recognizes the path. Each new checkout
 /// adds one, so the list would otherwise grow without end.
-pub(crate) const ORIGINS_MAX: usize = 32;
+/// A directory has two origins per checkout.
+pub(crate) const ORIGINS_MAX: usize = 64;
 /// The checkouts, and the versions of its Compose file, by which a project directory is recognized. Every pipeline adds
 /// one, and a clone that has been forgotten is still recognized by its position in Git.
 pub(crate) const MARKS_MAX: usize = 32;

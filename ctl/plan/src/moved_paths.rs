@@ -103,7 +103,7 @@ fn refuse_widened(directory: &Directory, old: &Path, volume: &str, new: &Path) -
     )
 }
 
-fn refuse_renamed(directory: &Directory, old: &Path, new: &Path) -> Refusal {
+pub(crate) fn refuse_renamed(directory: &Directory, old: &Path, new: &Path) -> Refusal {
     let old = directory.relative(old);
     let new = directory.relative(new);
     Refusal::new(

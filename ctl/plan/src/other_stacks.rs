@@ -122,14 +122,17 @@ pub(crate) fn check_immutable(
     {
         return report_written_copy(input, path, &copy.stack);
     }
-    let Some(other) = find_writing_stack(input, uses, path, others) else {
-        return Ok(None);
-    };
+    Ok(warn_of_writer(input, uses, path, others))
+}
+
+/// Returns a warning if another stack may write to its own copy of a path that is sent with the release.
+pub(crate) fn warn_of_writer(input: Input<'_>, uses: &Uses<'_>, path: &Path, others: &[OtherCopy]) -> Option<String> {
+    let other = find_writing_stack(input, uses, path, others)?;
     let relative = Directory::of(input.stack).relative(path).display().to_string();
-    Ok(Some(format!(
+    Some(format!(
         "WARNING: {relative} is sent from here, without what stack {other} may have written to its own copy; \
          `shoal compose -p {other} fetch {relative}` brings that"
-    )))
+    ))
 }
 
 /// Returns whether the local path with these `origins` is at or below a written path to which no content was sent.

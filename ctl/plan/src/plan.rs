@@ -8,6 +8,7 @@
 mod adapt;
 mod describe;
 mod directories;
+mod left_data;
 mod new_claims;
 mod one_off_edits;
 mod respelling;
@@ -50,7 +51,7 @@ pub struct Plan<'a> {
     /// The services that mount a host path which no node has.
     lacking_host_path: Names,
     socket_group: SocketGroup,
-    /// Warnings of volumes whose data a mount of a directory above them does not show.
+    /// Warnings of data in the copies that the mounts do not show as the user may expect.
     hidden_data: Vec<String>,
 }
 
@@ -92,6 +93,8 @@ impl<'a> Plan<'a> {
         }
         let copies = existing_copies(input, &plan.uses);
         plan.hidden_data = moved_paths::check_hidden(input, &plan.uses, &copies).map_err(|refusal| vec![refusal])?;
+        let left_data = plan.check_left_data(&copies).map_err(|refusal| vec![refusal])?;
+        plan.hidden_data.extend(left_data);
         Ok(plan)
     }
 
@@ -155,7 +158,7 @@ impl<'a> Plan<'a> {
         refusals
     }
 
-    /// Returns whether [`Self::check_other_stacks`] has any path to check.
+    /// Returns whether a new or resumed path may have its data in another stack's copy.
     #[must_use]
     pub fn needs_other_stacks(&self) -> bool {
         self.new_paths().next().is_some() || !self.resumed_paths().is_empty() || !self.new_immutable_paths().is_empty()
@@ -164,9 +167,20 @@ impl<'a> Plan<'a> {
     /// Returns the paths that are sent with the release, and that no deployed service has yet.
     fn new_immutable_paths(&self) -> Vec<&PathBuf> {
         let deployed = paths::deployed_as_immutable(self.input, &Directory::of(self.input.stack));
+        self.immutable_paths()
+            .filter(|path| !deployed.contains(*path))
+            .collect()
+    }
+
+    fn immutable_paths(&self) -> impl Iterator<Item = &PathBuf> {
         let trees = self.transfers.trees.iter().map(|tree| &tree.root);
-        let sent = trees.chain(self.transfers.inline_files.keys());
-        sent.filter(|path| !deployed.contains(*path)).collect()
+        trees.chain(self.transfers.inline_files.keys())
+    }
+
+    /// Returns whether any path is sent with the release. Another stack may have begun to write to its own copy of it.
+    #[must_use]
+    pub fn has_immutable_paths(&self) -> bool {
+        self.immutable_paths().next().is_some()
     }
 
     /// Returns the paths whose copies `shoal compose` uses again after `down`, each with its copy's record.
@@ -236,7 +250,16 @@ impl<'a> Plan<'a> {
                 Err(refusal) => refusals.push(refusal),
             }
         }
-        for path in self.new_immutable_paths() {
+        let new_immutable = self.new_immutable_paths();
+        for path in self.immutable_paths().filter(|path| !new_immutable.contains(path)) {
+            warnings.extend(other_stacks::warn_of_writer(
+                self.input,
+                &self.uses,
+                path,
+                &others.readable,
+            ));
+        }
+        for path in new_immutable {
             match other_stacks::check_immutable(self.input, &self.uses, path, &others.readable) {
                 Ok(warning) => warnings.extend(warning),
                 Err(refusal) => refusals.push(refusal),

@@ -57,7 +57,7 @@ pub struct MountedPath {
     /// A service could write to it since it was last replaced, so it may differ from every checkout.
     pub is_written: bool,
     /// The local paths from which it was copied, the latest last. Each is a directory's identity, and the rest of the path below
-    /// that directory.
+    /// that directory. A checkout enters a directory twice: by its own identity, and then by the project's.
     pub origins: Vec<String>,
 }
 

@@ -164,6 +164,12 @@ impl ComposeArgs {
         self.apply_options()?;
         let project = &self.project;
         let options = &self.options;
+        if matches!(
+            self.command,
+            ComposeCommand::Down(_) | ComposeCommand::Kill(_) | ComposeCommand::Restart(_) | ComposeCommand::Stop(_)
+        ) {
+            project.check_earlier_target(client).await?;
+        }
         match self.command {
             ComposeCommand::Build(args) => images::build(args, project, client).await,
             ComposeCommand::Config(args) => config::config(&args, project),

@@ -79,6 +79,7 @@ pub(super) struct ComposeDownArgs {
 
 pub(crate) async fn down(args: DownArgs, client: &Client) -> Result<u8, Error> {
     let DownArgs { project, flags, .. } = args;
+    project.check_earlier_target(client).await?;
     let stack = project.name()?;
     let deletes = flags.deletes();
     // The files are read only to decide which data to delete.

@@ -26,6 +26,7 @@ use super::images::{ImageFlags, ImageVolumes, image};
 use super::kept_images::{KeptImages, TaskBuild};
 use super::members::StackObjects;
 use super::transfer::Sender;
+use super::warnings::warn_once;
 use super::{builds, facts, manager_tags, networks, request, secrets, select};
 
 /// A release that is ready to be sent, apart from its options.
@@ -142,10 +143,14 @@ impl Preparation<'_> {
         // These checks need no image, so they can fail before any build.
         one_off::check_dependency_settings(input, &prepared.request, &prepared.known.networks)?;
         let mut other_copies = Vec::new();
-        if swarm.is_current() && plan.needs_other_stacks() {
+        if swarm.is_current() && (plan.needs_other_stacks() || plan.has_immutable_paths()) {
             let others = facts::other_copies(client, &stack.name, swarm).await?;
-            note_all(&plan.check_other_stacks(&others)?);
-            other_copies = others.readable;
+            for warning in plan.check_other_stacks(&others)? {
+                warn_once(&warning);
+            }
+            if plan.needs_other_stacks() {
+                other_copies = others.readable;
+            }
         }
         secrets::omit(&mut prepared.request, &unedited_secrets(input));
         let protected = protected_secrets(input, self.prune);

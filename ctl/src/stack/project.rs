@@ -4,18 +4,19 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::Value;
+use shoal_api::types::Service;
 use shoal_client::Client;
 use shoal_client::volume_records::fetch_records;
 use shoal_compose as compose;
 use shoal_compose::{Dialect, FILE_NAMES, Stack};
 use shoal_console::error::Error;
 use shoal_console::input;
-use shoal_console::streams::note;
 
 use super::files::{Reader, Variables};
 use super::load::{FileFlags, active_profiles, environment};
 use super::members::stack_services;
 use super::outline::Outline;
+use super::warnings::warn_once;
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
 
@@ -72,13 +73,6 @@ impl ProjectFlags {
     /// Loads the project. Naming a service activates its profiles. `builds` selects whether `build` keys are read.
     pub(super) fn load(&self, services: &[String], builds: bool) -> Result<Stack, Error> {
         let (name, mut files) = self.find()?;
-        if let Some(link) = self.link_with_other_name(&name, &files)? {
-            note(&format!(
-                "WARNING: the project is named {name} after the target of the symlink {}, so another target means \
-                 another stack with empty volumes; set `name:` in the Compose file",
-                link.display()
-            ));
-        }
         files.services = services.to_vec();
         files.load(&name, Dialect::Project, builds)
     }
@@ -101,16 +95,11 @@ impl ProjectFlags {
         if has_volumes(&name) || !stack_services(client, &name).await?.is_empty() {
             return Ok(());
         }
-        // The kernel follows the link before `..`, so this is the target's parent.
-        let Ok(siblings) = link.join("..").read_dir() else {
-            return Ok(());
-        };
-        let mut earlier: Vec<String> = siblings.flatten().map(|entry| directory_name(&entry.path())).collect();
+        let mut earlier = names_beside_target(&link);
         earlier.retain(|project| has_volumes(project));
         if earlier.is_empty() {
             return Ok(());
         }
-        earlier.sort();
         Err(Error::usage(
             format!(
                 "the new stack {name} would start without the volumes of stack {}",
@@ -121,6 +110,39 @@ impl ProjectFlags {
                  stack, add --project-name {name}"
             ),
         ))
+    }
+
+    /// Refuses to stop the empty stack of a symlink's new target, if the stack of a directory beside that target has
+    /// the files' services. They would keep running.
+    pub(super) async fn check_earlier_target(&self, client: &Client) -> Result<(), Error> {
+        if self.project_name.is_some() || self.files()?.is_none() {
+            return Ok(());
+        }
+        let (name, files) = self.find()?;
+        let Some(link) = self.link_with_other_name(&name, &files)? else {
+            return Ok(());
+        };
+        if !stack_services(client, &name).await?.is_empty() {
+            return Ok(());
+        }
+        // `shoal down` must work with files that cannot be merged.
+        let Ok(Some(outline)) = self.outline(&[], &[]) else {
+            return Ok(());
+        };
+        let deployed: Vec<Service> = client.get("/services", "list the services").fetch().await?;
+        for earlier in names_beside_target(&link) {
+            let has_services = deployed.iter().any(|service| {
+                let key = service.spec.name.strip_prefix(&format!("{earlier}_"));
+                key.is_some_and(|key| outline.document["services"].get(key).is_some())
+            });
+            if has_services {
+                return Err(Error::usage(
+                    format!("stack {name} has no services, but stack {earlier} has those of this project"),
+                    format!("add --project-name {earlier}, or --project-name {name} if you mean the empty stack"),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the symlink in `$PWD` after which Compose would name the project, if `name` is that of its target instead.
@@ -223,6 +245,13 @@ impl ProjectFlags {
             return Err(Error::usage(
                 format!("invalid project name {name:?}"),
                 "give --project-name a name of letters, digits, - and _",
+            ));
+        }
+        if let Some(link) = self.link_with_other_name(&name, &files)? {
+            warn_once(&format!(
+                "WARNING: the project is named {name} after the target of the symlink {}, so another target means \
+                 another stack with empty volumes; set `name:` in the Compose file",
+                link.display()
             ));
         }
         Ok((name, files))
@@ -372,6 +401,17 @@ fn default_name(directory: &Path) -> Result<String, Error> {
         directory.canonicalize().map_err(Error::file("open", directory))?
     };
     Ok(directory_name(&resolved))
+}
+
+/// Returns the sorted project names of a symlink's target and of the directories beside it.
+fn names_beside_target(link: &Path) -> Vec<String> {
+    // The kernel follows the link before `..`, so this is the target's parent.
+    let Ok(siblings) = link.join("..").read_dir() else {
+        return Vec::new();
+    };
+    let mut names: Vec<String> = siblings.flatten().map(|entry| directory_name(&entry.path())).collect();
+    names.sort();
+    names
 }
 
 fn directory_name(directory: &Path) -> String {

@@ -24,6 +24,7 @@ use super::copy::{RemoteCopy, encode};
 use super::disk::LocalDisk;
 use super::facts::earlier_records;
 use super::tree::{Archive, Owner, Times, Tree, append_directory, append_file, send_image};
+use super::warnings::warn_once;
 
 /// Sends one project's files.
 pub(super) struct Sender<'a> {
@@ -96,6 +97,7 @@ impl<'a> Sender<'a> {
         if !self.is_dry_run {
             self.note_fetched_paths(&comparison, &outcome);
         }
+        warn_of_unsent_owners(&comparison, &in_copy);
         warn_of_kept(&comparison, &outcome.kept);
         warn_of_overridden(&comparison, &outcome.overridden);
         let edited: Vec<&String> = outcome.edits.iter().map(|edit| &edit.path).collect();
@@ -282,6 +284,18 @@ fn append_parents<'p>(archive: &mut Archive<'_>, path: &'p Path, added: &mut BTr
     Ok(())
 }
 
+/// Warns of a `chown` of fetched directories that does not reach the copy.
+pub(super) fn warn_of_unsent_owners(comparison: &Comparison<'_>, in_copy: &RemoteFiles) {
+    let paths = comparison.unsent_owners(in_copy, rustix::process::geteuid().as_raw());
+    if !paths.is_empty() {
+        warn_once(&format!(
+            "WARNING: the local owner of {} is not sent; to change the swarm's, run `shoal compose run --user root \
+             --entrypoint chown SERVICE OWNER PATH`",
+            comparison.list(&paths)
+        ));
+    }
+}
+
 /// Warns of the files that the copy keeps although this checkout lacks them.
 fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
     if kept.is_empty() {
@@ -299,13 +313,13 @@ fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
             comparison.display(path).display()
         );
     }
-    note(&warning);
+    warn_once(&warning);
 }
 
 /// Warns of the files that are not sent because the copy has a newer version, from another checkout or a service.
 fn warn_of_overridden(comparison: &Comparison<'_>, overridden: &[String]) {
     let Some(first) = overridden.first() else { return };
-    note(&format!(
+    warn_once(&format!(
         "WARNING: the swarm keeps later changes of {}; `shoal compose replace {}` would send this checkout's version",
         comparison.list(overridden),
         comparison.display(first).display()

@@ -9,8 +9,8 @@
 
 use shoal_api::types::{FileKind, FileState};
 
-use super::Comparison;
 use super::conflicts::is_same_content;
+use super::{Comparison, RemoteFiles};
 use crate::sent_record::Version;
 
 impl Comparison<'_> {
@@ -45,6 +45,27 @@ impl Comparison<'_> {
         // A directory that a fetch has created belongs to whoever ran it.
         let is_created_by_user = self.replaces_placeholder(path) && !self.record.fetchers.contains(checkout);
         sent.checkout == *checkout || is_created_by_user
+    }
+
+    /// Returns the directories that seem to have got another owner since a fetch, which the copy does not get. The
+    /// record does not say who ran the fetch, so that is taken to be the present user, `user_id`.
+    #[must_use]
+    pub fn unsent_owners(&self, remote: &RemoteFiles, user_id: u32) -> Vec<String> {
+        let mut paths = Vec::new();
+        if !self.record.fetchers.contains(&self.update.checkout) {
+            return paths;
+        }
+        for (path, file) in self.local {
+            let Some(base) = self.base(path) else { continue };
+            let found = remote.get(path);
+            let is_download = self.has_own_version(path) || self.replaces_placeholder(path);
+            let is_changed = (is_download && file.state.uid != user_id) || self.has_new_owner(path);
+            let differs = !has_same_owner(&file.state, found.unwrap_or(&base.state));
+            if file.state.kind == FileKind::Directory && is_changed && differs && !self.sends_owner(path, found) {
+                paths.push(path.clone());
+            }
+        }
+        paths
     }
 
     /// Returns whether the copy's file gets the local owner.

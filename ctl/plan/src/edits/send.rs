@@ -324,6 +324,10 @@ impl Comparison<'_> {
     /// Enters the update's mounted paths in the record, with this checkout as their latest origin.
     fn record_paths(&self, record: &mut SentRecord) {
         for (path, mounted) in &self.update.paths {
+            // A renamed directory takes its origin along.
+            for known in record.paths.values_mut() {
+                known.origins.retain(|origin| !mounted.origins.contains(origin));
+            }
             let known = record.paths.entry(self.update.volume.key(path)).or_default();
             known.is_written |= mounted.is_written;
             for origin in &mounted.origins {

@@ -20,6 +20,8 @@ secrets: {token: {file: ./app.conf}}";
 pub(super) struct FakeDisk {
     pub(super) entries: BTreeMap<PathBuf, Found>,
     pub(super) symlinks: Vec<(PathBuf, PathBuf)>,
+    /// The identities that differ from their paths, as after a rename.
+    pub(super) identities: BTreeMap<PathBuf, String>,
     /// The files that can be read.
     pub(super) texts: BTreeMap<PathBuf, String>,
     /// Stands for the contents of all other files.
@@ -58,7 +60,8 @@ impl Disk for FakeDisk {
     }
 
     fn identity(&self, directory: &Path) -> Option<String> {
-        Some(directory.display().to_string())
+        let changed = self.identities.get(directory).cloned();
+        Some(changed.unwrap_or_else(|| directory.display().to_string()))
     }
 
     fn fingerprint(&self, _: &Path) -> String {

@@ -283,3 +283,27 @@ fn a_directory_that_only_a_fetch_has_created_is_not_renamed_silently() {
         );
     }
 }
+
+#[test]
+fn a_renamed_directory_is_recognized_by_its_identity() {
+    for (mounts, warning) in [
+        ("'./old:/o:ro'", "the swarm keeps the data of ./data"),
+        ("./data:/d, ./old:/o", "./data is a new directory here"),
+    ] {
+        let mut world = World::elsewhere();
+        world.up(&db("./data"));
+        world.down();
+        world.put("/p/shop/old", Found::Directory);
+        world
+            .disk
+            .identities
+            .insert("/p/shop/old".into(), "/p/shop/data".to_owned());
+        world.disk.identities.insert("/p/shop/data".into(), "new".to_owned());
+        let services = format!("db: {{volumes: [{mounts}]}}");
+        let outcome = world.up(&services);
+        assert!(outcome.starts_with("the swarm has data for ./data"), "{outcome}");
+        world.intent.uses_checkout = true;
+        world.up(&services);
+        assert!(world.says(warning), "{:?}", world.notes);
+    }
+}

@@ -26,6 +26,7 @@ use crate::stack::copy::RemoteCopy;
 use crate::stack::disk::LocalDisk;
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
+use crate::stack::transfer::warn_of_unsent_owners;
 use crate::stack::{edits, facts};
 use checkout::{apply_to_checkout, download, keep_owners, set_aside};
 
@@ -179,6 +180,7 @@ impl<'a> Copies<'a> {
                 self.describe(update)
             ));
         }
+        warn_of_unsent_owners(&comparison, &found);
         let outcome = comparison.replace(&found);
         let deleted = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
         let sent = outcome.edits.len() - deleted;

@@ -38,6 +38,9 @@ pub(super) struct RunArgs {
     /// Build the images of deployed dependencies too; the service's own is built anyway
     #[arg(long)]
     build: bool,
+    /// Refused: the client must stay to clean up after the task
+    #[arg(short, long, hide = true)]
+    detach: bool,
     /// Do not start the service's dependencies
     #[arg(long)]
     no_deps: bool,
@@ -71,6 +74,12 @@ struct CommandFlags {
 }
 
 pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    if args.detach {
+        return Err(Error::usage(
+            "`shoal compose run` does not support --detach",
+            "run it in the shell's background, or define a service and start it with `shoal compose up --detach SERVICE`",
+        ));
+    }
     let (keys, words) = args.service_and_command.split_at(1);
     check_terminal(args.command.process.has_tty(), args.command.process.is_interactive())?;
     // Check the flags before anything is released.
