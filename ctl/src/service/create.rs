@@ -335,7 +335,7 @@ pub(crate) fn credential_spec(text: &str) -> Result<CredentialSpec, CredentialSp
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CredentialSpecError {
-    #[error("invalid credential spec: value must be prefixed with \"file://\" or \"registry://\"")]
+    #[error("invalid credential spec: value must be prefixed with \"config://\", \"file://\", or \"registry://\"")]
     Form,
     #[error("credential specs from configs are for Windows nodes, and are not supported")]
     Config,
