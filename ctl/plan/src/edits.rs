@@ -18,6 +18,7 @@ mod attributes;
 mod changes;
 mod conflicts;
 mod fetch;
+mod identities;
 mod inference;
 mod parts;
 mod recovery;

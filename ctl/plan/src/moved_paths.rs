@@ -36,10 +36,10 @@ pub(crate) fn check(input: Input<'_>, uses: &Uses<'_>, volumes: &[CopyVolume], n
             .iter()
             .find_map(|volume| vanished_path(input, uses, volume, new))
     {
-        return Some(refuse_renamed(&directory, &old, new));
+        return Some(refuse_renamed(input, &old, new));
     }
     Some(match own_volumes::find_missed(input, uses, volumes, new)? {
-        Missed::Renamed(old) => refuse_renamed(&directory, &old, new),
+        Missed::Renamed(old) => refuse_renamed(input, &old, new),
         Missed::Inside { old, volume } => refuse_widened(&directory, &old, &volume, new),
         Missed::UnknownPath { volume } => Refusal::new(
             format!(
@@ -103,12 +103,18 @@ fn refuse_widened(directory: &Directory, old: &Path, volume: &str, new: &Path) -
     )
 }
 
-pub(crate) fn refuse_renamed(directory: &Directory, old: &Path, new: &Path) -> Refusal {
+pub(crate) fn refuse_renamed(input: Input<'_>, old: &Path, new: &Path) -> Refusal {
+    let directory = Directory::of(input.stack);
+    let state = if input.disk.find(old) == Found::Nothing {
+        "is no longer here"
+    } else {
+        "has been moved"
+    };
     let old = directory.relative(old);
     let new = directory.relative(new);
     Refusal::new(
         format!(
-            "the swarm has data for {}, which is no longer here, and {} would start without that data",
+            "the swarm has data for {}, which {state}, and {} would start without that data",
             old.display(),
             new.display()
         ),

@@ -17,7 +17,7 @@ use crate::intent::Meaning;
 use crate::limits::{
     INLINE_FILE_BYTES_MAX, INLINE_FILES_BYTES_MAX, INLINE_FILES_MAX, SECRET_OR_CONFIG_NAME_LENGTH_MAX,
 };
-use crate::origins::{origin_of, own_origin};
+use crate::origins::{origin_of, origins_to_record};
 use crate::paths::{BindReason, Decisions, Storage, has_state};
 use crate::sent_label::checkout;
 use crate::sent_record::MountedPath;
@@ -328,8 +328,7 @@ fn describe_paths(
         };
         // A one-off task does not take a path over from the checkout that has deployed the services.
         if !borrowed_paths.contains(&path) {
-            mounted.origins.extend(own_origin(input.disk, &path));
-            mounted.origins.extend(origin_of(input.disk, &directory, &path));
+            mounted.origins = origins_to_record(input.disk, &directory, &path);
         }
         described.insert(path, mounted);
     }

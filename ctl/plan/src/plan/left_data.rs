@@ -1,7 +1,7 @@
 //! Notices data that a rename has left behind in the stack's *copy*, the volume that stands in for local paths.
 //!
-//! In Compose, a directory takes its data along, but the copy keeps the data under the old name. So whenever a command
-//! mounts a path that no deployed service mounts, each written path of the copy is compared with the checkout.
+//! In Compose, a directory takes its data along, but the copy keeps the data under the old name. So each directory that
+//! a command sends or newly mounts is compared, by its identity, with the written paths of the copies.
 
 use std::path::Path;
 
@@ -10,8 +10,9 @@ use shoal_values::refusal::Refusal;
 use super::{Plan, directories};
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
+use crate::disk::Found;
 use crate::moved_paths::refuse_renamed;
-use crate::origins::{origin_of, own_origin};
+use crate::origins::{last_own_origin, origin_of, own_origin};
 use crate::paths::deployed_as_immutable;
 use crate::sent_record::MountedPath;
 
@@ -20,26 +21,55 @@ impl Plan<'_> {
     pub(super) fn check_left_data(&self, copies: &[CopyVolume]) -> Result<Vec<String>, Refusal> {
         let mut warnings = Vec::new();
         let added = self.added_mounts(copies);
-        if added.is_empty() {
-            return Ok(warnings);
-        }
+        let sent = self.paths_sent_to_copies();
         for copy in copies {
             let Some(record) = copy.record(self.input.swarm) else {
                 continue;
             };
             for (inner, mounted) in record.paths.iter().filter(|(_, mounted)| mounted.is_written) {
                 let old = copy.local_path(inner);
-                for &new in &added {
-                    let has_same_identity =
-                        own_origin(self.input.disk, new).is_some_and(|own| mounted.origins.contains(&own));
-                    if has_same_identity && new != old.as_path() && !self.accepts_rename(copy, new) {
-                        return Err(refuse_renamed(&Directory::of(self.input.stack), &old, new));
+                let is_sent = sent.contains(&old.as_path());
+                for &new in added.iter().chain(&sent) {
+                    let Some(own) = own_origin(self.input.disk, new) else {
+                        continue;
+                    };
+                    if new == old.as_path() || !mounted.origins.contains(&own) {
+                        continue;
+                    }
+                    let has_both_names = is_sent && own_origin(self.input.disk, &old).as_ref() == Some(&own);
+                    if !has_both_names {
+                        self.check_rename(copy, &old, new, &own)?;
                     }
                 }
-                warnings.extend(self.warn_of_left_data(&old, mounted));
+                if is_sent || !added.is_empty() {
+                    warnings.extend(self.warn_of_left_data(&old, mounted));
+                }
             }
         }
         Ok(warnings)
+    }
+
+    /// Returns the paths whose origins the command records.
+    fn paths_sent_to_copies(&self) -> Vec<&Path> {
+        let paths = self.transfers.copies.iter().flat_map(|update| &update.paths);
+        paths
+            .filter(|(_, mounted)| !mounted.origins.is_empty())
+            .map(|(path, _)| path.as_path())
+            .collect()
+    }
+
+    /// Returns the record's entry for a path that the command sends, if some checkout has sent it before.
+    fn recorded_path(&self, path: &Path) -> Option<&MountedPath> {
+        let update = self
+            .transfers
+            .copies
+            .iter()
+            .find(|update| update.paths.contains_key(path))?;
+        let record = update.volume.record(self.input.swarm)?;
+        record
+            .paths
+            .get(&update.volume.key(path))
+            .filter(|mounted| !mounted.origins.is_empty())
     }
 
     /// Returns the paths that the command mounts, and that no deployed service mounts yet.
@@ -58,13 +88,35 @@ impl Plan<'_> {
         added
     }
 
-    /// Returns whether the user gives `--use-checkout`, or has given it for this path. Within one copy, that moves the
-    /// origin to the new path. For a path that is stored elsewhere, only the claims show it.
-    fn accepts_rename(&self, copy: &CopyVolume, new: &Path) -> bool {
-        let was_released = directories::claimed_paths(self.input)
-            .iter()
-            .any(|path| path.as_path() == new);
-        self.input.intent.uses_checkout || (was_released && !copy.holds(new, self.input.swarm))
+    /// Refuses the rename of the directory with the origin `own`, unless the user accepts it or has done so, with
+    /// `--use-checkout` or `replace`. The new path's record shows that. If it has none, only the claims do.
+    fn check_rename(&self, copy: &CopyVolume, old: &Path, new: &Path, own: &str) -> Result<(), Refusal> {
+        if self.input.intent.uses_checkout {
+            return Ok(());
+        }
+        let refusal = refuse_renamed(self.input, old, new);
+        let Some(recorded) = self.recorded_path(new) else {
+            let was_released = directories::claimed_paths(self.input)
+                .iter()
+                .any(|path| path.as_path() == new);
+            let was_accepted = was_released && !copy.holds(new, self.input.swarm);
+            return if was_accepted { Ok(()) } else { Err(refusal) };
+        };
+        if recorded.origins.iter().any(|origin| origin == own) {
+            return Ok(());
+        }
+        // The new path has data of its own, with which `--use-checkout` would mix the directory's files.
+        let directory = Directory::of(self.input.stack);
+        let old = directory.relative(old).display().to_string();
+        let new = directory.relative(new).display().to_string();
+        Err(Refusal::new(
+            refusal.problem,
+            format!(
+                "unless you have fetched {old}, undo the rename, run `shoal compose stop` and `shoal compose fetch \
+                 {old} {new}`, and rename it again; then run `shoal compose replace {new}`, which deletes the swarm's \
+                 earlier data there"
+            ),
+        ))
     }
 
     fn warn_of_left_data(&self, path: &Path, mounted: &MountedPath) -> Option<String> {
@@ -76,19 +128,20 @@ impl Plan<'_> {
                  path, the new one lacks what services have written since the last fetch"
             ));
         }
-        let own = own_origin(self.input.disk, path)?;
         let in_checkout = origin_of(self.input.disk, &directory, path)?;
-        // A directory's own origin comes right before that of the checkout which has sent it.
-        let had_directory = mounted
-            .origins
-            .windows(2)
-            .any(|pair| pair[0].ends_with('/') && pair[1] == in_checkout);
-        if !had_directory || mounted.origins.contains(&own) {
+        let earlier = last_own_origin(&mounted.origins, &in_checkout)?;
+        if self.input.disk.find(path) == Found::Nothing {
+            return Some(format!(
+                "WARNING: {name} is missing here, but the swarm keeps its data; to reset it, create it empty and run \
+                 `shoal compose replace {name}`, or reset all paths with `shoal compose down --project-files`"
+            ));
+        }
+        if own_origin(self.input.disk, path)? == *earlier {
             return None;
         }
         Some(format!(
-            "WARNING: {name} is a new directory here, but the services keep what they wrote to the earlier one, unless \
-             you have run `shoal compose replace {name}`"
+            "WARNING: {name} is a new directory here, but the services keep what they wrote to the earlier one; to \
+             delete that, run `shoal compose stop` and `shoal compose replace {name}`"
         ))
     }
 }

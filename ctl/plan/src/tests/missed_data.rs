@@ -5,7 +5,7 @@ use std::path::Path;
 use shoal_api::types::{HostPath, NodeHostPaths, VolumeRecord};
 
 use super::fake::World;
-use crate::edits::parts_of;
+use crate::edits::{Comparison, LocalFiles, parts_of};
 use crate::{Directory, Found, Input, Meaning, OtherCopy, Questions, Version, stack_of_copy};
 
 fn db(path: &str) -> String {
@@ -305,5 +305,48 @@ fn a_renamed_directory_is_recognized_by_its_identity() {
         world.intent.uses_checkout = true;
         world.up(&services);
         assert!(world.says(warning), "{:?}", world.notes);
+    }
+}
+
+#[test]
+fn a_deployed_directory_is_not_exchanged_or_deleted_silently() {
+    let services = "db: {volumes: [./data:/d, ./conf:/c]}";
+    let data = Path::new("/p/shop/data");
+    let mut world = World::elsewhere();
+    world.up(services);
+    world.disk.identities.insert(data.into(), "/p/shop/conf".to_owned());
+    world.disk.identities.insert("/p/shop/conf".into(), "other".to_owned());
+    let outcome = world.up(services);
+    assert!(outcome.contains("./conf, which has been moved"), "{outcome}");
+
+    let stack = world.read(services);
+    let input = Input {
+        stack: &stack,
+        intent: &world.intent,
+        swarm: &world.swarm,
+        disk: &world.disk,
+    };
+    let updates = parts_of(input, &Questions::new(input).copies, data);
+    let record = world.swarm.copies[0].record.clone().unwrap();
+    let comparison = Comparison {
+        directory: &Directory::of(&stack),
+        update: &updates[0],
+        record: &record,
+        local: &LocalFiles::new(),
+    };
+    comparison.record_replaced_directories(&world.disk, world.swarm.copies[0].record.as_mut().unwrap());
+    assert_accepted(&world.up(services));
+    assert!(!world.says("./data is a new directory"));
+
+    world.disk.identities.insert(data.into(), "new".to_owned());
+    for (found, warning) in [
+        (Found::Directory, "./data is a new directory"),
+        (Found::Nothing, "./data is missing here"),
+    ] {
+        world.put("/p/shop/data", found);
+        for warns in [true, false] {
+            assert_accepted(&world.up(services));
+            assert_eq!(world.says(warning), warns, "{:?}", world.notes);
+        }
     }
 }

@@ -181,7 +181,8 @@ impl<'a> Copies<'a> {
             ));
         }
         warn_of_unsent_owners(&comparison, &found);
-        let outcome = comparison.replace(&found);
+        let mut outcome = comparison.replace(&found);
+        comparison.record_replaced_directories(&self.disk, &mut outcome.record);
         let deleted = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
         let sent = outcome.edits.len() - deleted;
         remote
@@ -247,7 +248,8 @@ impl<'a> Copies<'a> {
         tokio::time::sleep(FILE_TIME_RESOLUTION).await;
         // The record from before the fetch serves only as a cache, so that untouched files are not hashed again.
         let local_after_fetch = self.disk.local_files(update, &record)?;
-        let final_record = comparison.after_fetch(&found, &local_after_fetch);
+        let mut final_record = comparison.after_fetch(&found, &local_after_fetch);
+        comparison.record_fetched_directories(&self.disk, &mut final_record);
         store_record(remote, &current_copy, update, &final_record).await?;
         self.report_fetch(&comparison, &fetch, &found, copy)
     }
