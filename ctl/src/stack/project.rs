@@ -82,7 +82,7 @@ impl ProjectFlags {
     /// stacks that exist have their targets' names.
     pub(super) async fn check_link_target(&self, client: &Client, stack: &Stack) -> Result<(), Error> {
         let (name, files) = self.find()?;
-        let Some(link) = self.link_with_other_name(&name, &files)? else {
+        let Some(link) = self.ambiguous_link(&name, &files)? else {
             return Ok(());
         };
         let records = fetch_records(client, "find the volumes").await?;
@@ -119,7 +119,7 @@ impl ProjectFlags {
             return Ok(());
         }
         let (name, files) = self.find()?;
-        let Some(link) = self.link_with_other_name(&name, &files)? else {
+        let Some(link) = self.ambiguous_link(&name, &files)? else {
             return Ok(());
         };
         if !stack_services(client, &name).await?.is_empty() {
@@ -143,6 +143,20 @@ impl ProjectFlags {
             }
         }
         Ok(())
+    }
+
+    /// Returns the symlink that gives the project two possible names: the link's if a flag leads through it, and the
+    /// target's if the user has entered it.
+    fn ambiguous_link(&self, name: &str, files: &FileFlags) -> Result<Option<PathBuf>, Error> {
+        // This drops a trailing slash, with which the link would be followed.
+        let directory: PathBuf = files.directory()?.components().collect();
+        let target_has_other_name = directory
+            .canonicalize()
+            .is_ok_and(|target| directory_name(&target) != name);
+        if directory.is_symlink() && target_has_other_name && self.given_name(files)?.is_none() {
+            return Ok(Some(directory));
+        }
+        self.link_with_other_name(name, files)
     }
 
     /// Returns the symlink in `$PWD` after which Compose would name the project, if `name` is that of its target instead.
@@ -403,14 +417,16 @@ fn default_name(directory: &Path) -> Result<String, Error> {
     Ok(directory_name(&resolved))
 }
 
-/// Returns the sorted project names of a symlink's target and of the directories beside it.
+/// Returns the sorted project names of a symlink, of its target and of the directories beside that.
 fn names_beside_target(link: &Path) -> Vec<String> {
     // The kernel follows the link before `..`, so this is the target's parent.
     let Ok(siblings) = link.join("..").read_dir() else {
         return Vec::new();
     };
     let mut names: Vec<String> = siblings.flatten().map(|entry| directory_name(&entry.path())).collect();
+    names.push(directory_name(link));
     names.sort();
+    names.dedup();
     names
 }
 

@@ -506,6 +506,34 @@ fn a_new_target_of_a_symlink_does_not_start_without_the_earlier_volumes() {
 }
 
 #[test]
+fn a_flag_that_names_a_symlink_does_not_miss_the_stack_of_its_target() {
+    let root = TempDir::new().unwrap();
+    std::fs::create_dir(root.path().join("91")).unwrap();
+    std::fs::write(root.path().join("91/compose.yaml"), "services: {db: {image: db}}").unwrap();
+    std::os::unix::fs::symlink("91", root.path().join("cur")).unwrap();
+    let fake = FakeDaemon::start(|request| {
+        ok(match request.path() {
+            "/shoal/volume-records" => json!([{"Name": "91_data", "Service": "91_db"}]),
+            "/info" => json!({"FormatVersion": 13}),
+            _ => json!([]),
+        })
+    });
+    for (line, expected) in [
+        ("-f cur/compose.yaml up -d", "without the volumes of stack 91"),
+        ("--project-directory cur/ up -d", "without the volumes of stack 91"),
+        ("-p cur stop", "stack cur has no services"),
+        ("-p cur restart", "stack cur has no services"),
+        ("-p cur kill", "stack cur has no services"),
+        ("-p cur rm", "stack cur has no services"),
+    ] {
+        let mut command = fake.client(Path::new(SHOAL));
+        command.current_dir(root.path()).arg("compose").args(line.split(' '));
+        let stderr = text(&command.output().unwrap().stderr);
+        assert!(stderr.contains(expected), "{line}: {stderr}");
+    }
+}
+
+#[test]
 fn the_flags_of_up_select_what_is_recreated() {
     let project = Project::new();
     let recreated = |flags: &str| {

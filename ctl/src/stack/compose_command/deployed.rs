@@ -11,6 +11,7 @@ use shoal_api::types::Service;
 use shoal_client::Client;
 use shoal_compose::service_name;
 use shoal_console::error::Error;
+use shoal_console::streams::note;
 use shoal_plan::Names;
 use shoal_syntax::label::ONE_OFF_OF;
 
@@ -81,6 +82,16 @@ impl Deployed {
             names: Names::new(),
             outline: None,
         })
+    }
+
+    /// Warns if the stack has no services at all, because the user may mean another stack.
+    pub(super) fn warn_if_empty(&self) {
+        if self.all.is_empty() && self.one_offs.is_empty() {
+            note(&format!(
+                "WARNING: stack {} has no services; `shoal stack ls` lists the stacks",
+                self.stack
+            ));
+        }
     }
 
     pub(super) fn selected(&self) -> Vec<Service> {

@@ -35,6 +35,7 @@ pub(super) async fn kill(args: KillArgs, project: &ProjectFlags, client: &Client
     } else {
         Deployed::fetch(client, project, &args.services).await?
     };
+    deployed.warn_if_empty();
     // Many programs reload their configuration at these signals.
     let signal = args.signal.to_uppercase();
     if matches!(

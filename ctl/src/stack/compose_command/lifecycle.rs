@@ -63,6 +63,7 @@ type Awaits<'a> = &'a dyn Fn(&str, &str) -> bool;
 
 pub(super) async fn stop(args: StopArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     let deployed = Deployed::fetch(client, project, &args.services).await?;
+    deployed.warn_if_empty();
     end_services(client, &deployed.stack, deployed.selected(), Ending::Stop, args.timeout).await?;
     Ok(EXIT_SUCCESS)
 }
@@ -105,6 +106,7 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
         services: keys,
     } = args.stop;
     let mut deployed = Deployed::fetch(client, project, &keys).await?;
+    deployed.warn_if_empty();
     if !args.no_deps
         && let Some(outline) = &deployed.outline
     {

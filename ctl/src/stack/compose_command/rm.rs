@@ -36,6 +36,7 @@ pub(super) struct RmArgs {
 
 pub(super) async fn rm(args: RmArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     let mut deployed = Deployed::fetch(client, project, &args.services).await?;
+    deployed.warn_if_empty();
     if args.stop {
         end_services(client, &deployed.stack, deployed.selected(), Ending::Stop, None).await?;
         deployed.all = stack_services(client, &deployed.stack).await?;
