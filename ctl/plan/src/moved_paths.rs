@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use shoal_values::refusal::Refusal;
 
 use self::own_volumes::Missed;
+pub(crate) use self::own_volumes::warn_of_left_volumes;
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
 use crate::disk::Found;

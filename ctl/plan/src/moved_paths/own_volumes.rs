@@ -91,6 +91,26 @@ pub(super) fn find_hidden(
     hidden
 }
 
+/// Warns of each written copy that the files no longer lead to. It needs no record, which an old volume may lack.
+pub(crate) fn warn_of_left_volumes(input: Input<'_>, known_copies: &[CopyVolume], new: &Path) -> Vec<String> {
+    let directory = Directory::of(input.stack);
+    let mut warnings = Vec::new();
+    for name in written_volumes(input) {
+        if known_copies.iter().any(|copy| copy.name == name) {
+            continue;
+        }
+        let path = match identify(input, &directory, name, new) {
+            Some(copy) => directory.relative(&copy.root).display().to_string(),
+            None => "an earlier path".to_owned(),
+        };
+        warnings.push(format!(
+            "WARNING: the swarm keeps the data of {path} in the volume {name}, which these files do not mount; if you \
+             have renamed that path, the new one lacks what services have written since the last fetch"
+        ));
+    }
+    warnings
+}
+
 /// Returns the names of the stack's copies that a task has mounted writable, except for the volumes that the Compose
 /// files mount by name.
 fn written_volumes(input: Input<'_>) -> BTreeSet<&str> {

@@ -11,7 +11,7 @@ use super::{Plan, directories};
 use crate::copies::CopyVolume;
 use crate::directory::{Directory, overlap};
 use crate::disk::Found;
-use crate::moved_paths::refuse_renamed;
+use crate::moved_paths::{refuse_renamed, warn_of_left_volumes};
 use crate::origins::{last_own_origin, origin_of, own_origin};
 use crate::paths::deployed_as_immutable;
 use crate::sent_record::MountedPath;
@@ -45,6 +45,9 @@ impl Plan<'_> {
                     warnings.extend(self.warn_of_left_data(&old, mounted));
                 }
             }
+        }
+        if let Some(new) = added.first() {
+            warnings.extend(warn_of_left_volumes(self.input, copies, new));
         }
         Ok(warnings)
     }

@@ -350,3 +350,12 @@ fn a_deployed_directory_is_not_exchanged_or_deleted_silently() {
         }
     }
 }
+
+#[test]
+fn a_new_mount_warns_of_an_old_volume_that_the_files_have_left() {
+    for (mounts, warns) in [("./conf:/c:ro", true), ("./conf:/c:ro, ./pg:/d", false)] {
+        let mut world = with_old_volume("./pg");
+        world.up(&format!("db: {{volumes: [{mounts}]}}"));
+        assert_eq!(world.says("keeps the data of ./pg in the volume"), warns, "{mounts}");
+    }
+}
