@@ -14,7 +14,6 @@ use shoal_client::images::with_tag;
 use shoal_client::stacks::revisions_path;
 use shoal_compose::{Dialect, Stack};
 use shoal_console::error::Error;
-use shoal_console::streams::note;
 use shoal_plan::{
     Deployment, HOMES_VERSION, Input, Intent, Meaning, Names, Plan, Recreate, SwarmFacts, check_anonymous_volumes,
     check_old_swarm, check_predecessors, forbid_creation, let_complete, may_have_predecessors, one_off,
@@ -379,6 +378,6 @@ async fn check_release(client: &Client, stack: &str, request: &ReleaseRequest) -
 
 fn note_all(lines: &[String]) {
     for line in lines {
-        note(line);
+        warn_once(line);
     }
 }

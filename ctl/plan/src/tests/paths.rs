@@ -491,7 +491,7 @@ fn a_renamed_directory_does_not_start_without_its_data() {
         .disk
         .symlinks
         .extend([("/p/shop/data".into(), "/p/shop/dbdata".into())]);
-    assert_eq!(world.up(DB), refusal);
+    assert_eq!(world.up(DB), refusal.replace("is no longer here", "has been moved"));
     world.intent.uses_checkout = true;
     assert_eq!(world.up(renamed), format!("{COPY}/dbdata"));
 }
