@@ -411,6 +411,14 @@ fn a_constraint_excuses_the_loss_of_the_last_task_only_if_no_other_node_matches(
 }
 
 #[test]
+fn an_earlier_client_cannot_reboot_a_node_that_is_being_upgraded() {
+    let mut swarm = Swarm::form(5, FormatVersion::CURRENT, "reboot during an upgrade");
+    begin_for(&mut swarm, "alice", MaintenancePurpose::Upgrade).unwrap();
+    ask_for(&mut swarm, "alice", HostId(1)).unwrap();
+    assert!(refusal(set_label(&mut swarm, HostId(1), MAINTENANCE, Some("true"))).contains("is working on h1"));
+}
+
+#[test]
 fn the_failure_analysis_counts_the_manager_of_an_abandoned_run_as_down() {
     for purpose in [MaintenancePurpose::Upgrade, MaintenancePurpose::Reboot] {
         let mut swarm = Swarm::form(5, FormatVersion::CURRENT, "abandoned grant");

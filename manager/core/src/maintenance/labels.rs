@@ -13,7 +13,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{MAINTENANCE, REBOOT_FROM};
 
-use super::runs::{describe, state};
+use super::runs::{describe, may_be_installing, state};
 use super::spare;
 use crate::ObjectKey;
 use crate::names::display_name;
@@ -52,7 +52,26 @@ pub(crate) fn check_update(
         check_no_unfinished_reboot(tables, node, now)?;
     }
     if begins_maintenance || is_about_to_reboot {
+        check_no_other_grant(tables, node, now)?;
         spare::check(tables, members, node, MaintenancePurpose::Reboot, now)?;
+    }
+    Ok(())
+}
+
+/// Fails if the node is being upgraded or retired. A reboot would interrupt its installation or its moves.
+fn check_no_other_grant(tables: &Tables, node: &Node, now: Timestamp) -> Result<(), ControlError> {
+    let Some(run) = tables.current_run() else {
+        return Ok(());
+    };
+    let has_other_grant = run.granted == Some(node.id) && run.purpose != MaintenancePurpose::Reboot;
+    let is_at_work = state(run, now) == RunState::Running || may_be_installing(run, now);
+    if has_other_grant && is_at_work {
+        let text = format!(
+            "{} is working on {}; wait until it has finished",
+            describe(run),
+            display_name(node)
+        );
+        return Err(ControlError::new(ControlErrorKind::Conflict, text));
     }
     Ok(())
 }
