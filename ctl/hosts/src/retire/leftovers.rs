@@ -7,11 +7,11 @@ use shoal_api::types::{Node, Task, TaskState};
 use shoal_console::error::Error;
 
 use super::facts::DataFacts;
-use super::losses::{GLOBAL_SLOT, LocalVolumes, has_data, is_anonymous, is_movable, is_on_disk};
+use super::losses::{LocalVolumes, has_data, is_anonymous, is_movable, is_on_disk};
 use crate::nodes::TASK_LABEL;
 
-/// Names the anonymous volumes with data of each slot's latest task if that is not running, unless the user has
-/// `abandoned` them. The host deletes them when it leaves the swarm.
+/// Names the anonymous volumes with data of each slot's latest task on the host if that is not running, unless the user
+/// has `abandoned` them. The host deletes them when it leaves the swarm.
 pub(super) fn stopped_task_problems(host: &str, data: &DataFacts, abandoned: &[String]) -> Vec<Error> {
     let mut problems = Vec::new();
     for container in &data.host.containers {
@@ -40,12 +40,12 @@ pub(super) fn stopped_task_problems(host: &str, data: &DataFacts, abandoned: &[S
     problems
 }
 
-/// Returns whether no later task of the same slot has run. A replacement that still waits has no data yet.
+/// Returns whether no later task of the same slot has run on the same node. A replacement elsewhere does not count,
+/// because a drain starts one, and some programs write their data only when they stop.
 fn is_latest(task: &Task, tasks: &[Task]) -> bool {
     !tasks.iter().any(|other| {
-        let is_same_slot = other.service_id == task.service_id
-            && other.slot == task.slot
-            && (task.slot != GLOBAL_SLOT || other.node_id == task.node_id);
+        let is_same_slot =
+            other.service_id == task.service_id && other.slot == task.slot && other.node_id == task.node_id;
         let has_run = matches!(
             other.status.state,
             TaskState::Running | TaskState::Complete | TaskState::Failed
@@ -123,6 +123,13 @@ mod tests {
         assert!(stopped_task_problems("a", &data, &["db".to_owned()]).is_empty());
         assert!(is_on_host("db", "a", &data));
         assert!(!is_on_host("typo", "a", &data));
+    }
+
+    #[test]
+    fn the_anonymous_volume_of_a_drained_task_must_be_abandoned() {
+        let mut data = stopped_task("running");
+        data.tasks[1].node_id = "other".to_owned();
+        assert_eq!(stopped_task_problems("a", &data, &[]).len(), 1);
     }
 
     #[test]
