@@ -7,6 +7,7 @@ use shoal_console::error::Error;
 use crate::runner::wait_until;
 
 pub(crate) const TASK_LABEL: &str = "com.docker.swarm.task.id";
+pub(crate) const SERVICE_NAME_LABEL: &str = "com.docker.swarm.service.name";
 
 pub(crate) fn is_task(container: &ContainerSummary) -> bool {
     container.labels.contains_key(TASK_LABEL)

@@ -11,7 +11,7 @@ use std::io;
 
 use futures_util::future::join_all;
 use shoal_api::types::{
-    ContainerInspect, ContainerSummary, DiskUsage, Node, NodeState, Service, Task, TaskState, Timestamp,
+    ContainerInspect, ContainerSummary, DiskUsage, Node, NodeState, Service, Task, TaskState, Timestamp, Volume,
 };
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
@@ -29,7 +29,7 @@ use crate::locate::{Locator, NodeLogin};
 use crate::maintenance::Maintenance;
 use crate::monitor::Next;
 use crate::nodes::{inspect_node, is_task, list_services, set_node, task_history};
-use crate::retire::anonymous_problems;
+use crate::retire::is_anonymous;
 use crate::rolling::{Rollout, RolloutHost, RolloutOptions, RolloutPlan, Turn};
 use crate::spare::{Restart, absence, fails_on_node, is_down_since, is_in_maintenance};
 use crate::ssh::Ssh;
@@ -273,17 +273,31 @@ async fn describe_standalone(daemon: &Client, containers: &[ContainerSummary]) -
     Ok(notes)
 }
 
-/// Names the anonymous volumes in which the host's tasks have data.
+/// Names the anonymous volumes of the host's tasks, even empty ones, because some programs write only as they stop.
 async fn describe_anonymous_volumes(host: &RolloutHost, containers: &[ContainerSummary]) -> Vec<String> {
     let call = host.daemon.get("/system/df", "measure the volumes");
     let usage: DiskUsage = match call.query("type", "volume").fetch().await {
         Ok(usage) => usage,
         Err(error) => return vec![format!("its anonymous volumes were not checked: {error}")],
     };
-    anonymous_problems(host.name(), containers, &usage.volumes.unwrap_or_default())
-        .iter()
-        .map(|problem| format!("{problem}; its replacement starts with an empty one"))
-        .collect()
+    anonymous_volume_notes(host.name(), containers, &usage.volumes.unwrap_or_default())
+}
+
+fn anonymous_volume_notes(host: &str, containers: &[ContainerSummary], volumes: &[Volume]) -> Vec<String> {
+    let mut notes = Vec::new();
+    let tasks = containers.iter().filter(|container| is_task(container));
+    for mount in tasks.flat_map(|container| &container.mounts) {
+        if volumes
+            .iter()
+            .any(|volume| volume.name == mount.name && is_anonymous(volume))
+        {
+            notes.push(format!(
+                "a task keeps {} in the anonymous volume {} on {host}; its replacement starts with an empty one",
+                mount.destination, mount.name
+            ));
+        }
+    }
+    notes
 }
 
 /// Fails if a manager's format version is too old for the maintenance label. Such a manager would store the label, but
@@ -509,6 +523,15 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+    use crate::nodes::TASK_LABEL;
+
+    #[test]
+    fn an_empty_anonymous_volume_is_named() {
+        let container = from_value(json!({"Labels": {TASK_LABEL: "1"}, "Mounts": [{"Name": "db"}]})).unwrap();
+        let volume = json!({"Name": "db", "Labels": {"com.docker.volume.anonymous": ""}, "UsageData": {"Size": 0}});
+        let notes = anonymous_volume_notes("a", &[container], &[from_value(volume).unwrap()]);
+        assert_eq!(notes.len(), 1);
+    }
 
     #[test]
     fn a_run_is_not_resumed_while_a_service_fails_on_a_rebooted_host() {

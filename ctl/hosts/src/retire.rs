@@ -30,7 +30,7 @@ use facts::{DataFacts, DrainFacts};
 use losses::LocalVolumes;
 use paths::MountedPaths;
 
-pub(crate) use losses::anonymous_problems;
+pub(crate) use losses::is_anonymous;
 
 const ACTION: &str = "retire the node";
 
@@ -64,8 +64,8 @@ pub struct Retirement<'a> {
     abandoned: Vec<String>,
     /// The paths with data that stays on the host.
     left_paths: MountedPaths,
-    /// The plan's lines about the host's volumes.
-    volume_lines: Vec<String>,
+    /// The plan's lines about the host's volumes, writable layers and images.
+    data_lines: Vec<String>,
     /// The mounted paths that are not searched for data.
     unchecked_paths: MountedPaths,
     maintenance: Maintenance,
@@ -126,7 +126,8 @@ impl<'a> Retirement<'a> {
             }
         }
         Error::all(problems)?;
-        let volume_lines = leftovers::describe_volumes(&node, &data, volumes);
+        let mut data_lines = leftovers::describe_volumes(&node, &data, volumes);
+        data_lines.extend(leftovers::describe_other_data(&node, &data));
         let own_context = context_starting_at(client, &locator, &node).await?;
         Ok(Self {
             ssh,
@@ -141,7 +142,7 @@ impl<'a> Retirement<'a> {
             volumes,
             abandoned,
             left_paths: data.host.paths_with_data,
-            volume_lines,
+            data_lines,
             unchecked_paths: data.host.unchecked_paths,
             maintenance,
         })
@@ -173,8 +174,9 @@ impl<'a> Retirement<'a> {
         }
         if !self.has_checked_host() {
             lines.push("  leave all its volumes behind unchecked".to_owned());
+            lines.push("  leave all its standalone containers behind unchecked".to_owned());
         }
-        lines.extend_from_slice(&self.volume_lines);
+        lines.extend_from_slice(&self.data_lines);
         for (path, service) in &self.left_paths {
             lines.push(format!(
                 "  leave the files of {} in {path} behind",

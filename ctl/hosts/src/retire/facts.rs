@@ -1,8 +1,8 @@
 //! Gathers the facts that decide whether a node can retire. It judges nothing, and changes nothing.
 
 use shoal_api::types::{
-    BackupStatus, ContainerSummary, DiskUsage, FloatingStatus, Forecast, Home, Node, PlanRequest, Service, Survival,
-    Task, Volume, VolumeRecord,
+    BackupStatus, ContainerSummary, DiskUsage, FloatingStatus, Forecast, Home, ImageSummary, Node, PlanRequest,
+    Service, Survival, Task, Volume, VolumeRecord,
 };
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
@@ -72,6 +72,7 @@ async fn sole_images(client: &Client, node: &Node) -> Result<Vec<String>, Error>
 pub(super) struct HostContents {
     pub(super) containers: Vec<ContainerSummary>,
     pub(super) volumes: Vec<Volume>,
+    pub(super) images: Vec<ImageSummary>,
     pub(super) paths_with_data: MountedPaths,
     /// The mounted paths that were not searched.
     pub(super) unchecked_paths: MountedPaths,
@@ -80,15 +81,18 @@ pub(super) struct HostContents {
 impl HostContents {
     async fn gather(login: &NodeLogin, all_paths: MountedPaths, searchable: MountedPaths) -> Result<Self, Error> {
         let NodeLogin { connection, daemon } = login;
-        let containers = daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
+        let containers: Vec<ContainerSummary> =
+            daemon.get("/containers/json", ACTION).query("all", "1").fetch().await?;
         let usage: DiskUsage = daemon.get("/system/df", ACTION).query("type", "volume").fetch().await?;
         let found = paths::search(connection, &searchable).await?;
         let mut unchecked_paths = all_paths;
-        unchecked_paths.retain(|path, _| !searchable.contains_key(path));
+        unchecked_paths.extend(paths::container_paths(&containers));
+        unchecked_paths.retain(|path, _| !searchable.contains_key(path) && !found.with_data.contains_key(path));
         unchecked_paths.extend(found.skipped);
         Ok(Self {
             containers,
             volumes: usage.volumes.unwrap_or_default(),
+            images: daemon.get("/images/json", ACTION).fetch().await?,
             paths_with_data: found.with_data,
             unchecked_paths,
         })

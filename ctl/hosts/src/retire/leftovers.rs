@@ -1,6 +1,7 @@
 //! Accounts for what a retirement leaves on the host: stopped tasks' data, other volumes, and what the user has
 //! abandoned. Does no I/O.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use shoal_api::types::{Node, Task, TaskState};
@@ -8,7 +9,7 @@ use shoal_console::error::Error;
 
 use super::facts::DataFacts;
 use super::losses::{LocalVolumes, has_data, is_anonymous, is_movable, is_on_disk};
-use crate::nodes::TASK_LABEL;
+use crate::nodes::{SERVICE_NAME_LABEL, TASK_LABEL};
 
 /// Names the anonymous volumes with data of each slot's latest task on the host if that is not running, unless the user
 /// has `abandoned` them. The host deletes them when it leaves the swarm.
@@ -54,13 +55,11 @@ fn is_latest(task: &Task, tasks: &[Task]) -> bool {
     })
 }
 
-/// Returns a line of the plan for each volume of the host that is not known to be empty.
+/// Returns a line of the plan for each volume of the host. An empty one counts too: a task may fill it as it stops,
+/// and the host may delete it with that task before the check that follows the drain.
 pub(super) fn describe_volumes(node: &Node, data: &DataFacts, volumes: LocalVolumes) -> Vec<String> {
     let mut lines = Vec::new();
     for volume in &data.host.volumes {
-        if volume.usage_data.is_some() && !has_data(volume) {
-            continue;
-        }
         let name = &volume.name;
         let can_move = data
             .records
@@ -68,6 +67,8 @@ pub(super) fn describe_volumes(node: &Node, data: &DataFacts, volumes: LocalVolu
             .any(|record| record.node_id == node.id && record.name == *name && is_movable(record));
         lines.push(if can_move && volumes == LocalVolumes::Move {
             format!("  move volume {name}")
+        } else if is_anonymous(volume) && !has_data(volume) {
+            format!("  give up the anonymous volume {name}, with any files that a task writes to it as it stops")
         } else if is_anonymous(volume) {
             format!("  give up the files in the anonymous volume {name}, which may be deleted")
         } else if is_on_disk(volume) {
@@ -77,6 +78,44 @@ pub(super) fn describe_volumes(node: &Node, data: &DataFacts, volumes: LocalVolu
         });
     }
     lines.sort();
+    lines
+}
+
+/// Returns the plan's lines about the data outside volumes and bind mounts: writable layers, images and logs.
+pub(super) fn describe_other_data(node: &Node, data: &DataFacts) -> Vec<String> {
+    let mut services: BTreeSet<&String> = BTreeSet::new();
+    for container in &data.host.containers {
+        services.extend(container.labels.get(SERVICE_NAME_LABEL));
+    }
+    // The kept layer of a `shoal compose` service outlives its container, for as long as the node has its task.
+    for task in data.tasks.iter().filter(|task| task.node_id == node.id) {
+        let service = data.services.iter().find(|service| service.id == task.service_id);
+        services.extend(service.map(|service| &service.spec.name));
+    }
+    let mut lines = Vec::new();
+    for name in services {
+        lines.push(format!(
+            "  give up any files that service {name} has written outside its volumes and bind mounts"
+        ));
+    }
+    for entry in &data.sole_images {
+        lines.push(format!("  give up the last copy of image {entry}"));
+    }
+    let mut tags: Vec<&str> = data
+        .host
+        .images
+        .iter()
+        .flat_map(|image| &image.repo_tags)
+        .map(String::as_str)
+        .collect();
+    tags.sort_unstable();
+    if !tags.is_empty() {
+        lines.push(format!(
+            "  leave its copies of these images behind: {}",
+            tags.join(", ")
+        ));
+    }
+    lines.push("  give up any other images, build cache, plugin data and logs that it has".to_owned());
     lines
 }
 
@@ -123,6 +162,27 @@ mod tests {
         assert!(stopped_task_problems("a", &data, &["db".to_owned()]).is_empty());
         assert!(is_on_host("db", "a", &data));
         assert!(!is_on_host("typo", "a", &data));
+    }
+
+    #[test]
+    fn an_empty_volume_is_named() {
+        let mut data = stopped_task("running");
+        data.host.volumes[0].usage_data.as_mut().unwrap().size = 0;
+        assert!(describe_volumes(&Node::default(), &data, LocalVolumes::Stay)[0].contains("as it stops"));
+    }
+
+    #[test]
+    fn a_layer_without_a_container_and_an_unused_image_are_named() {
+        let mut data = stopped_task("complete");
+        data.host.containers.clear();
+        data.services
+            .push(from_value(json!({"Spec": {"Name": "wiki"}})).unwrap());
+        data.host
+            .images
+            .push(from_value(json!({"RepoTags": ["app:1"]})).unwrap());
+        let lines = describe_other_data(&Node::default(), &data);
+        assert!(lines[0].contains("service wiki"));
+        assert!(lines[1].contains("app:1"));
     }
 
     #[test]

@@ -354,7 +354,7 @@ pub(super) fn standalone_problems(host: &str, containers: &[ContainerSummary]) -
 }
 
 /// Names the anonymous volumes in which running tasks have data. Their replacements would start with empty ones.
-pub(crate) fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Volume]) -> Vec<Error> {
+pub(super) fn anonymous_problems(host: &str, containers: &[ContainerSummary], volumes: &[Volume]) -> Vec<Error> {
     let with_data: BTreeSet<&String> = volumes
         .iter()
         .filter(|volume| is_anonymous(volume) && has_data(volume))
@@ -424,7 +424,7 @@ pub(super) fn has_data(volume: &Volume) -> bool {
     volume.usage_data.as_ref().is_some_and(|usage| usage.size != 0)
 }
 
-pub(super) fn is_anonymous(volume: &Volume) -> bool {
+pub(crate) fn is_anonymous(volume: &Volume) -> bool {
     volume.labels.contains_key(ANONYMOUS_LABEL)
 }
 

@@ -10,10 +10,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use shoal_api::types::{BackupStatus, Home, Mount, MountType, Node, Service};
+use shoal_api::types::{BackupStatus, ContainerSummary, Home, Mount, MountType, Node, Service};
 use shoal_console::error::Error;
 
 use crate::connection::Connection;
+use crate::nodes::SERVICE_NAME_LABEL;
 use crate::script;
 use crate::spare::writes_to_host;
 
@@ -35,6 +36,17 @@ const SYSTEM_TREES: [&str; 6] = ["/dev", "/lib", "/proc", "/run", "/sys", "/var/
 
 /// Kernel file systems and devices, which the plan does not mention.
 const KERNEL_TREES: [&str; 3] = ["/dev", "/proc", "/sys"];
+/// The exceptions to [`KERNEL_TREES`]: shared memory, and the usual names of disks.
+const STORAGE_PREFIXES: [&str; 8] = [
+    "/dev/disk",
+    "/dev/mapper",
+    "/dev/md",
+    "/dev/nvme",
+    "/dev/sd",
+    "/dev/shm",
+    "/dev/vd",
+    "/dev/xvd",
+];
 
 /// A read-only mount below these usually shows the host's own files, so only a writable one is searched.
 const SYSTEM_TREES_IF_READ_ONLY: [&str; 8] = [
@@ -70,11 +82,30 @@ pub(super) fn all_paths(node: &Node, services: &[Service], homes: &[Home], backu
     let mut paths = collect_paths(node, services, homes, backups, |mount| {
         mount.kind == Some(MountType::Bind)
     });
-    paths.retain(|path, _| {
-        let is_kernel_path = KERNEL_TREES.iter().any(|tree| Path::new(path).starts_with(tree));
-        !is_kernel_path && !path.ends_with(".sock")
-    });
+    paths.retain(|path, _| can_hold_data(path));
     paths
+}
+
+/// Lists the paths that the host's task containers mount. These may belong to a spec that the managers no longer have.
+pub(super) fn container_paths(containers: &[ContainerSummary]) -> MountedPaths {
+    let mut paths = MountedPaths::new();
+    for container in containers {
+        let Some(service) = container.labels.get(SERVICE_NAME_LABEL) else {
+            continue;
+        };
+        for mount in &container.mounts {
+            if mount.kind == "bind" && can_hold_data(&mount.source) {
+                paths.insert(mount.source.clone(), service.clone());
+            }
+        }
+    }
+    paths
+}
+
+fn can_hold_data(path: &str) -> bool {
+    let is_kernel_path = KERNEL_TREES.iter().any(|tree| Path::new(path).starts_with(tree));
+    let is_storage = STORAGE_PREFIXES.iter().any(|prefix| path.starts_with(*prefix));
+    (is_storage || !is_kernel_path) && !path.ends_with(".sock")
 }
 
 /// Lists the paths of the wanted mounts on any node, the backup repositories, and the paths that the managers remember
@@ -204,6 +235,14 @@ mod tests {
         let service = from_value(json!({"Spec": {"TaskTemplate": {"ContainerSpec": container}}})).unwrap();
         let paths = all_paths(&Node::default(), &[service], &[], &[]);
         assert_eq!(paths.keys().collect::<Vec<_>>(), ["/tmp/", "/usr/share/site"]);
+    }
+
+    #[test]
+    fn a_containers_paths_include_shared_memory_and_disks() {
+        let mounts = ["/dev/null", "/dev/sdb", "/dev/shm/db"].map(|source| json!({"Type": "bind", "Source": source}));
+        let container = from_value(json!({"Labels": {SERVICE_NAME_LABEL: "db"}, "Mounts": mounts})).unwrap();
+        let paths = container_paths(&[container]);
+        assert_eq!(paths.keys().collect::<Vec<_>>(), ["/dev/sdb", "/dev/shm/db"]);
     }
 
     #[test]
