@@ -133,18 +133,23 @@ impl Plan<'_> {
         }
         let in_checkout = origin_of(self.input.disk, &directory, path)?;
         let earlier = last_own_origin(&mounted.origins, &in_checkout)?;
+        // The user may take the earlier directory for a backup, as it would be in Compose.
+        let how_to_save = format!(
+            "a directory that you have moved aside is no backup, because it lacks what they wrote since the last \
+             fetch; to save that, run `shoal compose stop` and `shoal compose fetch {name}`, and move the result aside"
+        );
         if self.input.disk.find(path) == Found::Nothing {
             return Some(format!(
-                "WARNING: {name} is missing here, but the swarm keeps its data; to reset it, create it empty and run \
-                 `shoal compose replace {name}`, or reset all paths with `shoal compose down --project-files`"
+                "WARNING: {name} is missing here, but the services keep its data; {how_to_save}; to reset it \
+                 afterwards, create it empty and run `shoal compose replace {name}`"
             ));
         }
         if own_origin(self.input.disk, path)? == *earlier {
             return None;
         }
         Some(format!(
-            "WARNING: {name} is a new directory here, but the services keep what they wrote to the earlier one; to \
-             delete that, run `shoal compose stop` and `shoal compose replace {name}`"
+            "WARNING: {name} is a new directory here, but the services keep what they wrote to the earlier one; \
+             {how_to_save}; afterwards, `shoal compose replace {name}` deletes it in the swarm"
         ))
     }
 }
