@@ -96,6 +96,7 @@ impl<'a> Sender<'a> {
         }
         if !self.is_dry_run {
             self.note_fetched_paths(&comparison, &outcome);
+            self.warn_of_new_files(&comparison, &outcome);
         }
         warn_of_unsent_owners(&comparison, &in_copy);
         warn_of_kept(&comparison, &outcome.kept);
@@ -136,9 +137,7 @@ impl<'a> Sender<'a> {
             {
                 continue;
             }
-            let mut part = comparison.update.clone();
-            part.paths.retain(|path, _| part.volume.key(path) == mount);
-            if part.running_writers(self.swarm).is_empty() {
+            if self.are_writers_stopped(comparison.update, &mount) {
                 let path = comparison.display(&mount);
                 let path = path.display();
                 note(&format!(
@@ -146,6 +145,26 @@ impl<'a> Sender<'a> {
                 ));
             }
         }
+    }
+
+    /// Warns that new files join the data of stopped services. They may be a backup that the user has unpacked.
+    fn warn_of_new_files(&self, comparison: &Comparison<'_>, outcome: &Outcome) {
+        for mount in comparison.written_mounts_with_new_files(&outcome.edits) {
+            if self.are_writers_stopped(comparison.update, &mount) {
+                let path = comparison.display(&mount);
+                let path = path.display();
+                note(&format!(
+                    "WARNING: the new files in {path} are added to what services have written there; a restore needs \
+                     `shoal compose replace {path}`, which deletes the only copy of anything that you have not fetched"
+                ));
+            }
+        }
+    }
+
+    fn are_writers_stopped(&self, update: &CopyUpdate, mount: &str) -> bool {
+        let mut part = update.clone();
+        part.paths.retain(|path, _| update.volume.key(path) == mount);
+        part.running_writers(self.swarm).is_empty()
     }
 
     pub(super) async fn send_edits(&self, pending: Vec<PendingEdits<'_>>, quiet: bool) -> Result<(), Error> {

@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use shoal_api::types::FileKind;
+use shoal_api::types::{FileEdit, FileKind};
 use shoal_values::refusal::Refusal;
 
 use super::changes::Change;
@@ -26,6 +26,19 @@ impl<'a> Comparison<'a> {
     pub fn fetched_mounts(&self) -> Vec<String> {
         let mounts: BTreeSet<String> = self.fetched_files().map(|path| self.mount_of(path)).collect();
         mounts.into_iter().collect()
+    }
+
+    /// Returns the mounted paths that services have written to, and in which the edits create files.
+    #[must_use]
+    pub fn written_mounts_with_new_files(&self, edits: &[FileEdit]) -> BTreeSet<String> {
+        let mut mounts = BTreeSet::new();
+        for edit in edits {
+            let is_file = edit.new.as_ref().is_some_and(|new| new.kind == FileKind::File);
+            if is_file && edit.old.is_none() && self.written_mount(&edit.path).is_some() {
+                mounts.insert(self.mount_of(&edit.path));
+            }
+        }
+        mounts
     }
 
     /// Fails if the checkout seems to have a backup, and sending its edits would not make the copy equal to it.
