@@ -53,7 +53,7 @@ pub struct RolloutOptions {
 #[derive(Debug)]
 pub struct RolloutPlan {
     pub lines: Vec<String>,
-    /// What the command does not stop for: services that already lack tasks or keep exiting, and a missing lock.
+    /// Problems that do not stop the command: services that already lack tasks or keep exiting, and a missing lock.
     pub warnings: Vec<String>,
 }
 

@@ -25,7 +25,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// Records the fetched directories that stand for no path yet, such as those that the fetch has created.
+    /// Records the identities of the fetched directories that the record lacks, such as newly created ones.
     pub fn record_fetched_directories(&self, disk: &dyn Disk, record: &mut SentRecord) {
         for directory in self.local_directories(disk) {
             let is_known = record
