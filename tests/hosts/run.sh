@@ -51,9 +51,13 @@ place_order() {
 
 # The argument is the client.
 release_shop() {
-    # An emulated CPU can be too slow for the default heartbeat.
-    if $is_vm; then "$1" swarm update --dispatcher-heartbeat 10s >/dev/null; fi
-    up_shop "$1" -f compose.yaml -f compose.override.yaml -f static.yaml
+    local files=(-f compose.yaml -f compose.override.yaml -f static.yaml)
+    if $is_vm; then
+        # An emulated CPU can be too slow for the default heartbeat.
+        "$1" swarm update --dispatcher-heartbeat 30s >/dev/null
+        files+=(-f emulated.yaml)
+    fi
+    up_shop "$1" "${files[@]}"
     "$1" route ca >"$home/ca.pem"
     orders=0
 }

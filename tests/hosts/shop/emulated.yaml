@@ -1,0 +1,13 @@
+# For virtual machines without KVM, where a health check every second would take the whole CPU.
+x-slow-checks: &slow-checks
+  healthcheck:
+    start_period: 15m
+    start_interval: 20s
+    interval: 5m
+    timeout: 3m
+
+services:
+  api: *slow-checks
+  db: *slow-checks
+  redis: *slow-checks
+  static: *slow-checks
