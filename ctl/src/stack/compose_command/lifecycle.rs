@@ -227,7 +227,7 @@ async fn start_stage(client: &Client, stack: &str, deployed: &[Service], stage: 
     let mut started = Vec::new();
     // The tasks that the start replaces, which do not count as started.
     let mut replaced_tasks = BTreeSet::new();
-    for service in stage {
+    for mut service in stage {
         let containers = snapshot.containers(std::slice::from_ref(&service));
         let is_down =
             |container: &Container<'_>| has_exited_by_itself(container) || fails_to_start(container, &snapshot);
@@ -242,7 +242,8 @@ async fn start_stage(client: &Client, stack: &str, deployed: &[Service], stage: 
             await_all_dependencies(client, stack, deployed, &service).await?;
         }
         Screen::on_stderr(false).print_line(&format!("Starting service {}", service.spec.name))?;
-        if has_exited && containers.iter().any(|container| container.state == State::Running) {
+        let is_up = |container: &Container<'_>| container.state == State::Running && has_started(&container.task);
+        if has_exited && containers.iter().any(is_up) {
             note(&format!(
                 "WARNING: the running replicas of {} restart too, because an exited replica cannot be started alone",
                 service.spec.name
@@ -250,6 +251,7 @@ async fn start_stage(client: &Client, stack: &str, deployed: &[Service], stage: 
         }
         if needs_forced_update {
             change(client, &service, &start_with_new_tasks).await?;
+            start_with_new_tasks(&mut service.spec);
         } else {
             change(client, &service, &unmark_stopped).await?;
         }
@@ -295,7 +297,12 @@ fn fails_to_start(container: &Container<'_>, snapshot: &Snapshot) -> bool {
     let Some(last) = attempts.max_by_key(|task| task.created_at) else {
         return false;
     };
-    let is_waiting = matches!(container.state, State::Created | State::Restarting);
+    let is_waiting = match container.state {
+        State::Created | State::Restarting => true,
+        // The node is making the next attempt right now.
+        State::Running => !has_started(&container.task),
+        State::Exited | State::Unreachable => false,
+    };
     let has_failed = matches!(last.status.state, TaskState::Failed | TaskState::Rejected);
     is_waiting && has_failed && !has_started(last)
 }

@@ -225,6 +225,11 @@ pub(super) async fn until_started(
             let mut started_slots = BTreeSet::new();
             let mut starting_slots = BTreeSet::new();
             for task in snapshot.tasks_of(service).filter(|task| !earlier.contains(&task.id)) {
+                // A restart loop can create a task just before a forced update, which then shuts it down.
+                let is_outdated = task.spec.force_update < service.spec.task_template.force_update;
+                if is_outdated && task.desired_state >= TaskState::Shutdown {
+                    continue;
+                }
                 let slot = slot_or_node(task, Some(&service.spec.mode));
                 let name = format!("{}.{}", service.spec.name, snapshot.index(service, task));
                 if has_completed_start(task) {
