@@ -126,7 +126,7 @@ impl<'a> Retirement<'a> {
             }
         }
         Error::all(problems)?;
-        let mut data_lines = leftovers::describe_volumes(&node, &data, volumes);
+        let mut data_lines = leftovers::describe_volumes(&node, &data, volumes, &abandoned);
         data_lines.extend(leftovers::describe_other_data(&node, &data));
         let own_context = context_starting_at(client, &locator, &node).await?;
         Ok(Self {

@@ -8,7 +8,7 @@ use shoal_api::types::{Node, Task, TaskState};
 use shoal_console::error::Error;
 
 use super::facts::DataFacts;
-use super::losses::{LocalVolumes, has_data, is_anonymous, is_movable, is_on_disk};
+use super::losses::{GLOBAL_SLOT, LocalVolumes, has_data, is_anonymous, is_movable, is_on_disk};
 use crate::nodes::{SERVICE_NAME_LABEL, TASK_LABEL};
 
 /// Names the anonymous volumes with data of each slot's latest task on the host if that is not running, unless the user
@@ -55,9 +55,63 @@ fn is_latest(task: &Task, tasks: &[Task]) -> bool {
     })
 }
 
-/// Returns a line of the plan for each volume of the host. An empty one counts too: a task may fill it as it stops,
-/// and the host may delete it with that task before the check that follows the drain.
-pub(super) fn describe_volumes(node: &Node, data: &DataFacts, volumes: LocalVolumes) -> Vec<String> {
+/// Names the empty anonymous volumes that the drain would delete with their tasks, unless the user has `abandoned` them.
+/// A task may fill one as it stops, and the check after the drain would come too late.
+pub(super) fn short_history_problems(host: &str, data: &DataFacts, abandoned: &[String]) -> Vec<Error> {
+    let mut problems = Vec::new();
+    for volume in &data.host.volumes {
+        let name = &volume.name;
+        if !is_anonymous(volume) || has_data(volume) || abandoned.contains(name) {
+            continue;
+        }
+        if active_writer(name, data).is_some_and(|task| !stays_in_history(task, data)) {
+            problems.push(Error::usage(
+                format!(
+                    "the task history is too short to keep a drained task, so the anonymous volume {name} on {host} \
+                     would be deleted with any files that its task writes as it stops"
+                ),
+                format!("raise the limit with `shoal swarm update --task-history-limit 5`, or add --abandon {name}"),
+            ));
+        }
+    }
+    problems
+}
+
+/// Returns the task that can write to the volume, and that the drain has yet to stop.
+fn active_writer<'a>(volume: &str, data: &'a DataFacts) -> Option<&'a Task> {
+    let mut containers = data.host.containers.iter();
+    let writer = containers.find(|container| {
+        container
+            .mounts
+            .iter()
+            .any(|mount| mount.name == volume && mount.read_write)
+    })?;
+    let task_id = writer.labels.get(TASK_LABEL)?;
+    let task = data.tasks.iter().find(|task| task.id == *task_id)?;
+    let is_active = task.status.state <= TaskState::Running && task.desired_state < TaskState::Remove;
+    is_active.then_some(task)
+}
+
+/// Returns whether the managers keep a drained task beside its replacement. A full history loses its oldest task first.
+fn stays_in_history(task: &Task, data: &DataFacts) -> bool {
+    // A global service or job gets no replacement, and a slot always keeps its newest task.
+    if task.slot == GLOBAL_SLOT {
+        return true;
+    }
+    // A service with limited restart attempts keeps one task more than that, whatever the swarm's limit is.
+    let service = data.services.iter().find(|service| service.id == task.service_id);
+    let policy = service.and_then(|service| service.spec.task_template.restart_policy.as_ref());
+    let attempts = policy.and_then(|policy| policy.max_attempts).unwrap_or(0);
+    attempts > 0 || data.history_limit.is_none_or(|limit| limit > 1)
+}
+
+/// Returns a line of the plan for each volume of the host. An empty one counts too: a task may fill it as it stops.
+pub(super) fn describe_volumes(
+    node: &Node,
+    data: &DataFacts,
+    volumes: LocalVolumes,
+    abandoned: &[String],
+) -> Vec<String> {
     let mut lines = Vec::new();
     for volume in &data.host.volumes {
         let name = &volume.name;
@@ -68,7 +122,13 @@ pub(super) fn describe_volumes(node: &Node, data: &DataFacts, volumes: LocalVolu
         lines.push(if can_move && volumes == LocalVolumes::Move {
             format!("  move volume {name}")
         } else if is_anonymous(volume) && !has_data(volume) {
-            format!("  give up the anonymous volume {name}, with any files that a task writes to it as it stops")
+            if active_writer(name, data).is_some() && !abandoned.contains(name) {
+                format!(
+                    "  check the anonymous volume {name} after the drain: give it up if it is still empty, or else stop"
+                )
+            } else {
+                format!("  give up the anonymous volume {name}, with any files that a task writes to it as it stops")
+            }
         } else if is_anonymous(volume) {
             format!("  give up the files in the anonymous volume {name}, which may be deleted")
         } else if is_on_disk(volume) {
@@ -164,11 +224,49 @@ mod tests {
         assert!(!is_on_host("typo", "a", &data));
     }
 
+    fn running_task_with_empty_volume() -> DataFacts {
+        let mut data = stopped_task("pending");
+        data.tasks.truncate(1);
+        data.tasks[0].status.state = TaskState::Running;
+        data.host.containers[0].state = "running".to_owned();
+        data.host.containers[0].mounts[0].read_write = true;
+        data.host.volumes[0].usage_data.as_mut().unwrap().size = 0;
+        data
+    }
+
+    #[test]
+    fn an_empty_volume_must_be_abandoned_if_the_history_drops_its_task() {
+        let mut data = running_task_with_empty_volume();
+        for (limit, slot, attempts, expected) in [
+            (Some(0), 1, 0, 1),
+            (Some(1), 1, 0, 1),
+            (Some(2), 1, 0, 0),
+            (None, 1, 0, 0),
+            (Some(1), GLOBAL_SLOT, 0, 0),
+            (Some(1), 1, 3, 0),
+        ] {
+            data.history_limit = limit;
+            data.tasks[0].slot = slot;
+            let template = json!({"RestartPolicy": {"Condition": "any", "MaxAttempts": attempts}});
+            data.services = from_value(json!([{"Spec": {"TaskTemplate": template}}])).unwrap();
+            assert_eq!(short_history_problems("a", &data, &[]).len(), expected);
+            assert!(short_history_problems("a", &data, &["db".to_owned()]).is_empty());
+        }
+    }
+
+    #[test]
+    fn the_plan_gives_up_a_running_tasks_files_only_if_they_are_abandoned() {
+        let data = running_task_with_empty_volume();
+        let plan = |abandoned: &[String]| describe_volumes(&Node::default(), &data, LocalVolumes::Stay, abandoned);
+        assert!(plan(&[])[0].starts_with("  check"));
+        assert!(plan(&["db".to_owned()])[0].starts_with("  give up"));
+    }
+
     #[test]
     fn an_empty_volume_is_named() {
         let mut data = stopped_task("running");
         data.host.volumes[0].usage_data.as_mut().unwrap().size = 0;
-        assert!(describe_volumes(&Node::default(), &data, LocalVolumes::Stay)[0].contains("as it stops"));
+        assert!(describe_volumes(&Node::default(), &data, LocalVolumes::Stay, &[])[0].contains("as it stops"));
     }
 
     #[test]
@@ -196,6 +294,9 @@ mod tests {
     fn the_anonymous_volume_of_a_replaced_task_is_only_named() {
         let data = stopped_task("running");
         assert!(stopped_task_problems("a", &data, &[]).is_empty());
-        assert_eq!(describe_volumes(&Node::default(), &data, LocalVolumes::Stay).len(), 1);
+        assert_eq!(
+            describe_volumes(&Node::default(), &data, LocalVolumes::Stay, &[]).len(),
+            1
+        );
     }
 }
