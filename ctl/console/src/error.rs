@@ -350,7 +350,7 @@ impl Error {
             Self::Host { origin, .. } => origin.advice(),
             Self::Handshake { hint, .. } => (*hint).into(),
             Self::SshProgram { .. } => "ssh:// addresses need the OpenSSH client on the PATH".into(),
-            Self::NoContext { .. } => "`docker context ls` lists the contexts; `--context default` uses none".into(),
+            Self::NoContext { .. } => "`shoal context ls` lists the contexts; `--context default` uses none".into(),
             Self::ConfigFile { .. } => "correct the file, or use another directory with --config".into(),
             Self::VersionTooOld { .. } => {
                 "upgrade the daemon; `shoal version` shows the client and server versions".into()
