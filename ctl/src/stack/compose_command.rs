@@ -85,7 +85,7 @@ enum ComposeCommand {
     /// Push the images that the project builds from the manager to their registries
     Push(images::PushArgs),
     /// Make the swarm's copy of the project's paths equal to this checkout's, and delete the rest of it
-    Replace(files::PathArgs),
+    Replace(files::ReplaceArgs),
     /// Stop services and start them again, with their containers' files
     Restart(lifecycle::RestartArgs),
     /// Remove the services whose containers have stopped

@@ -13,7 +13,6 @@ use hyper::Method;
 use shoal_api::types::{FileEdit, FileEdits, FileKind, FileStatRequest, FileStatResponse, FileState, NodeState};
 use shoal_client::{Call, Client};
 use shoal_console::error::Error;
-use shoal_console::streams::note;
 use shoal_plan::edits::{LocalFiles, RemoteFiles, infer_record};
 use shoal_plan::{CopyOnNode, CopyUpdate, CopyVolume, SentRecord, SwarmFacts};
 use shoal_spawn::spawn_blocking;
@@ -22,6 +21,7 @@ use shoal_syntax::reason::ErrorCode;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use super::tree::Hasher;
+use super::warnings::warn_once;
 use crate::archive::{extract, upload};
 
 const READ: &str = "read the swarm's copy of the project's files";
@@ -151,7 +151,7 @@ impl<'a> RemoteCopy<'a> {
         if let Some(record) = &copy.record {
             return Ok(record.clone());
         }
-        note(&format!(
+        warn_once(&format!(
             "WARNING: the earlier release did not record what it sent from {}, so files that you have deleted or moved \
              into place since then stay as they are in the swarm; `shoal compose replace FILE` sends each",
             update.volume.root.display()

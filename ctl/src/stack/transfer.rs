@@ -155,7 +155,7 @@ impl<'a> Sender<'a> {
                 let path = path.display();
                 note(&format!(
                     "WARNING: the new files in {path} are added to what services have written there; a restore needs \
-                     `shoal compose replace {path}`, which deletes the only copy of anything that you have not fetched"
+                     `shoal compose replace {path}`, which deletes the rest"
                 ));
             }
         }

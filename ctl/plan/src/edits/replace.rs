@@ -1,12 +1,12 @@
-//! Plans `shoal compose replace`, which makes the swarm's copy of some paths equal to the checkout, whatever services
-//! have written there.
+//! Plans `shoal compose replace`, which makes the swarm's copy of some paths equal to the checkout. What services
+//! have written there is lost, so the user must have fetched it, named its file, or asked to discard it.
 //!
 //! The *checkout* is the project's directory on this machine, and the *copy* is the volume that stands in for it. The
 //! copy's *record* has each file's last *sent* version, and an *own* version for each checkout that has fetched the
 //! file. A checkout's *base* is its own version, or else the sent one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use shoal_api::types::{FileEdit, FileKind, FileState};
 use shoal_values::refusal::Refusal;
@@ -76,6 +76,46 @@ impl Comparison<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Checks that a [`Self::replace`] loses nothing that only the copy has. `named` has the command's own paths. The
+    /// update's paths do not serve for that, because they include the mounted files below a named directory.
+    ///
+    /// # Errors
+    /// Fails if a file that is not named would lose content that a service has written and this checkout has not fetched.
+    pub fn check_unfetched(&self, remote: &RemoteFiles, named: &[PathBuf]) -> Result<(), Refusal> {
+        let mut lost = Vec::new();
+        let mut mounts = BTreeSet::new();
+        for (path, found) in remote {
+            if self.loses_unfetched(path, found) && !named.contains(&self.update.volume.local_path(path)) {
+                lost.push(path);
+                mounts.insert(self.display(&self.mount_of(path)).display().to_string());
+            }
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let files = self.list(&lost);
+        let mounts = mounts.into_iter().collect::<Vec<_>>().join(" ");
+        Err(Refusal::new(
+            format!("this checkout has not fetched what services wrote to {files}, so it would be lost"),
+            format!(
+                "to save it first, move your version aside, run `shoal compose fetch {mounts}`, and exchange the result \
+                 for your version; to lose it, add --discard-unfetched"
+            ),
+        ))
+    }
+
+    /// Returns whether a replacement deletes or overwrites content that was neither sent nor fetched by this checkout.
+    fn loses_unfetched(&self, path: &str, found: &FileState) -> bool {
+        let has_content = matches!(found.kind, FileKind::File | FileKind::Symlink);
+        let stays = match self.local.get(path) {
+            Some(file) => file.state.has_same_content(found),
+            None => self.leads_to_mount_point(path),
+        };
+        let mut versions = self.sent(path).into_iter().chain(self.base(path));
+        let is_known = versions.any(|version| version.state.has_same_content(found));
+        self.covers(path) && has_content && !stays && !is_known
     }
 
     /// Makes the copy of the update's paths equal to the checkout. `remote` has the copy's files at and below them.

@@ -1,5 +1,7 @@
 //! What an edit does to the swarm's copy.
 
+mod unfetched;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{FileEdit, FileKind, FileState, Timestamp};

@@ -40,6 +40,22 @@ pub(super) struct PathArgs {
     paths: Vec<PathBuf>,
 }
 
+#[derive(Args, Debug)]
+pub(super) struct ReplaceArgs {
+    /// Replace a directory even if services have written files in it that this checkout has not fetched
+    #[arg(long)]
+    discard_unfetched: bool,
+    #[command(flatten)]
+    target: PathArgs,
+}
+
+/// `replace` checks all copies of all its paths before it changes any.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Check,
+    Apply,
+}
+
 pub(super) async fn fetch(args: PathArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
     for path in &args.paths {
         let copies = Copies::find(client, project, path, args.node.as_deref()).await?;
@@ -54,12 +70,16 @@ pub(super) async fn fetch(args: PathArgs, project: &ProjectFlags, client: &Clien
     Ok(EXIT_SUCCESS)
 }
 
-pub(super) async fn replace(args: PathArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
-    for path in &args.paths {
-        let copies = Copies::find(client, project, path, args.node.as_deref()).await?;
-        for update in &copies.updates {
-            for copy in copies.on_nodes(update) {
-                copies.replace(update, copy).await?;
+pub(super) async fn replace(args: ReplaceArgs, project: &ProjectFlags, client: &Client) -> Result<u8, Error> {
+    let PathArgs { node, paths } = &args.target;
+    // Paths may share a record, which each replacement changes. The second pass therefore reads the copies again.
+    for pass in [Pass::Check, Pass::Apply] {
+        for path in paths {
+            let copies = Copies::find(client, project, path, node.as_deref()).await?;
+            for update in &copies.updates {
+                for copy in copies.on_nodes(update) {
+                    copies.replace(update, copy, &args, pass).await?;
+                }
             }
         }
     }
@@ -151,8 +171,25 @@ impl<'a> Copies<'a> {
         paths.collect::<Vec<_>>().join(", ")
     }
 
-    /// Makes one node's copy equal to the checkout. It refuses to delete a whole mounted path.
-    async fn replace(&self, update: &CopyUpdate, copy: &CopyOnNode) -> Result<(), Error> {
+    /// Makes the command's paths absolute. Like `find`, it takes each both as written and with its symlinks resolved.
+    fn named_paths(&self, paths: &[PathBuf]) -> Vec<PathBuf> {
+        let mut named = Vec::new();
+        for path in paths {
+            let local = normalize(&self.disk.directory.path.join(path));
+            named.push(self.disk.resolve(&local));
+            named.push(local);
+        }
+        named
+    }
+
+    /// Checks that one node's copy may be replaced, and in [`Pass::Apply`] makes it equal to the checkout.
+    async fn replace(
+        &self,
+        update: &CopyUpdate,
+        copy: &CopyOnNode,
+        args: &ReplaceArgs,
+        pass: Pass,
+    ) -> Result<(), Error> {
         let directory = &self.disk.directory;
         let remote = RemoteCopy::new(self.client, &directory.stack, copy);
         let local = self
@@ -171,6 +208,12 @@ impl<'a> Copies<'a> {
         // user resolves a conflict, so that needs no stop.
         if names_directory(update, &found) {
             self.check_writers_are_stopped(update)?;
+        }
+        if !args.discard_unfetched {
+            comparison.check_unfetched(&found, &self.named_paths(&args.target.paths))?;
+        }
+        if pass == Pass::Check {
+            return Ok(());
         }
         let writers = update.running_writers(&self.swarm);
         if !writers.is_empty() {

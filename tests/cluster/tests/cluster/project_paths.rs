@@ -94,7 +94,12 @@ fn from_elsewhere_a_deployer_sends_edits_and_loses_nothing_that_services_wrote()
         &run(&laptop, "compose replace ./data").err,
         &["while shop_db can write to it"],
     );
-    ok("compose stop; compose replace ./data; compose start");
+    ok("compose stop; echo unsent >app.conf");
+    let unfetched = run(&laptop, "compose replace ./app.conf ./data");
+    assert_ne!(unfetched.code, 0);
+    assert_has(&unfetched.err, &["has not fetched what services wrote to ./data/rows"]);
+    assert_eq!(ok("compose fetch ./app.conf >/dev/null; cat app.conf"), "theirs");
+    ok("compose replace --discard-unfetched ./data; compose start");
     assert_eq!(ok("compose exec web cat /data/rows"), "restored");
 
     // Only `db` mounts `./app.conf`, which is in the same volume as `./data`.
