@@ -93,6 +93,15 @@ impl World {
         world
     }
 
+    pub(super) fn input<'a>(&'a self, stack: &'a Stack) -> Input<'a> {
+        Input {
+            stack,
+            intent: &self.intent,
+            swarm: &self.swarm,
+            disk: &self.disk,
+        }
+    }
+
     pub(super) fn elsewhere() -> Self {
         let node =
             |id| json!({"ID": id, "Description": {"Hostname": format!("host-{id}"), "Engine": {"FormatVersion": 17}}});

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use shoal_api::types::{RestartCondition, Task, TaskState, UpdateOrder};
-use shoal_compose::DataSource;
+use shoal_compose::{DataSource, Stack};
 use shoal_syntax::label::{COMPOSE_CONTAINER, DEPENDS_ON, SENT_PATHS, STOPPED};
 use shoal_syntax::reason::TaskReason;
 
@@ -24,6 +24,20 @@ fn identity(world: &World) -> Option<String> {
         .labels
         .get(COMPOSE_CONTAINER)
         .cloned()
+}
+
+/// Returns a swarm to which `shoal up` has released the services from elsewhere.
+fn after_shoal_up(services: &str) -> World {
+    let mut world = World::elsewhere();
+    world.intent.meaning = Meaning::Swarm;
+    world.up(services);
+    world
+}
+
+fn with_secret_file(world: &World, services: &str, file: &str) -> Stack {
+    let mut stack = world.read(services);
+    stack.secrets[0].source = DataSource::File(Path::new("/p/shop").join(file));
+    stack
 }
 
 fn exit(world: &mut World) {
@@ -176,12 +190,7 @@ fn edits_reach_a_service_whose_definition_is_not_released() {
     world.intent.selected = Some(Names::new());
     let changed = "app: {command: other}";
     let stack = world.read(changed);
-    let unsent = Deployment::unsent(Input {
-        stack: &stack,
-        intent: &world.intent,
-        swarm: &world.swarm,
-        disk: &world.disk,
-    });
+    let unsent = Deployment::unsent(world.input(&stack));
     assert_eq!(
         unsent,
         [Unsent::Edited {
@@ -198,9 +207,7 @@ fn edits_reach_a_service_whose_definition_is_not_released() {
 
 #[test]
 fn a_service_of_shoal_up_gets_the_given_files_only_if_the_command_starts_it() {
-    let mut world = World::elsewhere();
-    world.intent.meaning = Meaning::Swarm;
-    world.up(APP);
+    let mut world = after_shoal_up(APP);
     world.disk.version += 1;
     world.intent.meaning = Meaning::Compose;
     world.intent.selected = Some(Names::new());
@@ -236,12 +243,7 @@ fn an_edit_restarts_a_server_with_a_note_but_does_not_repeat_a_job() {
     world.disk.version += 1;
     world.intent.selected = Some(Names::new());
     let stack = world.read(services);
-    let input = Input {
-        stack: &stack,
-        intent: &world.intent,
-        swarm: &world.swarm,
-        disk: &world.disk,
-    };
+    let input = world.input(&stack);
     let restarts = Plan::new(input, &Deployment::new(input)).unwrap().describe_restarts();
     assert_eq!(restarts, ["Restarting service shop_app for the edits of ./conf"]);
 }
@@ -251,12 +253,7 @@ fn the_file_of_a_secret_is_sent_once_after_an_edit_and_only_by_its_checkout() {
     let services = "app: {secrets: [token]}";
     let edited = |world: &World| {
         let stack = world.read(services);
-        let input = Input {
-            stack: &stack,
-            intent: &world.intent,
-            swarm: &world.swarm,
-            disk: &world.disk,
-        };
+        let input = world.input(&stack);
         Deployment::new(input)
             .edited_secrets(input)
             .into_iter()
@@ -294,12 +291,7 @@ fn only_shoal_up_leaves_the_files_of_secrets_unrecorded() {
         world.intent.meaning = meaning;
         world.up(services);
         let stack = world.read(services);
-        let unsent = Deployment::unsent(Input {
-            stack: &stack,
-            intent: &world.intent,
-            swarm: &world.swarm,
-            disk: &world.disk,
-        });
+        let unsent = Deployment::unsent(world.input(&stack));
         let unrecorded = Unsent::UnrecordedSecrets {
             service: "shop_app".to_owned(),
         };
@@ -312,14 +304,8 @@ fn other_files_cannot_change_the_secret_of_a_service_that_they_leave_running() {
     let mut world = World::elsewhere();
     world.up("app: {secrets: [token]}");
     let is_protected = |world: &World, services: &str, file: &str, prunes: bool| {
-        let mut stack = world.read(services);
-        stack.secrets[0].source = DataSource::File(Path::new("/p/shop").join(file));
-        let input = Input {
-            stack: &stack,
-            intent: &world.intent,
-            swarm: &world.swarm,
-            disk: &world.disk,
-        };
+        let stack = with_secret_file(world, services, file);
+        let input = world.input(&stack);
         !protected_secrets(input, prunes).is_empty()
     };
     assert!(!is_protected(&world, "app: {secrets: [token]}", "test.txt", false));
@@ -348,14 +334,8 @@ fn other_files_cannot_change_the_secret_of_a_service_that_they_leave_running() {
 fn a_one_off_task_takes_the_swarms_secret_until_its_file_is_edited() {
     let services = "app: {secrets: [token]}";
     let takes_from_swarm = |world: &World, file: &str| {
-        let mut stack = world.read(services);
-        stack.secrets[0].source = DataSource::File(Path::new("/p/shop").join(file));
-        let input = Input {
-            stack: &stack,
-            intent: &world.intent,
-            swarm: &world.swarm,
-            disk: &world.disk,
-        };
+        let stack = with_secret_file(world, services, file);
+        let input = world.input(&stack);
         !unedited_secrets(input).is_empty()
     };
     let mut world = World::elsewhere();
@@ -500,9 +480,7 @@ fn a_run_does_not_keep_an_anonymous_volume_that_the_files_no_longer_have() {
 #[test]
 fn a_run_does_not_reach_other_data_through_a_dependency() {
     let services = "app: {depends_on: [db]}\ndb: {volumes: [named:/n]}";
-    let mut world = World::elsewhere();
-    world.intent.meaning = Meaning::Swarm;
-    world.up(services);
+    let mut world = after_shoal_up(services);
     let deployed = world.spec("db").clone();
     assert_eq!(run(&mut world, services), "shop_app false");
     assert_eq!(*world.spec("db"), deployed);
@@ -532,9 +510,7 @@ fn a_run_does_not_reach_other_data_through_a_dependency() {
 #[test]
 fn a_run_refuses_a_dependency_of_shoal_up_that_the_files_define_differently() {
     let services = "app: {depends_on: [api]}\napi: {environment: [DB=db], volumes: [./conf:/c:ro, named:/n:ro]}";
-    let mut world = World::elsewhere();
-    world.intent.meaning = Meaning::Swarm;
-    world.up(services);
+    let mut world = after_shoal_up(services);
     assert_eq!(run(&mut world, services), "shop_app false");
 
     let other_files = "other mounts, secrets or configs";
@@ -581,9 +557,7 @@ fn a_run_refuses_a_dependency_of_shoal_up_that_reads_other_live_data() {
 fn a_run_refuses_a_dependency_of_shoal_up_whose_sent_path_the_files_replace_with_a_volume() {
     let services = "app: {depends_on: [api]}
         api: {volumes: [./conf:/c:ro, ./app.conf:/f:ro, {type: tmpfs, target: /t}]}";
-    let mut world = World::elsewhere();
-    world.intent.meaning = Meaning::Swarm;
-    world.up(services);
+    let mut world = after_shoal_up(services);
     assert_eq!(run(&mut world, services), "shop_app false");
     for (old, new, target) in [
         ("./conf:/c:ro", "scratch:/c:ro", "/c"),
@@ -604,12 +578,7 @@ fn only_shoal_up_restarts_a_service_for_an_edit_of_its_mounted_file() {
         world.intent.meaning = meaning;
         world.up(services);
         let stack = world.read(services);
-        let input = Input {
-            stack: &stack,
-            intent: &world.intent,
-            swarm: &world.swarm,
-            disk: &world.disk,
-        };
+        let input = world.input(&stack);
         let deployment = Deployment::new(input);
         let plan = Plan::new(input, &deployment).unwrap();
         let edit = shoal_api::types::FileEdit {
@@ -617,8 +586,9 @@ fn only_shoal_up_restarts_a_service_for_an_edit_of_its_mounted_file() {
             in_place: true,
             ..Default::default()
         };
-        plan.restart_for_edits(&mut world.request, &plan.transfers.copies[0].volume, &[edit]);
-        assert_eq!(world.request.options.recreate, expected);
+        let mut request = world.request.clone();
+        plan.restart_for_edits(&mut request, &plan.transfers.copies[0].volume, &[edit]);
+        assert_eq!(request.options.recreate, expected);
     }
 }
 

@@ -6,10 +6,19 @@ use shoal_api::types::{HostPath, NodeHostPaths, VolumeRecord};
 
 use super::fake::World;
 use crate::edits::{Comparison, LocalFiles, parts_of};
-use crate::{Directory, Found, Input, Meaning, OtherCopy, Questions, Version, stack_of_copy};
+use crate::{Directory, Found, Meaning, OtherCopy, Questions, Version, stack_of_copy};
 
 fn db(path: &str) -> String {
     format!("db: {{volumes: ['{path}:/d']}}")
+}
+
+/// Returns the stack's copy as another stack sees it.
+fn copy_of(world: &World) -> OtherCopy {
+    OtherCopy {
+        stack: world.name.to_owned(),
+        volume: world.swarm.copies[0].volume.clone(),
+        record: world.swarm.copies[0].record.clone().unwrap(),
+    }
 }
 
 fn assert_accepted(outcome: &str) {
@@ -134,11 +143,7 @@ fn a_writer_is_told_of_another_stacks_reader() {
     backup.name = "backup";
     backup.directory = "/p/backup";
     backup.up("job: {volumes: [../shop/data:/d:ro]}");
-    let others = [OtherCopy {
-        stack: "backup".to_owned(),
-        volume: backup.swarm.copies[0].volume.clone(),
-        record: backup.swarm.copies[0].record.clone().unwrap(),
-    }];
+    let others = [copy_of(&backup)];
     for (path, meaning, is_in_use, is_refused, warns) in [
         ("./data", Meaning::Compose, true, true, false),
         ("./data", Meaning::Swarm, true, false, true),
@@ -208,14 +213,9 @@ fn a_reader_in_the_same_directory_is_told_of_another_stacks_data() {
     ] {
         let mut shop = World::elsewhere();
         shop.up(&db("./data"));
-        let mut record = shop.swarm.copies[0].record.clone().unwrap();
-        let file = record.files.get_mut("files/data").unwrap();
+        let mut others = [copy_of(&shop)];
+        let file = others[0].record.files.get_mut("files/data").unwrap();
         file.sent.as_mut().unwrap().state.size = sent_bytes;
-        let others = [OtherCopy {
-            stack: "shop".to_owned(),
-            volume: shop.swarm.copies[0].volume.clone(),
-            record,
-        }];
         let mut world = World::elsewhere();
         world.name = "backup";
         let stack = world.read(&format!("backup: {{volumes: ['{path}:/d:ro']}}"));
@@ -247,12 +247,7 @@ fn a_path_that_is_replaced_after_down_stays_written() {
     let reader = "db: {volumes: [./data:/d:ro]}";
     let stays_written = |world: &World| {
         let stack = world.read(reader);
-        let input = Input {
-            stack: &stack,
-            intent: &world.intent,
-            swarm: &world.swarm,
-            disk: &world.disk,
-        };
+        let input = world.input(&stack);
         let path = Path::new("/p/shop/data");
         let updates = parts_of(input, &Questions::new(input).copies, path);
         updates[0].paths[path].is_written
@@ -320,12 +315,7 @@ fn a_deployed_directory_is_not_exchanged_or_deleted_silently() {
     assert!(outcome.contains("./conf, which has been moved"), "{outcome}");
 
     let stack = world.read(services);
-    let input = Input {
-        stack: &stack,
-        intent: &world.intent,
-        swarm: &world.swarm,
-        disk: &world.disk,
-    };
+    let input = world.input(&stack);
     let updates = parts_of(input, &Questions::new(input).copies, data);
     let record = world.swarm.copies[0].record.clone().unwrap();
     let comparison = Comparison {
