@@ -114,9 +114,7 @@ impl Stopper {
         }
         let stop_signal = Signal::parse(&view.record.config.stop_signal).ok();
         let mut save_result = Ok(());
-        // SIGKILL and the container's stop signal suspend the restart policy, like a stop request. Other signals, such
-        // as SIGHUP for a reload, leave it in force.
-        if signal == Signal::KILL || stop_signal == Some(signal) {
+        if counts_as_stop(signal, stop_signal, view.record.owner) {
             let _lock = self.fences.lock_unfenced(&id).await?;
             save_result = self.suspend_restart_policy(&id).await;
             let was_awaiting_restart = self.cancel_restart(&id).await?;
@@ -325,5 +323,39 @@ impl Stopper {
             }
             Err(_) => tracing::warn!(container = id, "a container is still running after SIGKILL"),
         }
+    }
+}
+
+/// Returns whether a kill with `signal` suspends the restart policy, like a stop request. Watchtower stops containers in
+/// this way. Other signals, such as SIGHUP for a reload, leave the policy in force.
+fn counts_as_stop(signal: Signal, stop_signal: Option<Signal>, owner: Owner) -> bool {
+    if signal == Signal::KILL {
+        return true;
+    }
+    match stop_signal {
+        Some(stop_signal) => signal == stop_signal,
+        // A supervised container has no restart policy here, so its signal need not wait for the lock.
+        None => signal == STOP_SIGNAL && owner != Owner::Client,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sigterm_is_the_default_stop_signal() {
+        for (signal, stop_signal, expected) in [
+            ("TERM", "", true),
+            ("HUP", "", false),
+            ("KILL", "QUIT", true),
+            ("QUIT", "QUIT", true),
+            ("TERM", "QUIT", false),
+        ] {
+            let sent = Signal::parse(signal).unwrap();
+            let is_stop = counts_as_stop(sent, Signal::parse(stop_signal).ok(), Owner::User { prepared: true });
+            assert_eq!(is_stop, expected, "{signal} with the stop signal {stop_signal:?}");
+        }
+        assert!(!counts_as_stop(STOP_SIGNAL, None, Owner::Client));
     }
 }

@@ -135,7 +135,8 @@ fn compose_style_project(fixture: &Fixture) {
     assert!(fixture.http_get("alone", "app_db_1").is_err());
     // A container that exits on its own is restarted; one stopped with `docker stop` is not.
     fixture.docker(&["exec", "app_sh_1", "true"]).ok();
-    fixture.docker(&["kill", "-s", "TERM", "app_api_1"]).ok();
+    let pid = fixture.docker(&["inspect", "-f", "{{.State.Pid}}", "app_api_1"]);
+    shoal_cluster_tests::run_ok("sh", &["-c", &format!("kill {}", pid.ok())]);
     wait_for("the container is restarted", TIMEOUT, || {
         fixture.swarm.hosts[0].get("127.0.0.1", 8080)
     });
