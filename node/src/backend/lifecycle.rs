@@ -201,6 +201,9 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn connect_network(&self, network: &str, request: NetworkConnectRequest) -> Result<(), ApiError> {
+        if self.is_stopped_in_mode(&request.container, network) {
+            return Ok(());
+        }
         let network = self.networks.attachment_network(network).await?;
         let settings = request.endpoint_config.unwrap_or_default();
         let spec = convert::standalone_endpoint_spec(network, &settings).map_err(bad_request)?;
@@ -211,6 +214,9 @@ impl LifecycleBackend for Lifecycle {
     }
 
     async fn disconnect_network(&self, network: &str, request: NetworkDisconnectRequest) -> Result<(), ApiError> {
+        if self.is_stopped_in_mode(&request.container, network) {
+            return Ok(());
+        }
         let network = match self.connected_network(&request.container, network).await {
             Some(connected) => connected,
             None => self.networks.attachment_network(network).await?,
@@ -250,6 +256,20 @@ impl Lifecycle {
             Ok(_) | Err(ContainerError::NotFound(_)) => Ok(engine),
             Err(error) => Err(container_error(error)),
         }
+    }
+
+    /// Returns whether `network` is `host` or `none`, and is the network mode of this stopped standalone container.
+    ///
+    /// Tools that recreate a container disconnect and connect each network that inspect lists. These two hold no address
+    /// or setting, so such a request has nothing to change.
+    fn is_stopped_in_mode(&self, container: &str, network: &str) -> bool {
+        if !matches!(network, "host" | "none") {
+            return false;
+        }
+        let Ok(view) = self.worker.containers().inspect(container) else {
+            return false;
+        };
+        view.record.owner != Owner::Client && !view.is_active() && view.record.network.mode == network
     }
 
     /// Finds one of the container's networks by the name or ID that inspecting the container shows. This also finds a
