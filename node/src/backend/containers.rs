@@ -91,7 +91,9 @@ impl ContainerBackend for Containers {
 
     async fn start_exec(&self, id: &str, request: ExecStartRequest) -> Result<ExecStarted, ApiError> {
         let containers = self.worker.containers();
-        if let Some((rows, columns)) = request.console_size.and_then(size) {
+        let exec = containers.execs().inspect(id).map_err(container_error)?;
+        let has_started = exec.running || exec.exit_code.is_some();
+        if !has_started && let Some((rows, columns)) = request.console_size.and_then(size) {
             containers
                 .execs()
                 .resize(id, rows, columns)
@@ -102,6 +104,10 @@ impl ContainerBackend for Containers {
             Ok(None) => Ok(ExecStarted::Detached),
             Ok(Some(streams)) => Ok(ExecStarted::Attached(exec_streams(streams))),
             Err(error @ ContainerError::Keeper(_)) => Ok(ExecStarted::Failed(container_error(error).message)),
+            // Many Go programs attach, which starts the exec, and then start it again. Docker answers that with 200.
+            Err(error @ ContainerError::ExecAlreadyStarted { .. }) if !request.detach => {
+                Ok(ExecStarted::Failed(error.to_string()))
+            }
             Err(error) => Err(container_error(error)),
         }
     }
@@ -201,6 +207,7 @@ pub(super) fn container_error(error: ContainerError) -> ApiError {
         ContainerError::ExecNotFound(_) | ContainerError::PathNotFound { .. } => ErrorKind::NotFound,
         ContainerError::NotRunning(_)
         | ContainerError::Restarting(_)
+        | ContainerError::ExecAlreadyStarted { .. }
         | ContainerError::NameTaken { .. }
         | ContainerError::Volume(
             VolumeError::OtherDriver { .. }

@@ -40,6 +40,8 @@ pub enum ContainerError {
     Unchanged(String),
     #[error("No such exec instance: {0}")]
     ExecNotFound(String),
+    #[error("exec command {id} {state}: create a new one")]
+    ExecAlreadyStarted { id: String, state: &'static str },
     #[error("Could not find the file {path} in container {container}")]
     PathNotFound { path: String, container: String },
     #[error("configured logging driver does not support reading")]

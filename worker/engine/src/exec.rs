@@ -449,15 +449,13 @@ fn check_not_started(exec: &ExecView) -> Result<(), ContainerError> {
     if !exec.running && exec.exit_code.is_none() {
         return Ok(());
     }
-    let id = &exec.id;
+    let id = exec.id.clone();
     let state = if exec.running {
         "is already running"
     } else {
         "has already run"
     };
-    Err(ContainerError::Conflict(format!(
-        "exec command {id} {state}: create a new one"
-    )))
+    Err(ContainerError::ExecAlreadyStarted { id, state })
 }
 
 /// Fails unless the container is running and not paused. `reference` is the client's name for it.

@@ -15,7 +15,7 @@ pub enum ExecStarted {
     /// The command is running. The server connects these streams to the client.
     Attached(ExecStreams),
     /// The command could not be run; the text is shown to the user. [`ContainerBackend::inspect_exec`] must already
-    /// return the exit code (126 or 127).
+    /// return the exit code (126 or 127), unless the cause is that an earlier request has started the exec.
     ///
     /// [`ContainerBackend::inspect_exec`]: crate::ContainerBackend::inspect_exec
     Failed(String),

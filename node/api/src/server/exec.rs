@@ -45,11 +45,14 @@ pub(super) async fn start(app: &App, call: &Call) -> HandlerResult {
     let mut detach_keys = None;
     if !detach {
         let exec = app.backend.containers.inspect_exec(id).await?;
-        hijack.check_stdin(exec.open_stdin)?;
+        let has_started = exec.running || exec.exit_code.is_some();
+        hijack.check_stdin(exec.open_stdin && !has_started)?;
         detach_keys = DetachKeys::parse(&exec.detach_keys);
     }
     let started = app.backend.containers.start_exec(id, request).await?;
-    app.backend.access.track_exec(id);
+    if !matches!(started, ExecStarted::Failed(_)) {
+        app.backend.access.track_exec(id);
+    }
     let streams = match started {
         ExecStarted::Failed(reason) if detach => return Err(ApiError::invalid_parameter(reason)),
         ExecStarted::Failed(reason) => failure_output(&reason),
