@@ -246,7 +246,8 @@ fn host_config(view: &ContainerView) -> HostConfig {
         ipc_mode: if options.shareable_ipc { "shareable" } else { "private" }.to_owned(),
         privileged: options.privileged,
         readonly_rootfs: record.read_only,
-        runtime: "shoal".to_owned(),
+        // Tools copy this into commands and Compose files, which must also work on Docker.
+        runtime: "runc".to_owned(),
         shm_size: options.shm_size.unwrap_or(SHM_SIZE).cast_signed(),
         masked_paths: unless_privileged(MASKED_PATHS),
         readonly_paths: unless_privileged(READONLY_PATHS),
