@@ -15,7 +15,7 @@ use super::app::{App, Origin};
 use super::call::Call;
 use super::relay::body_reader;
 use super::response::{self, HandlerResult};
-use super::{node_client, visible};
+use super::{json_stream, node_client, visible};
 use crate::limits::NODE_RESPONSE_BYTES_MAX;
 use crate::types::{EventMessage, Filters, Timestamp};
 use crate::{ApiError, Caller, CallerKind, RemoteNode};
@@ -72,11 +72,14 @@ pub(super) async fn stream(app: &App, call: &Call) -> HandlerResult {
         .chain(live)
         .try_filter_map(move |event| std::future::ready(Ok(select(event))))
         .map(|event| response::json_line(&with_legacy_fields(event?)));
-    Ok(response::streaming(
-        "application/json",
-        futures_util::stream::select(lines, swarm_lines),
-        &app.shutdown,
-    ))
+    let media_type = if call.version.before(52) {
+        json_stream::DEFAULT
+    } else {
+        json_stream::negotiate(call.request.headers())
+    };
+    let records =
+        futures_util::stream::select(lines, swarm_lines).map_ok(move |line| json_stream::frame(media_type, line));
+    Ok(response::streaming(media_type, records, &app.shutdown))
 }
 
 /// Returns whether the filters let any of the swarm's events pass.
@@ -143,7 +146,7 @@ async fn sleep_until(until: Timestamp) {
     tokio::time::sleep(left.try_into().unwrap_or_default()).await;
 }
 
-/// Fills in the legacy fields that clients before API 1.52 read.
+/// Fills in the legacy fields that Docker dropped in API 1.52. Programs that send no version still read them.
 fn with_legacy_fields(mut event: EventMessage) -> EventMessage {
     if event.kind == "container" || event.kind == "image" {
         event.status.clone_from(&event.action);

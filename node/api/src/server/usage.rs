@@ -4,6 +4,7 @@ use futures_util::{StreamExt as _, stream};
 
 use super::app::App;
 use super::call::Call;
+use super::disk_totals::DiskTotals;
 use super::params::parse_time;
 use super::response::{self, HandlerResult};
 use super::version_gates;
@@ -87,7 +88,10 @@ pub(super) async fn disk_usage(app: &App, call: &Call) -> HandlerResult {
             version_gates::image_summary(call.version, image);
         }
     }
-    response::json(&usage)
+    if call.version.before(52) {
+        return response::json(&usage);
+    }
+    response::json(&DiskTotals::new(&usage, call.params.flag("verbose")))
 }
 
 pub(super) async fn prune_containers(app: &App, call: &Call) -> HandlerResult {
