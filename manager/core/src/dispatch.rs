@@ -426,7 +426,8 @@ impl Dispatcher {
             return;
         };
         // A task's own names resolve while it starts, before it is a backend.
-        if before.is_some_and(is_starting) != after.is_some_and(is_starting) {
+        let starting_phase = |task: &Task| is_starting(task).then(|| assignments::is_preparing(task));
+        if before.and_then(starting_phase) != after.and_then(starting_phase) {
             for (network, ..) in all_addresses() {
                 self.discovery.stale.names.insert((*network, service));
             }

@@ -325,6 +325,9 @@ pub struct NetworkTask {
     /// From [`Task::compose_name`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compose_name: Option<String>,
+    /// The task's container is not being started yet. It has a record only so that its hostname resolves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_preparing: bool,
     /// The task's address on this network.
     pub address: IpAddr,
     pub node: NodeId,
@@ -333,7 +336,8 @@ pub struct NetworkTask {
     pub listening: Listening,
 }
 
-/// Omits `compose_name`, so that nodes of every format version compute the same [`EndpointDigest`].
+/// Omits `compose_name` and `is_preparing`, so that nodes of every format version compute the same
+/// [`EndpointDigest`].
 impl Hash for NetworkTask {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self {
@@ -343,6 +347,7 @@ impl Hash for NetworkTask {
             node,
             listening,
             compose_name: _,
+            is_preparing: _,
         } = self;
         (name, hostname, address, node, listening).hash(state);
     }

@@ -105,6 +105,14 @@ impl Check {
     }
 }
 
+impl ContainerRecord {
+    /// Returns whether the container has a health check, from either its spec or its image.
+    #[must_use]
+    pub fn has_health_check(&self) -> bool {
+        Check::of(&self.config).is_some()
+    }
+}
+
 /// Runs the health check of one container.
 #[derive(Debug)]
 struct Monitor {

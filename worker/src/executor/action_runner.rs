@@ -103,6 +103,7 @@ impl ActionRunner {
             } = existing;
             let mut info = None;
             if let Some(endpoint) = by_container.remove(&container) {
+                self.note_health_check(&container);
                 info = Some(endpoint.info.clone());
                 by_task.insert(task, endpoint);
             }
@@ -306,11 +307,20 @@ impl ActionRunner {
         let mounted = self.volumes.bind(&mut request.task).await?;
         request.cluster_volumes = mounted.iter().map(|volume| volume.path.clone()).collect();
         let task = request.task.id;
+        let has_endpoint = request.endpoint.is_some();
         self.containers.create(request).await?;
-        Ok(Input::ContainerCreated {
-            task,
-            container: self.containers.id_of(task),
-        })
+        let container = self.containers.id_of(task);
+        if has_endpoint {
+            self.note_health_check(&container);
+        }
+        Ok(Input::ContainerCreated { task, container })
+    }
+
+    /// Tells a container's endpoint if it has a health check. The endpoint may be older than the image that defines it.
+    fn note_health_check(&self, container: &str) {
+        if self.containers.has_health_check(container) {
+            self.endpoints.note_health_check(container);
+        }
     }
 
     async fn create_endpoint(&self, plan: EndpointPlan) -> Result<Input, Failure> {

@@ -177,6 +177,10 @@ impl Endpoints for SwarmEndpoints {
         Ok(task_endpoint(endpoint, name_of))
     }
 
+    fn note_health_check(&self, container: &str) {
+        self.networks.note_health_check(container);
+    }
+
     async fn remove(&self, container: &str) -> Result<(), Failure> {
         self.networks.remove_endpoint(container).await.map_err(failure)
     }

@@ -162,6 +162,12 @@ impl Containers for TaskContainers {
         Ok(())
     }
 
+    fn has_health_check(&self, container: &str) -> bool {
+        self.engine
+            .inspect(container)
+            .is_ok_and(|view| view.record.has_health_check())
+    }
+
     async fn start(&self, container: &str) -> Result<Started, Failure> {
         // Read the PID before the start, because the process may exit at once.
         let state = self.engine.inspect(container).map_err(failure)?.state;

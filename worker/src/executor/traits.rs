@@ -89,6 +89,8 @@ pub(crate) trait Endpoints: Debug + Send + Sync {
     );
     /// Creates a container's network namespace and interfaces.
     async fn create(&self, container: &str, plan: &EndpointPlan) -> Result<TaskEndpoint, Failure>;
+    /// Tells the DNS resolver that the container of an endpoint has a health check.
+    fn note_health_check(&self, container: &str);
     /// Removes a container's endpoint.
     async fn remove(&self, container: &str) -> Result<(), Failure>;
     /// Waits up to `limit` for listeners on these TCP ports in a network namespace.
@@ -132,6 +134,8 @@ pub(crate) trait Containers: Debug + Send + Sync {
     async fn existing(&self) -> Result<Vec<ExistingContainer>, Failure>;
     /// Creates a container without starting it. May wait for the file servers of its volumes.
     async fn create(&self, request: CreateRequest) -> Result<(), Failure>;
+    /// Returns whether a created container has a health check, from either its service or its image.
+    fn has_health_check(&self, container: &str) -> bool;
     async fn start(&self, container: &str) -> Result<Started, Failure>;
     /// Runs commands in a container. The error describes the one that failed.
     async fn run_hooks(&self, container: &str, run: HookRun) -> Result<(), String>;

@@ -200,6 +200,11 @@ pub(super) fn is_starting(task: &Task) -> bool {
     task.desired == TaskState::Running && (resolves_from..TaskState::Running).contains(&task.status.effective_state())
 }
 
+/// Returns whether the task's worker has yet to start its container.
+pub(super) fn is_preparing(task: &Task) -> bool {
+    task.status.state < TaskState::Starting
+}
+
 /// Returns the backends of one version of a service. Lost stable tasks are included only if there are no others,
 /// because they may still be running.
 pub(super) fn backends(tables: &Tables, service: ServiceId, side: Side) -> impl Iterator<Item = &Arc<Task>> {
@@ -350,6 +355,7 @@ fn network_task(tables: &Tables, task: &Task, network: NetworkId) -> Option<Netw
         name: task.name(),
         hostname: tables.node(node).and_then(|node| hostname(task, node)),
         compose_name: task.compose_name(),
+        is_preparing: is_preparing(task),
         address,
         node,
         listening: task.status.ports.listening,

@@ -708,7 +708,14 @@ fn starting_task_has_a_name_but_is_not_a_backend() {
                 .collect::<String>()
         })
     };
+    let is_preparing = |host: &TestHost| {
+        let record = host.assignments.discovery.values().next().unwrap();
+        record.starting.values().any(|task| task.is_preparing)
+    };
+    assert!(is_preparing(&host));
     host.report(TaskState::Starting);
+    host.advance(Duration::from_secs(1));
+    assert!(!is_preparing(&host));
     assert_eq!(hostnames(&host), ["db-1", ""]);
     host.report(TaskState::Running);
     assert_eq!(hostnames(&host), ["", "db-1"]);

@@ -56,6 +56,26 @@ fn service_networks_and_endpoint_mode_can_be_updated() {
         swarm.hosts[1].get("127.0.0.1", 8080).is_ok()
     });
     wait_count("near", 1);
+    agents_find_each_other_before_they_listen(&swarm, &registry.push_idle("idle", "1"));
+}
+
+/// Portainer's agent looks up `tasks.SERVICE` once before it opens its published port, and exits without an address.
+fn agents_find_each_other_before_they_listen(swarm: &Swarm, image: &str) {
+    let create = "service create -d --mode global --network closed --stop-signal KILL";
+    // The route's closed port keeps the agents unready however slow the test is.
+    swarm.cli_ok(&format!(
+        "{create} --name agent -p 9001:9001 --label shoal.route=http://agent.test:9001 {image}"
+    ));
+    swarm.cli_ok(&format!(
+        "{create} --name checked --health-cmd false --health-start-period 1h {image}"
+    ));
+    let count = |asker: &str, name: &str| {
+        let namespace = swarm.namespace(asker, 1);
+        in_netns(&namespace, || resolve(name)).unwrap_or_default().len()
+    };
+    wait_until_eq("the number of agents", TIMEOUT, &2, || count("agent", "tasks.agent"));
+    assert_eq!(count("near", "tasks.agent"), 0);
+    assert_eq!(count("checked", "tasks.checked"), 0);
 }
 
 #[test]

@@ -259,6 +259,11 @@ impl SwarmNetworks {
         Ok(endpoint)
     }
 
+    /// Records that the container of an endpoint has a health check, so that `tasks.SERVICE` gives it only ready tasks.
+    pub fn note_health_check(&self, container: &str) {
+        self.resolver.note_health_check(container);
+    }
+
     /// Removes a task's endpoint.
     pub async fn remove_endpoint(&self, container: &str) -> Result<(), NetworkError> {
         self.resolver.detach(container).await;
@@ -296,7 +301,7 @@ impl SwarmNetworks {
         let scope = Scope {
             networks: networks().filter_map(AttachmentNetwork::id).collect(),
             links: Vec::new(),
-            task: task.map(AskingTask::new),
+            task: task.map(|task| AskingTask::new(container, task)),
             nameservers: endpoint.nameservers.clone(),
             has_egress: !endpoint.no_egress
                 && networks().any(|network| !matches!(network, AttachmentNetwork::Overlay(_))),

@@ -94,10 +94,7 @@ fn find<'a>(zones: &'a Zones, asker: Asker<'_>, name: &str, wanted: RecordType) 
     if records.is_none() && wanted.is_ip_addr() {
         records = zones.find_host(asker.networks, name);
     }
-    records.map(|records| Found {
-        own: None,
-        records: Some(records),
-    })
+    records.map(|records| Found::records_only(Some(records)))
 }
 
 /// Returns the name of the container or service whose address a PTR question asks for.
@@ -257,6 +254,7 @@ impl Reply<'_> {
             let offset = shift % data.len();
             data.rotate_left(offset);
         }
+        data.extend(found.unready.iter().filter_map(|address| record_data(*address, wanted)));
         let mut ttl = found.records.map_or(TTL_TASK, |records| records.ttl);
         if let Some(own) = found.own.and_then(|address| record_data(address, wanted)) {
             data.retain(|other| *other != own);

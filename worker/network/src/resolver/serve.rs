@@ -108,8 +108,16 @@ impl Resolver {
             .await;
     }
 
+    /// Records that a task's container has a health check, until it is detached.
+    pub(crate) fn note_health_check(&self, container: &str) {
+        self.state.zones.send_modify(|zones| zones.note_health_check(container));
+    }
+
     /// Stops serving a container.
     pub(crate) async fn detach(&self, container: &str) {
+        self.state
+            .zones
+            .send_if_modified(|zones| zones.forget_health_check(container));
         self.send_command(Command::Detach(container.to_owned())).await;
     }
 

@@ -3,7 +3,7 @@
 
 mod own_names;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
 use shoal_proto::model::{Cidr, NetworkId, NetworkService, NetworkTask, ServiceSet, TaskId, short_container_id};
@@ -24,6 +24,8 @@ pub(crate) struct Zones {
     members: HashMap<String, Vec<LocalNames>>,
     /// The container that has each address in `local`.
     holders: HashMap<(NetworkId, IpAddr), String>,
+    /// The containers of this host's tasks that have a health check.
+    health_checked: HashSet<String>,
 }
 
 /// A standalone container's names and addresses on one local network.
@@ -75,6 +77,8 @@ struct Zone {
     /// The tasks' host names and Compose's names for their containers. They apply only if no service, alias or
     /// container has the name.
     hostnames: HashMap<String, Addresses>,
+    /// The addresses of the tasks that have started but are not ready, by service.
+    unready: HashMap<String, BTreeSet<IpAddr>>,
     reverse: HashMap<IpAddr, String>,
 }
 
@@ -153,6 +157,15 @@ impl Zones {
                 self.local.remove(&member.network);
             }
         }
+    }
+
+    pub(super) fn note_health_check(&mut self, container: &str) {
+        self.health_checked.insert(container.to_owned());
+    }
+
+    /// Returns whether the container had a health check.
+    pub(super) fn forget_health_check(&mut self, container: &str) -> bool {
+        self.health_checked.remove(container)
     }
 
     /// Returns whether the records of any of these networks have not arrived yet.
@@ -309,7 +322,14 @@ impl Zone {
         let running: BTreeSet<&str> = service.tasks.values().flat_map(host_names).collect();
         for (id, task) in &service.starting {
             let free_names = host_names(task).filter(|name| !running.contains(name));
-            self.add_task(*id, task, free_names, &network.addresses(task.address));
+            let addresses = network.addresses(task.address);
+            self.add_task(*id, task, free_names, &addresses);
+            if !task.is_preparing {
+                self.unready
+                    .entry(service.name.to_lowercase())
+                    .or_default()
+                    .extend(addresses);
+            }
         }
         let vips = service.vip.into_iter().flat_map(|vip| network.addresses(vip));
         self.reverse.extend(vips.map(|address| (address, service.name.clone())));
@@ -376,6 +396,7 @@ pub(super) mod tests {
                     name,
                     hostname: None,
                     compose_name: None,
+                    is_preparing: false,
                     address,
                     node,
                     listening: Listening::default(),

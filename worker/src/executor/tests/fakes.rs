@@ -185,6 +185,7 @@ impl Endpoints for FakeEndpoints {
     async fn adopt(&self, _: Vec<String>) -> Result<Vec<(String, TaskEndpoint)>, Failure> {
         Ok(Vec::new())
     }
+    fn note_health_check(&self, _: &str) {}
     async fn verify(&self) -> Result<Vec<String>, Failure> {
         Ok(Vec::new())
     }
@@ -314,6 +315,10 @@ impl Containers for FakeContainers {
             states.insert(request.task.id, FakeState::Created);
         });
         Ok(())
+    }
+
+    fn has_health_check(&self, _: &str) -> bool {
+        false
     }
 
     async fn start(&self, container: &str) -> Result<Started, Failure> {

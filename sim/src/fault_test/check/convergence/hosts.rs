@@ -419,6 +419,7 @@ fn discovery_entry(task: &Task, network: NetworkId) -> Option<(TaskId, NetworkTa
         name: task.name(),
         hostname: task.compose_hostname(),
         compose_name: task.compose_name(),
+        is_preparing: false,
         address: attachment.address.address,
         node: task.node?,
         listening: task.status.ports.listening,

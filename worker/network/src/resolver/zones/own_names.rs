@@ -12,6 +12,7 @@ use super::{Addresses, Zone, Zones};
 /// The task that sends a query. Names are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AskingTask {
+    container: String,
     service: String,
     /// `STACK_`, with which the names of its stack's services begin.
     stack_prefix: Option<String>,
@@ -33,16 +34,22 @@ enum FindsItself {
 }
 
 /// The addresses of a name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Found<'a> {
     /// The address of the task that asks, which precedes the others.
     pub(crate) own: Option<IpAddr>,
     pub(crate) records: Option<&'a Addresses>,
+    /// Tasks that are not ready. They come last, so that a client that takes the first address gets a ready one.
+    pub(crate) unready: Vec<IpAddr>,
 }
 
 impl<'a> Found<'a> {
-    fn records_only(records: Option<&'a Addresses>) -> Self {
-        Self { own: None, records }
+    pub(crate) fn records_only(records: Option<&'a Addresses>) -> Self {
+        Self {
+            own: None,
+            records,
+            unready: Vec::new(),
+        }
     }
 }
 
@@ -64,7 +71,7 @@ enum NameKind {
 }
 
 impl AskingTask {
-    pub(crate) fn new(task: &Task) -> Self {
+    pub(crate) fn new(container: &str, task: &Task) -> Self {
         let finds_itself = if !task.has_compose_life_cycle() {
             FindsItself::UntilReady
         } else if task.service_labels.contains_key(ONE_OFF_OF) {
@@ -76,6 +83,7 @@ impl AskingTask {
         let task_name = task.name().to_lowercase();
         let id_start = task_name.rfind('.').map_or(0, |dot| dot + 1);
         Self {
+            container: container.to_owned(),
             service: task.service_name.to_lowercase(),
             stack_prefix: task
                 .service_labels
@@ -124,11 +132,13 @@ impl Zones {
         let candidates = networks
             .iter()
             .filter_map(|&network| self.candidate(network, task, alias, &full_name));
-        let best = candidates.min_by_key(|candidate| candidate.kind)?;
+        let Some(best) = candidates.min_by_key(|candidate| candidate.kind) else {
+            return self.find_qualified_tasks(networks, task, &query);
+        };
         let zone = best.zone;
         let asks_for_tasks = alias != query;
         if asks_for_tasks {
-            return Some(Found::records_only(zone.names.get(&query)));
+            return self.find_tasks(best.network, task, alias);
         }
         let record_name = match best.kind {
             // Unlike the shared name, the full name leads only to the task's own stack.
@@ -142,6 +152,42 @@ impl Zones {
             }
         }
         Some(Found::records_only(zone.names.get(record_name)))
+    }
+
+    /// Resolves `tasks.ALIAS.NETWORK`, if the task's own service has that alias there.
+    fn find_qualified_tasks(&self, networks: &[NetworkId], task: &AskingTask, query: &str) -> Option<Found<'_>> {
+        let qualified = query.strip_prefix("tasks.")?;
+        for network in networks {
+            if let Some(zone) = self.swarm.get(network)
+                && let Some(alias) = zone.strip_network_name(qualified)
+                && zone.has_alias(&task.service, alias)
+            {
+                return self.find_tasks(*network, task, alias);
+            }
+        }
+        None
+    }
+
+    /// Resolves `tasks.ALIAS` on one network.
+    ///
+    /// Docker lists a task without a health check as soon as it starts, and clustered programs look up their peers
+    /// before they listen. Such a task therefore also gets the started tasks of its own service. Its own health check
+    /// stands for theirs, because one from an image is known only on the node that runs it.
+    fn find_tasks(&self, network: NetworkId, task: &AskingTask, alias: &str) -> Option<Found<'_>> {
+        let zone = self.swarm.get(&network)?;
+        let ready = zone.names.get(&format!("tasks.{alias}"))?;
+        let mut found = Found::records_only(Some(ready));
+        let is_member = zone.has_alias(&task.service, alias) && task.finds_itself != FindsItself::Never;
+        if !is_member || self.health_checked.contains(&task.container) {
+            return Some(found);
+        }
+        // The task may ask before the managers know that it has started, so it does not depend on their record.
+        let own = task.addresses.get(&network);
+        let started = zone.unready.get(&task.service).into_iter().flatten();
+        found.unready.extend(started.filter(|address| Some(*address) != own));
+        found.unready.extend(own);
+        found.unready.retain(|address| !ready.addresses.contains(address));
+        Some(found)
     }
 
     /// Returns `None` unless a service of the task's stack has the name `alias` on `network`.
@@ -191,6 +237,7 @@ impl Zone {
             return Some(Found {
                 own: Some(address),
                 records,
+                unready: Vec::new(),
             });
         }
         let mut ready_names = ready.iter().filter_map(|other| self.reverse.get(other));
@@ -198,6 +245,7 @@ impl Zone {
         Some(Found {
             own: Some(address),
             records: if is_other_slot_ready { records } else { None },
+            unready: Vec::new(),
         })
     }
 }
@@ -206,8 +254,9 @@ impl Zone {
 mod tests {
     use std::sync::Arc;
 
-    use shoal_proto::model::{Id, NetworkService, ServiceId, ServiceSet};
+    use shoal_proto::model::{Id, NetworkService, ServiceId, ServiceSet, TaskId};
 
+    use super::super::NamedNetwork;
     use super::super::tests::{network, service};
     use super::*;
 
@@ -221,7 +270,6 @@ mod tests {
         ready_tasks: &'a [[u8; 4]],
     }
 
-    /// Looks up a name for the task 10.0.2.9 in slot 1 of `shop_web`.
     fn found(services: &[TestService<'_>], name: &str) -> Option<Vec<String>> {
         let mut set = ServiceSet::default();
         for entry in services {
@@ -234,17 +282,63 @@ mod tests {
             let service_id = ServiceId::from_random(entry.vip_byte.into());
             set.discovery.insert((network_id, service_id), Arc::new(record));
         }
+        found_in(&Zones::new(&set, &BTreeMap::new()), name)
+    }
+
+    /// Looks up a name for the task 10.0.2.9 in slot 1 of `shop_web`.
+    fn found_in(zones: &Zones, name: &str) -> Option<Vec<String>> {
         let task = AskingTask {
+            container: "asker".to_owned(),
             service: "shop_web".to_owned(),
             stack_prefix: Some("shop_".to_owned()),
             slot_prefix: "shop_web.1.".to_owned(),
             addresses: [(network(2), IpAddr::from([10, 0, 2, 9]))].into(),
             finds_itself: FindsItself::UntilReady,
         };
-        let zones = Zones::new(&set, &BTreeMap::new());
         let found = zones.find_own(&[network(1), network(2)], &task, name)?;
         let records = found.records.into_iter().flat_map(|records| &records.addresses);
-        Some(found.own.iter().chain(records).map(ToString::to_string).collect())
+        Some(
+            found
+                .own
+                .iter()
+                .chain(records)
+                .chain(&found.unready)
+                .map(ToString::to_string)
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn only_its_own_tasks_without_a_health_check_see_the_unready_tasks_of_a_service() {
+        let mut web = service("shop_web", None, &[[10, 0, 2, 7]]);
+        web.starting = service("shop_web", None, &[[10, 0, 2, 5], [10, 0, 2, 6], [10, 0, 2, 9]]).tasks;
+        web.starting.get_mut(&TaskId::from_random(6)).unwrap().is_preparing = true;
+        let mut db = service("shop_db", None, &[[10, 0, 2, 4]]);
+        db.starting = std::mem::take(&mut db.tasks);
+        let mut set = ServiceSet::default();
+        set.discovery
+            .insert((network(2), ServiceId::from_random(1)), Arc::new(web));
+        set.discovery
+            .insert((network(2), ServiceId::from_random(2)), Arc::new(db));
+        let back = NamedNetwork {
+            name: "back".to_owned(),
+            subnets: Vec::new(),
+        };
+        let mut zones = Zones::new(&set, &[(network(2), back)].into());
+
+        for name in ["tasks.shop_web", "tasks.all", "tasks.shop_web.back."] {
+            assert_eq!(
+                found_in(&zones, name).unwrap(),
+                ["10.0.2.7", "10.0.2.5", "10.0.2.9"],
+                "{name}"
+            );
+        }
+        assert!(found_in(&zones, "tasks.shop_db").unwrap().is_empty());
+        assert_eq!(zones.find(&[network(2)], "tasks.shop_web").unwrap().addresses.len(), 1);
+
+        zones.note_health_check("asker");
+        zones.set_swarm(Some(Zones::new(&set, &BTreeMap::new())));
+        assert_eq!(found_in(&zones, "tasks.shop_web").unwrap(), ["10.0.2.7"]);
     }
 
     #[test]
@@ -322,7 +416,8 @@ mod tests {
         };
         assert_eq!(with_ready(&[], "web"), ["10.0.2.9"]);
         assert_eq!(with_ready(&[], "shop_web"), ["10.0.2.9"]);
-        assert!(with_ready(&[], "tasks.web").is_empty());
+        assert_eq!(with_ready(&[], "tasks.web"), ["10.0.2.9"]);
+        assert_eq!(with_ready(&[[10, 0, 2, 9]], "tasks.web"), ["10.0.2.9"]);
         assert_eq!(
             with_ready(&[[10, 0, 2, 7]], "web"),
             ["10.0.2.9"],
