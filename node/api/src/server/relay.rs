@@ -1,7 +1,8 @@
 //! Forwards a request for a task's container, an exec in it or a volume's files to their node, and relays the response.
 //!
-//! The other node does all the work, at the client's API version. Only known headers pass in either direction. If the
-//! connection is lost, logs and execs end with a message that names the node, and other responses are aborted.
+//! The other node does all the work, at the client's API version up to [`version::RELAYED_MAX`]. Only known headers
+//! pass in either direction. If the connection is lost, logs and execs end with a message that names the node, and other
+//! responses are aborted.
 //!
 //! Clients use the IDs in a response for their next request, so a compromised node could redirect them to another
 //! object. The relay therefore replaces a container's ID with the one that it knows, and validates a new exec's ID.
@@ -198,6 +199,7 @@ impl Relay {
         let hijack = Hijack::of(&request);
         let (parts, body) = request.into_parts();
         let version = parts.extensions.get::<ApiVersion>().copied().unwrap_or(version::MAX);
+        let version = version.min(version::RELAYED_MAX);
         let body = if self.action == Exchange::Upload {
             Body::from_stream(upload(app, body))
         } else {

@@ -8,7 +8,11 @@ use axum::response::{IntoResponse, Response};
 use crate::ApiError;
 
 /// The highest supported version. Also used for paths without a version prefix.
-pub(super) const MAX: ApiVersion = ApiVersion { major: 1, minor: 51 };
+pub(super) const MAX: ApiVersion = ApiVersion { major: 1, minor: 55 };
+
+/// The highest version of a request to another node, because release a3011dc4 refuses later ones. The endpoints that are
+/// relayed must therefore not depend on a later version.
+pub(super) const RELAYED_MAX: ApiVersion = ApiVersion { major: 1, minor: 51 };
 
 /// The lowest supported version.
 pub(super) const MIN: ApiVersion = ApiVersion { major: 1, minor: 24 };

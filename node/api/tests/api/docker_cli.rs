@@ -81,7 +81,7 @@ async fn version_and_info() {
             "Server:",
             "Engine:",
             "0.1.0",
-            "1.51 (minimum version 1.24)",
+            "1.55 (minimum version 1.24)",
             "linux/amd64",
         ],
     );

@@ -70,7 +70,7 @@ async fn play(server: &TestServer, stanza: &str) -> String {
 
 const COMMON_HEADERS: &[(&str, &str)] = &[
     ("server", "Docker/0.1.0 (linux)"),
-    ("api-version", "1.51"),
+    ("api-version", "1.55"),
     ("ostype", "linux"),
     ("docker-experimental", "false"),
 ];
