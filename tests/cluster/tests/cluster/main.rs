@@ -105,6 +105,7 @@ mod traefik;
 mod tutorial;
 mod unreachable_nodes;
 mod unreadable;
+mod update_tools;
 mod updates;
 mod upgrade;
 mod userns_remap;
