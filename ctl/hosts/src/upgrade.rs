@@ -246,7 +246,8 @@ async fn install(turn: &mut Turn<'_>, upload: Upload) -> Result<(), Error> {
     if is_current(host, &upload).await? {
         return Ok(());
     }
-    check_is_newer(&upload.package, &info.server_version, host.name())?;
+    let installed = SystemInfo::decode_version(&info.server_version);
+    check_is_newer(&upload.package, &installed, host.name())?;
     let package = upload.package.name.clone();
     // The new daemon gets half of the timeout to start. The other half is for restoring the earlier programs.
     let upgrade = upload.upgrade(&host.connection, &info.docker_root_dir, turn.rollout.timeout / 2);

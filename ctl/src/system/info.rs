@@ -16,7 +16,10 @@ use crate::output::{Inspection, decode_for_display};
 
 pub(crate) async fn info(args: FormatArgs, client: &Client) -> Result<u8, Error> {
     let inspection = Inspection::new(args.format.as_deref()).map_err(CommandError::Format)?;
-    let response: Value = client.get("/info", ACTION).fetch().await?;
+    let mut response: Value = client.get("/info", ACTION).fetch().await?;
+    if let Some(Value::String(version)) = response.get_mut("ServerVersion") {
+        *version = SystemInfo::decode_version(version);
+    }
     if let Inspection::Pretty = inspection {
         let info: SystemInfo = decode_for_display(response, ACTION)?;
         print(&pretty(&info))?;

@@ -150,7 +150,7 @@ impl SystemBackend for System {
                 .iter()
                 .map(|(key, value)| format!("{key}={value}"))
                 .collect(),
-            server_version: VERSION.to_owned(),
+            server_version: SystemInfo::encode_version(DOCKER_RELEASE, VERSION),
             format_version: shoal_proto::format::FORMAT_VERSION,
             runtimes: [("shoal".to_owned(), runtime)].into(),
             default_runtime: "shoal".to_owned(),

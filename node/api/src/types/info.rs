@@ -69,6 +69,7 @@ pub struct SystemInfo {
     pub name: String,
     pub labels: Vec<String>,
     pub experimental_build: bool,
+    /// See [`Self::encode_version`].
     pub server_version: String,
     /// Shoal extension: the newest format version that the daemon supports.
     #[serde(skip_serializing_if = "unset")]
@@ -91,6 +92,24 @@ pub struct SystemInfo {
     pub default_address_pools: Vec<AddressPool>,
     /// Printed by the client.
     pub warnings: Option<Vec<String>>,
+}
+
+impl SystemInfo {
+    /// Returns a `ServerVersion` such as `28.3.0+shoal.0-3-0`. Tools compare it with Docker's releases. Shoal's version
+    /// has hyphens, because cAdvisor refuses a text that contains more than one `X.Y.Z`.
+    #[must_use]
+    pub fn encode_version(docker_release: &str, shoal_version: &str) -> String {
+        format!("{docker_release}+shoal.{}", shoal_version.replacen('.', "-", 2))
+    }
+
+    /// Returns the daemon's own version from a `ServerVersion`. dockerd and earlier releases send nothing else.
+    #[must_use]
+    pub fn decode_version(server_version: &str) -> String {
+        match server_version.split_once("+shoal.") {
+            Some((_, own)) => own.replacen('-', ".", 2),
+            None => server_version.to_owned(),
+        }
+    }
 }
 
 /// A device that containers can request.
@@ -154,4 +173,19 @@ pub struct RuntimeInfo {
 pub struct Commit {
     #[serde(rename = "ID")]
     pub id: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_server_version_carries_shoals_version() {
+        assert_eq!(SystemInfo::encode_version("28.3.0", "0.3.0"), "28.3.0+shoal.0-3-0");
+        for own in ["0.3.0", "1.10.2-rc.1"] {
+            let encoded = SystemInfo::encode_version("28.3.0", own);
+            assert_eq!(SystemInfo::decode_version(&encoded), own);
+            assert_eq!(SystemInfo::decode_version(own), own);
+        }
+    }
 }
