@@ -16,6 +16,7 @@ use shoal_volume::Volumes;
 use crate::base::Base;
 use crate::build_steps::BuildSteps;
 use crate::containers::Containers;
+use crate::docker_files::write_metadata;
 use crate::keeper::state_of;
 use crate::memory_files::unmount_files;
 use crate::moves::{Moves, move_of};
@@ -164,6 +165,7 @@ impl Adoption {
             // An update writes the spec first, so the record has the old limits if a crash interrupted it.
             record.resources.clone_from(&stored.spec.resources);
         }
+        write_metadata(&dir, &record);
         self.containers.insert(record, state, stored);
         self.containers.adopt_pause(&id, paused);
         self.freezer.end_temporary_pause(&id)

@@ -13,6 +13,7 @@ use shoal_runtime::client::Keeper;
 use shoal_volume::Volumes;
 
 use crate::containers::Containers;
+use crate::docker_files::link_data_root;
 use crate::events::LocalEvents;
 use crate::fences::Fences;
 use crate::gate::StartGate;
@@ -73,6 +74,7 @@ impl Base {
             exec: exec_root,
         };
         let rootfs = Arc::new(RootFilesystems::open(roots.clone(), images.clone())?);
+        link_data_root(&roots.data);
         let threads = Threads::new();
         let containers = Arc::new(Containers::new(roots.clone(), events.clone(), threads.clone()));
         let fences = Arc::new(Fences::new(containers.clone()));

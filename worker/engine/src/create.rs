@@ -21,6 +21,7 @@ use shoal_volume::Volumes;
 
 use crate::base::Base;
 use crate::containers::Containers;
+use crate::docker_files::{show_id_in_mountinfo, write_metadata};
 use crate::environment::apply_defaults;
 use crate::fences::Fences;
 use crate::files::Files;
@@ -308,6 +309,7 @@ impl Creator {
         self.write_run_files(id, stored, sandbox, links, &mut planned)?;
         let durability = self.record_durability(id);
         dir.save_record(&planned.record, durability)?;
+        write_metadata(&dir, &planned.record);
         planned.spec.rootfs.volatile =
             is_disposable(&stored.spec, &planned.record, &dir) && self.keeper.supports_volatile()?;
         let pid = self.keeper.create(&planned.spec)?.pid;
@@ -341,6 +343,7 @@ impl Creator {
             &planned.record.hostname,
             &self.defaults,
         )?;
+        show_id_in_mountinfo(id, &dir, &mut planned.spec.mounts);
         for link in links {
             // Append the link's entry, and remove none.
             self.networking.edit_hosts(id, |_, _| false, &link.hosts_entry())?;

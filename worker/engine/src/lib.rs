@@ -27,6 +27,7 @@ mod build_steps;
 mod containers;
 mod create;
 mod defaults;
+mod docker_files;
 mod engine;
 mod environment;
 mod error;

@@ -72,6 +72,7 @@ fn container_options_take_effect() {
     cdi_devices_are_injected(&setup, directory.path(), &disk.0);
     limits_reach_the_cgroup(&setup, &disk.0);
     namespaces_are_shared(&setup);
+    a_container_finds_its_id_and_its_files(&setup);
 
     let table = directory.path().join("mtab");
     fs::write(&table, "own").expect("failed to write the file");
@@ -271,4 +272,18 @@ fn namespaces_are_shared(setup: &Setup<'_>) {
         "true",
         "cannot join network namespace of a non running container",
     );
+}
+
+/// Takes the ID as tracing libraries do, and reads the files that log shippers and cAdvisor read.
+fn a_container_finds_its_id_and_its_files(setup: &Setup<'_>) {
+    let flags = format!("--name shipper -v {}:/docker:ro", setup.host.data_root().display());
+    let script = r#"set -e
+        path=$(grep -Eo 'containers/[0-9a-f]{64}/hostname' /proc/self/mountinfo)
+        path=${path%/hostname}
+        id=${path#containers/}
+        cd /docker
+        test -f containers/$id/$id-json.log
+        test -d overlay2/$(cat image/overlay2/layerdb/mounts/$id/mount-id)/diff
+        grep -o '"Name":"[^"]*"' containers/$id/config.v2.json"#;
+    setup.prints(&flags, script, r#""Name":"/shipper""#);
 }

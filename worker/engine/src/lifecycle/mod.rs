@@ -26,6 +26,7 @@ use shoal_volume::Volumes;
 use crate::base::Base;
 use crate::containers::Containers;
 use crate::create::Creator;
+use crate::docker_files::write_metadata;
 use crate::fences::Fences;
 use crate::files::Files;
 use crate::gate::StartGate;
@@ -587,6 +588,8 @@ impl Lifecycle {
         let _reservation = self.containers.reserve_name(name, &record.id)?;
         self.containers
             .update_record(&record.id, |record| name.clone_into(&mut record.name))?;
+        let renamed = self.containers.inspect(&record.id)?.record;
+        write_metadata(&self.containers.dir(&record.id), &renamed);
         self.containers.publish(
             &record.id,
             "rename",
