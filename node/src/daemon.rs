@@ -343,6 +343,7 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
         log_retention: settings.log_retention,
         dns: settings.dns.clone(),
         cgroup_parent: settings.cgroup_parent.clone(),
+        serves_docker_socket: docker_socket::is_served(&settings.api.hosts),
         vip_translation: settings.vip_translation,
         mesh_forwarding: settings.mesh_forwarding,
         count_port_traffic: settings.metrics_addr.is_some(),

@@ -42,6 +42,11 @@ pub(crate) fn update(hosts: &[ListenAddress]) {
     }
 }
 
+/// Returns whether Docker's socket path leads to the daemon that listens on `hosts`.
+pub(crate) fn is_served(hosts: &[ListenAddress]) -> bool {
+    fs::canonicalize(DOCKER_SOCKET).is_ok_and(|socket| serves(hosts, &socket))
+}
+
 /// Removes the link, if a daemon with these settings may have created it.
 ///
 /// # Errors

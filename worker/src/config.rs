@@ -37,6 +37,8 @@ pub struct WorkerConfig {
     pub dns: DnsConfig,
     /// Absolute cgroup path for containers.
     pub cgroup_parent: Option<String>,
+    /// `/var/run/docker.sock` leads to this daemon, so tools expect Docker's paths too.
+    pub serves_docker_socket: bool,
     /// Backend that translates service virtual IPs.
     pub vip_translation: Mechanism,
     /// Backend that forwards traffic to published ports (the routing mesh).
@@ -120,6 +122,7 @@ impl WorkerConfig {
             log_retention: LogRetention::default(),
             dns: DnsConfig::default(),
             cgroup_parent: None,
+            serves_docker_socket: false,
             vip_translation: Mechanism::default(),
             mesh_forwarding: Mechanism::default(),
             count_port_traffic: false,

@@ -14,6 +14,7 @@ use shoal_volume::Volumes;
 
 use crate::containers::Containers;
 use crate::docker_files::link_data_root;
+use crate::docker_mounts::DockerMounts;
 use crate::events::LocalEvents;
 use crate::fences::Fences;
 use crate::gate::StartGate;
@@ -47,6 +48,7 @@ pub(crate) struct Base {
     pub(crate) networks: HostNetworks,
     pub(crate) events: LocalEvents,
     pub(crate) defaults: Arc<ContainerDefaults>,
+    pub(crate) docker: DockerMounts,
     pub(crate) threads: Threads,
     pub(crate) gate: Arc<StartGate>,
     pub(crate) notifier: Arc<Notifier>,
@@ -78,6 +80,7 @@ impl Base {
         let threads = Threads::new();
         let containers = Arc::new(Containers::new(roots.clone(), events.clone(), threads.clone()));
         let fences = Arc::new(Fences::new(containers.clone()));
+        let docker = DockerMounts::new(&roots.data, &defaults);
         let defaults = Arc::new(defaults);
         let gate = Arc::new(StartGate::new());
         let notifier = Arc::default();
@@ -90,6 +93,7 @@ impl Base {
             networks,
             events,
             defaults,
+            docker,
             threads,
             gate,
             notifier,

@@ -18,6 +18,8 @@ pub struct ContainerDefaults {
     pub log_driver: Option<LogDriver>,
     /// An absolute cgroup path.
     pub cgroup_parent: Option<String>,
+    /// `/var/run/docker.sock` led to this daemon when it started.
+    pub serves_docker_socket: bool,
     /// Each list that is not empty replaces the one in the host's resolv.conf.
     pub dns: DnsConfig,
     /// The addresses that `host-gateway` stands for, instead of the gateway's.

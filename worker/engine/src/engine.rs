@@ -148,6 +148,12 @@ impl Engine {
         &self.base.keeper
     }
 
+    /// Fails if a bind mount of Docker's data root could be redirected to Shoal's. Call it if the spec's author may
+    /// mount only the paths that the spec names.
+    pub fn refuse_redirects(&self, spec: &ContainerSpec) -> Result<(), ContainerError> {
+        self.base.docker.refuse_redirects(&spec.mounts)
+    }
+
     /// All readable containers, newest first.
     #[must_use]
     pub fn list(&self) -> Vec<ContainerView> {

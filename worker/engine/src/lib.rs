@@ -28,6 +28,8 @@ mod containers;
 mod create;
 mod defaults;
 mod docker_files;
+mod docker_mounts;
+mod docker_paths;
 mod engine;
 mod environment;
 mod error;

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use shoal_backoff::Backoff;
 
+/// How deep Docker's data root is searched for the user's files. Anything deeper counts as one, which also ends a loop
+/// of symlinks.
+pub(crate) const DOCKER_ROOT_SEARCH_DEPTH: usize = 8;
+
 /// Containers that are created or started concurrently. Each occupies a blocking thread and a keeper slot, and more
 /// than a few per CPU only compete with each other.
 pub(crate) const CONCURRENT_STARTS: usize = 16;

@@ -15,12 +15,14 @@ use shoal_proto::model::{
 use shoal_runtime::spec as runtime;
 use shoal_volume::{DriverOptions, ImageContent, VolumeError, VolumeRequest, Volumes, subpath};
 
+use crate::docker_mounts::DockerMounts;
 use crate::{ContainerDefaults, ContainerError, ContainerSpec, MountPoint};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MountContext<'a> {
     pub(crate) key: ContainerKey,
     pub(crate) volumes: &'a Volumes,
+    pub(crate) docker: &'a DockerMounts,
     /// The image's unpacked layers, top first.
     pub(crate) layers: &'a [PathBuf],
 }
@@ -128,15 +130,20 @@ pub(crate) fn mounts(
     declared_volumes: &[String],
     context: MountContext<'_>,
 ) -> Result<Vec<Mounted>, ContainerError> {
-    checked_mounts(spec, declared_volumes)?
+    checked_mounts(spec, declared_volumes, context.docker)?
         .iter()
         .map(|mount| resolve(mount, context))
         .collect()
 }
 
 /// Validates the requested mounts, and adds an anonymous volume for each of the image's that they do not replace.
-pub(crate) fn checked_mounts(spec: &ContainerSpec, declared_volumes: &[String]) -> Result<Vec<Mount>, ContainerError> {
-    let requested = requested_mounts(spec);
+pub(crate) fn checked_mounts(
+    spec: &ContainerSpec,
+    declared_volumes: &[String],
+    docker: &DockerMounts,
+) -> Result<Vec<Mount>, ContainerError> {
+    let mut requested = requested_mounts(spec);
+    docker.redirect(&mut requested)?;
     check(&requested, spec)?;
     let requested_targets: BTreeSet<&Path> = targets(&requested, spec).map(Path::new).collect();
     let remaining_targets = image_volumes(declared_volumes)
@@ -502,6 +509,10 @@ mod tests {
         }
     }
 
+    fn docker() -> DockerMounts {
+        DockerMounts::new(Path::new("/data"), &ContainerDefaults::default())
+    }
+
     fn bind_of(source: &str, target: &str) -> Mount {
         let kind = MountKind::Bind {
             source: source.into(),
@@ -521,6 +532,7 @@ mod tests {
         let context = MountContext {
             key: ContainerKey::from_random(1),
             volumes: &volumes,
+            docker: &docker(),
             layers: &layers,
         };
         let named = Mount::new(
@@ -588,6 +600,7 @@ mod tests {
         let context = MountContext {
             key: ContainerKey::from_random(1),
             volumes: &volumes,
+            docker: &docker(),
             layers: &[],
         };
         let error_for = |requested| {
@@ -643,7 +656,7 @@ mod tests {
                 volume("", "/declared"),
             ])
         };
-        let mut mounts = checked_mounts(&spec, &["/image".into()]).unwrap();
+        let mut mounts = checked_mounts(&spec, &["/image".into()], &docker()).unwrap();
         mounts.retain(|mount| matches!(&mount.kind, MountKind::Volume { options, .. } if options.driver == "nfs"));
         assert_eq!(
             mounts.iter().map(|mount| &mount.target).collect::<Vec<_>>(),

@@ -12,6 +12,7 @@ use shoal_volume::Volumes;
 
 use crate::base::Base;
 use crate::containers::Containers;
+use crate::docker_mounts::DockerMounts;
 use crate::events::now;
 use crate::mounts::{MountContext, Mounted, follow_data_root, mounts};
 use crate::plan::{
@@ -28,6 +29,7 @@ pub(crate) struct Planner {
     images: ImageStore,
     data_root: PathBuf,
     volumes: Volumes,
+    docker: DockerMounts,
     rootfs: Arc<RootFilesystems>,
     defaults: Arc<ContainerDefaults>,
 }
@@ -39,6 +41,7 @@ impl Planner {
             images: base.images.clone(),
             data_root: base.roots.data.clone(),
             volumes: base.volumes.clone(),
+            docker: base.docker.clone(),
             rootfs: base.rootfs.clone(),
             defaults: base.defaults.clone(),
         }
@@ -74,6 +77,7 @@ impl Planner {
         let context = MountContext {
             key: stored.key,
             volumes: &self.volumes,
+            docker: &self.docker,
             layers: &layers,
         };
         let mut mounts = mounts(&stored.spec, &image.config.volumes, context)?;

@@ -22,6 +22,7 @@ use shoal_volume::{ANONYMOUS_LABEL, DriverOptions, FirstData, MountSpec, VolumeE
 
 use crate::base::Base;
 use crate::containers::Containers;
+use crate::docker_mounts::DockerMounts;
 use crate::events::{LocalEvent, LocalEventKind, LocalEvents, now};
 use crate::limits::HUNG_VOLUME_WAIT;
 use crate::memory_files::unmount_files;
@@ -53,6 +54,7 @@ pub(crate) struct Mounts {
     containers: Arc<Containers>,
     images: ImageStore,
     volumes: Volumes,
+    docker: DockerMounts,
     events: LocalEvents,
     threads: Threads,
 }
@@ -63,6 +65,7 @@ impl Mounts {
             containers: base.containers.clone(),
             images: base.images.clone(),
             volumes: base.volumes.clone(),
+            docker: base.docker.clone(),
             events: base.events.clone(),
             threads: base.threads.clone(),
         }
@@ -236,7 +239,8 @@ impl Mounts {
 
     /// Returns the container's validated mounts, including the volumes that its image declares. May block.
     fn mounts_of(&self, stored: &StoredSpec) -> Result<Vec<Mount>, ContainerError> {
-        checked_mounts(&stored.spec, &self.images.inspect(&stored.image_id)?.config.volumes)
+        let image = self.images.inspect(&stored.image_id)?;
+        checked_mounts(&stored.spec, &image.config.volumes, &self.docker)
     }
 
     /// Returns a mount request for each volume that has a file system of its own. A local volume with driver options is

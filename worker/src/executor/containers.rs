@@ -141,6 +141,7 @@ impl Containers for TaskContainers {
         // A service that a user with the deployer role has deployed is confined to its stack. Its mounts are checked
         // before `prepare` creates any volume for them.
         if let Some(confinement) = &confinement {
+            self.engine.refuse_redirects(&spec).map_err(failure)?;
             confine(
                 &mut spec,
                 &self.volumes,

@@ -182,6 +182,7 @@ fn container_defaults(config: &WorkerConfig, user_namespace: Option<UserNamespac
         seccomp_profile: config.default_seccomp_profile.clone(),
         log_driver: config.default_log_driver.clone(),
         cgroup_parent: config.cgroup_parent.clone(),
+        serves_docker_socket: config.serves_docker_socket,
         dns: config.dns.clone(),
         shm_size: settings.shm_size,
         shareable_ipc: settings.shareable_ipc,

@@ -13,6 +13,7 @@ use shoal_volume::Volumes;
 use super::{WRITABLE_LAYER, refusal};
 use crate::base::Base;
 use crate::containers::Containers;
+use crate::docker_mounts::DockerMounts;
 use crate::logs::Shippers;
 use crate::mounts::{check, requested_mounts};
 use crate::move_manifest::ContainerDescription;
@@ -25,6 +26,7 @@ use crate::{ContainerError, ContainerSpec, ContainerView, MoveManifest};
 pub(super) struct MoveChecks {
     containers: Arc<Containers>,
     volumes: Volumes,
+    docker: DockerMounts,
     networks: HostNetworks,
     plugins: Plugins,
     threads: Threads,
@@ -37,6 +39,7 @@ impl MoveChecks {
         Self {
             containers: base.containers.clone(),
             volumes: base.volumes.clone(),
+            docker: base.docker.clone(),
             networks: base.networks.clone(),
             plugins: base.plugins.clone(),
             threads: base.threads.clone(),
@@ -151,7 +154,8 @@ impl MoveChecks {
 
     /// Checks the bind sources and devices.
     fn check_paths(&self, spec: &ContainerSpec) -> Result<(), ContainerError> {
-        let mounts = requested_mounts(spec);
+        let mut mounts = requested_mounts(spec);
+        self.docker.redirect(&mut mounts)?;
         // Unlike a create request, a move never creates a bind source: the container expects its files there.
         for mount in &mounts {
             if let MountKind::Bind { source, .. } = &mount.kind
