@@ -61,6 +61,13 @@ install_phase() {
     docker run -d --name standalone --restart unless-stopped --init shell:1 sleep 100000
     shoal doctor
 
+    step the host layout that tools expect of Docker
+    local id
+    id=$(docker inspect --format '{{.Id}}' standalone)
+    [ -d "/sys/fs/cgroup/shoal/docker/$id" ]
+    docker run --rm -v /var/lib/docker/containers:/logs:ro shell:1 cat "/logs/$id/$id-json.log"
+    docker run --rm -v /var/lib/docker/volumes:/volumes shell:1 sh -c 'test -d /volumes/shop_data/_data'
+
     step AppArmor with no_new_privs, an init and a health check
     for init in false true; do
         docker run -d --name confined --init=$init --user 1000 --security-opt no-new-privileges \

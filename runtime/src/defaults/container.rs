@@ -46,6 +46,9 @@ pub const OPEN_FILES_HARD: u64 = 1_048_576;
 /// The cgroup that contains the keeper and the containers, in place of Docker's `/docker`.
 pub const CGROUP_PARENT: &str = "/shoal";
 
+/// The containers' parent where Shoal has Docker's socket. Monitoring tools look for `docker` before a container's ID.
+pub const DOCKER_CGROUP_PARENT: &str = "/shoal/docker";
+
 /// The `PATH` of a process whose environment has none.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 

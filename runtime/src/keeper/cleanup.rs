@@ -61,7 +61,7 @@ pub fn cleanup(directory: &Path, cgroup_parent: Option<&str>) -> Result<usize, K
     let prefork_removed = remove_cgroups(host.prefork_cgroups());
     removed?;
     prefork_removed?;
-    cgroup::remove_empty(&host.locate(&host.facts.cgroup_parent));
+    host.remove_parents();
     apparmor::unload_default_profile().map_err(KeepError::host("unload the AppArmor profile"))?;
     Ok(running.len())
 }

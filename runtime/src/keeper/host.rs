@@ -8,6 +8,7 @@ use std::path::Path;
 use crate::apparmor;
 use crate::cgroup::{self, CgroupLocation, CgroupPlan, Hierarchy};
 use crate::clock::boot_time;
+use crate::defaults::{CGROUP_PARENT, DOCKER_CGROUP_PARENT};
 use crate::failure::Failure;
 use crate::keeper::KeepError;
 use crate::plan::HostFacts;
@@ -67,12 +68,32 @@ impl HostInfo {
                 eprintln!("failed to leave the keeper's cgroup: {error}: {}", error.source);
             }
         }
-        // The parent stays when another keeper uses it.
-        cgroup::remove_empty(&self.locate(&self.facts.cgroup_parent));
+        self.remove_parents();
     }
 
-    /// Returns where a container's cgroup is unless its spec names another parent.
+    /// Removes the default parents, unless another keeper uses them.
+    pub(super) fn remove_parents(&self) {
+        for parent in self.default_parents() {
+            cgroup::remove_empty(&self.locate(parent));
+        }
+    }
+
+    /// The parents of the containers for which the user has chosen none, innermost first.
+    pub(super) fn default_parents(&self) -> Vec<&str> {
+        match self.facts.cgroup_parent.as_str() {
+            CGROUP_PARENT => vec![DOCKER_CGROUP_PARENT, CGROUP_PARENT],
+            configured => vec![configured],
+        }
+    }
+
+    /// Returns where a container's cgroup is unless the user has chosen another parent.
     pub(super) fn default_cgroup_of(&self, id: &ContainerId) -> CgroupLocation {
+        for parent in self.default_parents() {
+            let location = self.locate(&format!("{parent}/{id}"));
+            if location.directories.iter().any(|(directory, _)| directory.exists()) {
+                return location;
+            }
+        }
         self.locate(&format!("{}/{id}", self.facts.cgroup_parent))
     }
 
@@ -83,7 +104,11 @@ impl HostInfo {
 
     /// Finds the existing cgroups whose names begin with [`Self::prefork_prefix`].
     pub(super) fn prefork_cgroups(&self) -> Vec<CgroupLocation> {
-        let parent = &self.facts.cgroup_parent;
+        let parents = self.default_parents().into_iter();
+        parents.flat_map(|parent| self.prefork_cgroups_in(parent)).collect()
+    }
+
+    fn prefork_cgroups_in(&self, parent: &str) -> Vec<CgroupLocation> {
         let prefix = self.prefork_prefix();
         let mut names = BTreeSet::new();
         for (directory, _) in &self.locate(parent).directories {

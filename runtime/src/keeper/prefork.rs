@@ -13,6 +13,7 @@ use std::time::Duration;
 use shoal_backoff::Delays;
 
 use crate::cgroup::{self, CgroupLocation, CgroupPlan, Hierarchy};
+use crate::defaults::{CGROUP_PARENT, DOCKER_CGROUP_PARENT};
 use crate::init_process::{FromChild, PreforkCgroup};
 use crate::keeper::base::Base;
 use crate::keeper::host::HostInfo;
@@ -27,6 +28,8 @@ use crate::spec::Resources;
 #[derive(Debug)]
 pub(super) struct PreforkPool {
     target_size: usize,
+    /// The parent of the children's cgroups.
+    parent: String,
     /// Name prefix of this keeper's pre-fork cgroups.
     prefix: String,
     last_key: u64,
@@ -62,6 +65,7 @@ impl PreforkPool {
         };
         Self {
             target_size,
+            parent: host.facts.cgroup_parent.clone(),
             prefix: format!("{}{}-", host.prefork_prefix(), host.instance),
             last_key: 0,
             children: Vec::new(),
@@ -100,10 +104,15 @@ impl PreforkPool {
         let key = self.last_key;
         let name = format!("{}{key}", self.prefix);
         let facts = &base.host.facts;
-        let plan = CgroupPlan::new(&facts.cgroups, &facts.cgroup_parent, &name, &Resources::default())?;
-        // The ancestors already exist, because the keeper's own cgroup is a sibling.
+        let plan = CgroupPlan::new(&facts.cgroups, &self.parent, &name, &Resources::default())?;
+        let mut steps = plan.ancestors;
+        if self.parent == facts.cgroup_parent {
+            // The ancestors already exist, because the keeper's own cgroup is a sibling.
+            steps.clear();
+        }
+        steps.extend(plan.own);
         let prefork_cgroup = PreforkCgroup {
-            steps: plan.own,
+            steps,
             location: plan.location,
         };
         let options = SpawnOptions {
@@ -130,6 +139,12 @@ impl PreforkPool {
         }
         // A cgroup can be renamed only within its parent.
         let parent = Path::new(&plan.cgroup.location.path).parent();
+        let uses_docker_parent = parent == Some(Path::new(DOCKER_CGROUP_PARENT));
+        if uses_docker_parent && self.parent == CGROUP_PARENT {
+            // The daemon has Docker's socket, so the following containers will have this parent too.
+            DOCKER_CGROUP_PARENT.clone_into(&mut self.parent);
+            self.discard_all(&mut base.poller);
+        }
         let fits =
             |preforked: &PreforkedChild| preforked.is_ready && Path::new(&preforked.location.path).parent() == parent;
         let index = self.children.iter().position(fits)?;

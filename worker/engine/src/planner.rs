@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use shoal_image::{ImageStore, Reference};
 use shoal_proto::model::{Timestamp, container_id};
+use shoal_runtime::defaults::DOCKER_CGROUP_PARENT;
 use shoal_runtime::spec::MountKind;
 use shoal_volume::Volumes;
 
@@ -88,7 +89,7 @@ impl Planner {
         mounts.extend(self.rootfs.image_mounts(id, &stored.spec)?);
         rootfs.lower.push(self.rootfs.lowest_layer());
         let created_at = self.containers.get(id).map_or_else(now, |view| view.record.created_at);
-        plan(PlanInput {
+        let mut planned = plan(PlanInput {
             id,
             stored,
             image,
@@ -100,7 +101,11 @@ impl Planner {
             defaults: &self.defaults,
             host_name: &host_name(),
             created_at,
-        })
+        })?;
+        if planned.spec.cgroup_parent.is_none() && self.docker.has_docker_socket() {
+            planned.spec.cgroup_parent = Some(DOCKER_CGROUP_PARENT.to_owned());
+        }
+        Ok(planned)
     }
 
     /// Validates the spec of a container that is moving to this host by planning it, without its volumes and bind
