@@ -30,6 +30,7 @@ impl Containers {
 
     pub(super) async fn container_details(&self, id: &str, with_size: bool) -> Result<ContainerInspect, ApiError> {
         let engine = self.worker.containers();
+        engine.await_recent_start(id).await;
         let view = match engine.inspect(id) {
             Ok(view) => view,
             Err(error) => self.find_by_link_name(id).ok_or_else(|| container_error(error))?,

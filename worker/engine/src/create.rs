@@ -1,5 +1,5 @@
-//! Creates containers: directories, volumes, `/etc` files, the record and the process in the keeper. It has no state of
-//! its own. The record is written before the keeper learns of the container, and a failure leaves no container behind.
+//! Creates containers: directories, volumes, `/etc` files, the record and the process in the keeper. The record is
+//! written before the keeper learns of the container, and a failure leaves no container behind.
 //!
 //! Creating the process is a step of its own, because it is repeated for every run. The process then waits in its
 //! namespaces until the container is started.
@@ -36,6 +36,7 @@ use crate::memory_files::mount_files;
 use crate::networking::{Link, Networking, endpoints, write_etc_files};
 use crate::plan::{ContainerPlan, HostResources};
 use crate::planner::Planner;
+use crate::recent_starts::RecentStarts;
 use crate::record::ContainerDir;
 use crate::rootfs::RootFilesystems;
 use crate::stored::StoredSpec;
@@ -74,6 +75,7 @@ pub(crate) struct Creator {
     kept_layers: Arc<KeptLayers>,
     health: Arc<HealthChecks>,
     shippers: Arc<Shippers>,
+    recent_starts: RecentStarts,
 }
 
 impl Creator {
@@ -96,7 +98,12 @@ impl Creator {
             kept_layers: subsystems.kept_layers.clone(),
             health: subsystems.health.clone(),
             shippers: subsystems.shippers.clone(),
+            recent_starts: RecentStarts::default(),
         }
+    }
+
+    pub(crate) async fn await_recent_start(&self, id: &str) {
+        self.recent_starts.wait(&self.containers, id).await;
     }
 
     pub(crate) async fn create(self: &Arc<Self>, mut spec: ContainerSpec) -> Result<String, ContainerError> {
@@ -312,6 +319,10 @@ impl Creator {
         write_metadata(&dir, &planned.record);
         planned.spec.rootfs.volatile =
             is_disposable(&stored.spec, &planned.record, &dir) && self.keeper.supports_volatile()?;
+        // An attach also creates the process, but its client may inspect the container before it starts it.
+        if stored.spec.owner.is_some() || stored.should_run {
+            self.recent_starts.begin(&self.containers, id);
+        }
         let pid = self.keeper.create(&planned.spec)?.pid;
         let pid = i32::try_from(pid).unwrap_or_default();
         self.containers

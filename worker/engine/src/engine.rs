@@ -160,6 +160,11 @@ impl Engine {
         self.base.containers.list()
     }
 
+    /// Waits briefly if the container with this full ID is just being started.
+    pub async fn await_recent_start(&self, id: &str) {
+        self.creator.await_recent_start(id).await;
+    }
+
     /// Finds a container. Fails if none or several match, or if its files are unreadable.
     pub fn inspect(&self, reference: &str) -> Result<ContainerView, ContainerError> {
         self.base.containers.inspect(reference)

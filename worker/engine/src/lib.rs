@@ -62,6 +62,7 @@ mod pause;
 mod plan;
 mod planner;
 mod ps;
+mod recent_starts;
 mod record;
 mod restart;
 mod restart_policy;

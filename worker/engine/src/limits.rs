@@ -4,6 +4,11 @@ use std::time::Duration;
 
 use shoal_backoff::Backoff;
 
+/// How long after the beginning of a start an inspect request waits for it. It is short, because a task's process can
+/// wait much longer to be started.
+pub(crate) const INSPECT_START_WAIT: Duration = Duration::from_millis(500);
+/// How often that request checks the state: a fraction of the time that a start takes.
+pub(crate) const INSPECT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How deep Docker's data root is searched for the user's files. Anything deeper counts as one, which also ends a loop
 /// of symlinks.
 pub(crate) const DOCKER_ROOT_SEARCH_DEPTH: usize = 8;
