@@ -155,7 +155,9 @@ impl<'a> Call<'a> {
         if response.status().is_success() {
             Ok(response)
         } else {
-            Err(failure(&response, action))
+            Err(connections
+                .endpoint
+                .explain_dockers_lost_leader(failure(&response, action)))
         }
     }
 

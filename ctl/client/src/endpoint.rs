@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use shoal_console::error::{AddressOrigin, Error, daemon_text};
+use shoal_syntax::reason::ErrorCode;
 
 use crate::config::{ConfigDir, SwarmContext};
 use crate::destination::Destination;
@@ -10,7 +11,7 @@ use crate::dialer::{Dialer, Stream};
 use crate::host::{DaemonAddress, SshHost};
 use crate::limits::{CONNECT_TIMEOUT, MANAGER_TIMEOUT};
 use crate::managers::Managers;
-use crate::ssh::RootShell;
+use crate::ssh::{DOCKER, RootShell};
 
 /// A daemon and the settings for talking to it.
 #[derive(Clone, Debug)]
@@ -111,6 +112,21 @@ impl Endpoint {
             }
             other => other,
         }
+    }
+
+    /// Replaces the advice to recover Shoal's swarm, if this is the dockerd of a migration. The error stays transient.
+    pub(crate) fn explain_dockers_lost_leader(&self, mut error: Error) -> Error {
+        let is_docker = self.dialer.shell.as_ref().is_some_and(|shell| shell.relay == DOCKER);
+        if is_docker
+            && let Error::Api { code, message, .. } = &mut error
+            && matches!(code, Some(ErrorCode::NoLeader))
+        {
+            *code = None;
+            *message = "Docker's swarm has no leader; start dockerd on its managers until `docker node ls` works, \
+                        and run this command again"
+                .to_owned();
+        }
+        error
     }
 
     pub fn is_unix_socket(&self) -> bool {
