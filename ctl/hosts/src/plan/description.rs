@@ -73,9 +73,18 @@ impl Plan {
             };
             text += &format!("Networks are encrypted, because {reason}.\n");
         }
-        if request.takeover.is_some() && self.hosts.len() > 1 {
-            let ports: Vec<String> = self.network.needed_ports().iter().map(Port::to_string).collect();
-            text += &format!("The hosts must always reach each other on {}.\n", ports.join(", "));
+        if request.takeover.is_some() {
+            if self.hosts.len() > 1 {
+                let ports: Vec<String> = self.network.needed_ports().iter().map(Port::to_string).collect();
+                text += &format!("The hosts must always reach each other on {}.\n", ports.join(", "));
+            } else {
+                let all: Vec<String> = self.network.ports.all().iter().map(Port::to_string).collect();
+                text += &format!(
+                    "As a swarm, the host may listen on {} on all its addresses.\n",
+                    all.join(", ")
+                );
+                text += "Only further nodes need those ports, so a firewall can block them.\n";
+            }
         }
         text
     }
