@@ -100,6 +100,8 @@ names-on-a-bridge() {
     # shellcheck disable=SC2016 # The container's shell expands it.
     docker run --rm --network n --link box:linked "$IMAGE" \
         sh -c 'for name in box host alias box.n linked; do echo $name $(nslookup -type=a $name. | grep -o 10.7.0.9); done'
+    # The name of act's network has a hash of 64 digits.
+    code docker network create "act-ci-test-$(printf %064d 0)-test-network"
 }
 
 address-in-use() {

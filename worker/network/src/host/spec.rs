@@ -88,7 +88,7 @@ impl LocalNetworkSpec {
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"_.- ".contains(&byte));
         if !valid_start || !valid_characters || self.name.len() > NAME_LENGTH_MAX {
-            let remedy = "use at most 63 letters, digits, spaces, '_', '.' and '-', starting with a letter or digit";
+            let remedy = "use at most 255 letters, digits, spaces, '_', '.' and '-', starting with a letter or digit";
             return Err(HostNetworkError::invalid("network name", &self.name, remedy));
         }
         if self.config_only && (self.internal || self.attachable) {
@@ -259,8 +259,8 @@ pub(super) fn random_ipv6_subnet(bits: u64) -> Cidr {
     }
 }
 
-/// The length of a DNS label, because containers are resolved as `NAME.NETWORK`.
-const NAME_LENGTH_MAX: usize = 63;
+/// Leaves room for generated names: those of act have a workflow's name, a job's name and a hash of 64 digits.
+const NAME_LENGTH_MAX: usize = 255;
 
 #[cfg(test)]
 mod tests {
@@ -271,6 +271,17 @@ mod tests {
             subnet: subnet.parse().unwrap(),
             range: None,
             gateway: None,
+        }
+    }
+
+    #[test]
+    fn a_name_may_be_longer_than_a_dns_label() {
+        for (length, is_valid) in [(64, true), (255, true), (256, false)] {
+            let spec = LocalNetworkSpec {
+                name: "n".repeat(length),
+                ..LocalNetworkSpec::default()
+            };
+            assert_eq!(spec.check_name_and_flags().is_ok(), is_valid, "{length}");
         }
     }
 

@@ -6,6 +6,7 @@ mod own_names;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
+use hickory_proto::rr::Name;
 use shoal_proto::model::{Cidr, NetworkId, NetworkService, NetworkTask, ServiceSet, TaskId, short_container_id};
 
 pub(crate) use self::own_names::{AskingTask, Found};
@@ -226,16 +227,17 @@ impl Zones {
         backends.filter(|task| task.is_ipv4() == address.is_ipv4()).collect()
     }
 
-    /// Returns the `NAME.NETWORK` that an address belongs to.
+    /// Returns the `NAME.NETWORK` that an address belongs to, or only `NAME` if DNS cannot carry both.
     pub(crate) fn reverse(&self, networks: &[NetworkId], address: IpAddr) -> Option<String> {
         for zone in networks.iter().filter_map(|id| self.zone(id)) {
             let Some(name) = zone.reverse.get(&address) else {
                 continue;
             };
-            if zone.name.is_empty() {
+            let qualified = format!("{name}.{}", zone.name);
+            if zone.name.is_empty() || Name::from_ascii(&qualified).is_err() {
                 return Some(name.clone());
             }
-            return Some(format!("{name}.{}", zone.name));
+            return Some(qualified);
         }
         None
     }
@@ -615,6 +617,21 @@ pub(super) mod tests {
                 .iter()
                 .all(|one| backends(1, *one).is_empty())
         );
+    }
+
+    #[test]
+    fn names_resolve_on_a_network_whose_name_is_too_long_for_dns() {
+        let address = IpAddr::from([10, 93, 1, 2]);
+        let member = LocalNames {
+            network: network(1),
+            network_name: "n".repeat(64),
+            names: vec!["db".to_owned()],
+            addresses: [address].into(),
+        };
+        let mut zones = Zones::default();
+        zones.set_local("1", vec![member]);
+        assert_eq!(zones.find(&[network(1)], "db").unwrap().addresses, [address].into());
+        assert_eq!(zones.reverse(&[network(1)], address).as_deref(), Some("db"));
     }
 
     #[test]
