@@ -95,9 +95,6 @@ pub const SECRET_OR_CONFIG_NAME_LENGTH: usize = 64;
 /// of a host.
 pub const SECRETS_AND_CONFIGS_PER_TASK: usize = 256;
 
-/// The highest allowed file mode: permission bits only, no setuid.
-pub const SECRET_OR_CONFIG_MODE_MAX: u32 = 0o777;
-
 /// The bytes of secrets and configs after which an assignment diff is closed; the last object may exceed it. The rest
 /// follows in the next diff, so that none is too large for a message.
 pub const SECRET_BYTES_PER_DIFF: usize = 4 << 20;
@@ -338,8 +335,11 @@ pub const HOSTNAME_LENGTH: usize = 64;
 /// typos.
 pub const REPLICAS_MAX: u64 = 100_000;
 
-/// The VXLAN IDs of user-defined networks: from above the ingress network's to the protocol's maximum (RFC 7348).
+/// The VXLAN IDs that the leader allocates: from above the ingress network's to the protocol's maximum (RFC 7348).
 pub const VNIS: std::ops::RangeInclusive<u32> = 4097..=0xff_ffff;
+
+/// The VXLAN IDs that a user may choose. As in swarm mode, they include those below the allocated ones.
+pub const REQUESTED_VNIS: std::ops::RangeInclusive<u32> = 1..=0xff_ffff;
 
 /// The address pool for subnets unless the swarm has custom pools. It is swarm mode's default.
 pub const DEFAULT_POOL: (std::net::Ipv4Addr, u8) = (std::net::Ipv4Addr::new(10, 0, 0, 0), 8);

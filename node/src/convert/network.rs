@@ -166,10 +166,10 @@ pub(super) fn api_ipam(config: Vec<types::IpamConfig>, options: types::StringMap
 fn api_options(network: &Network) -> types::StringMap {
     let mut options = network.spec.driver_options.clone();
     if let Some(vni) = network.vni {
-        options.insert(
-            "com.docker.network.driver.overlay.vxlanid_list".to_owned(),
-            vni.to_string(),
-        );
+        // A requested list stays as it is, because tools recreate a network whose options differ from theirs.
+        options
+            .entry("com.docker.network.driver.overlay.vxlanid_list".to_owned())
+            .or_insert_with(|| vni.to_string());
     }
     options
 }

@@ -102,7 +102,8 @@ impl SecretStore {
                 path,
                 uid: target.uid,
                 gid: target.gid,
-                mode: target.mode,
+                // As in Docker, only the permission bits apply. Ansible sends "0600" as decimal 600, which has more.
+                mode: target.mode & 0o777,
                 data,
             });
         }

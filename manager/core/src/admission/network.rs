@@ -9,7 +9,7 @@ use shoal_syntax::boolean;
 use super::Problems;
 use super::subnets::{Family, check_subnets, choose_subnets, has_family};
 use crate::labels::network_options::{OPTION_ENCRYPTED, OPTION_MTU, parse_encrypted_option};
-use crate::limits::{IPV6_MTU, NETWORK_NAME_LENGTH, VNIS};
+use crate::limits::{IPV6_MTU, NETWORK_NAME_LENGTH, REQUESTED_VNIS};
 use crate::names::display_name;
 use crate::predicates::needs_ingress;
 use crate::reconcile::subnet::{free_vni, is_vni_taken};
@@ -250,15 +250,18 @@ fn check_mtu(spec: &NetworkSpec, problems: &mut Problems) {
     });
 }
 
-/// Validates and returns the VXLAN ID that the user requested, if any.
+/// Validates and returns the VXLAN ID that the user requested, if any. Docker takes one ID for each subnet. Here all
+/// subnets share the first.
 fn check_requested_vni(tables: &Tables, spec: &NetworkSpec, problems: &mut Problems) -> Option<u32> {
     let text = spec.driver_options.get(OPTION_VNI)?;
-    let vni = text.parse::<u32>().ok().filter(|vni| VNIS.contains(vni));
+    let parse = |number: &str| number.parse::<u32>().ok().filter(|vni| REQUESTED_VNIS.contains(vni));
+    let list: Option<Vec<u32>> = text.split(',').map(parse).collect();
+    let vni = list.and_then(|list| list.first().copied());
     problems.add_if(vni.is_none(), || {
         format!(
-            "option {OPTION_VNI} '{text}' is invalid: use a single number from {} to {}",
-            VNIS.start(),
-            VNIS.end()
+            "option {OPTION_VNI} '{text}' is invalid: use a number from {} to {}",
+            REQUESTED_VNIS.start(),
+            REQUESTED_VNIS.end()
         )
     });
     problems.add_if(vni.is_some_and(|vni| is_vni_taken(tables, vni)), || {

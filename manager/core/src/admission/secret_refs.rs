@@ -6,7 +6,7 @@ use shoal_proto::model::{ContainerSpec, SecretOrConfigKind, SecretOrConfigRef, S
 use shoal_syntax::label::VERSION_OF;
 
 use super::Problems;
-use crate::limits::{SECRET_OR_CONFIG_MODE_MAX, SECRETS_AND_CONFIGS_PER_TASK};
+use crate::limits::SECRETS_AND_CONFIGS_PER_TASK;
 use crate::store::Tables;
 
 pub(super) fn check_secret_and_config_refs(tables: &Tables, container: &ContainerSpec, problems: &mut Problems) {
@@ -76,12 +76,6 @@ fn check_target(reference: &SecretOrConfigRef, problems: &mut Problems) {
         format!(
             "malformed {kind} reference '{name}': File.Name '{}' must be the path of a file",
             file.name.escape_debug()
-        )
-    });
-    problems.add_if(file.mode > SECRET_OR_CONFIG_MODE_MAX, || {
-        format!(
-            "{kind} reference '{name}': File.Mode {:o} has bits beyond permissions: use up to 0777",
-            file.mode
         )
     });
 }

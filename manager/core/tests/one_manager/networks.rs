@@ -449,6 +449,26 @@ fn recreated_ingress_network_gets_the_same_subnets() {
 }
 
 #[test]
+fn any_free_vxlan_id_can_be_chosen() {
+    let mut host = TestHost::swarm();
+    for (name, ids, expected) in [
+        ("low", "257", Some(257)),
+        ("list", "300,301", Some(300)),
+        ("taken", "257", None),
+        ("of-ingress", "4096", None),
+    ] {
+        let mut spec = network(name, None);
+        let option = "com.docker.network.driver.overlay.vxlanid_list";
+        spec.driver_options.insert(option.to_owned(), ids.to_owned());
+        assert_eq!(create_network(&mut host, spec).is_ok(), expected.is_some(), "{name}");
+        assert_eq!(
+            host.plane.tables().network_named(name).and_then(|stored| stored.vni),
+            expected
+        );
+    }
+}
+
+#[test]
 fn invalid_networks_are_rejected_with_a_reason() {
     let mut host = TestHost::swarm();
     create_network(&mut host, dual_stack("one", &["10.9.0.0/24", "fd00:9::/48"])).unwrap();
@@ -511,8 +531,8 @@ fn invalid_networks_are_rejected_with_a_reason() {
         ),
         (with(&[("com.docker.network.driver.mtu", "9")]), "use 576 to 65485"),
         (
-            with(&[("com.docker.network.driver.overlay.vxlanid_list", "7")]),
-            "use a single number from 4097",
+            with(&[("com.docker.network.driver.overlay.vxlanid_list", "7,0")]),
+            "use a number from 1 to",
         ),
     ] {
         let message = error(spec);

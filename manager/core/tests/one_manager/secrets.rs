@@ -495,6 +495,7 @@ fn invalid_references_are_all_reported_together() {
             spec: Box::new(requested),
         })
         .unwrap_err();
+    assert!(!error.message.contains("File.Mode"), "any mode is accepted");
     for expected in [
         "secret not found: conf",
         "config not found: renamed",
@@ -502,7 +503,6 @@ fn invalid_references_are_all_reported_together() {
         "and a mount have a conflicting target: '/run/secrets/c'",
         "File.Name 'up/..' must be the path of a file",
         "a secret needs a File target",
-        "File.Mode 4755 has bits beyond permissions",
         "ContainerSpec.Hostname '{{.Task.Number}}': unknown field .Task.Number; the available fields are .Service.ID",
         "ContainerSpec.Env 'A={{.Service.Labels.none}}': the service has no label 'none'",
         "unknown function 'env'",

@@ -45,7 +45,7 @@ fn reference(kind: SecretOrConfigKind, n: u128, target: &str) -> SecretOrConfigR
         name: target.to_owned(),
         uid: 7,
         gid: 8,
-        mode: 0o400,
+        mode: 0o5400,
     };
     let target = SecretOrConfigTarget::File(file);
     SecretOrConfigRef {
