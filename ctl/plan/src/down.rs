@@ -362,7 +362,7 @@ pub fn is_left_over(id: &str, name: &str, removed: &[Service], remaining: &[Serv
         return true;
     }
     let uses_object = |service: &Service| {
-        let previous = service.previous_spec.as_ref();
+        let previous = service.rollback_spec();
         refers_to(&service.spec, id, name) || previous.is_some_and(|previous| refers_to(previous, id, name))
     };
     removed.iter().any(uses_object) && !remaining.iter().any(uses_object)

@@ -191,8 +191,9 @@ impl Change {
             Action::Rollback { .. } => {
                 let message = format!("service {} does not have a previous spec", current.spec.name);
                 spec = current
-                    .previous_spec
-                    .clone()
+                    .rollback_spec()
+                    .cloned()
+                    .map(Box::new)
                     .ok_or(Failure::new(StatusCode::BAD_REQUEST, message))?;
             }
             // These actions have returned above.

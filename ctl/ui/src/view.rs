@@ -180,6 +180,10 @@ impl Service {
 
 impl From<types::Service> for Service {
     fn from(service: types::Service) -> Self {
+        let previous_image = service.rollback_spec().map(|spec| {
+            let container = spec.task_template.container_spec.as_ref();
+            container.map(|container| container.image.clone()).unwrap_or_default()
+        });
         let types::ServiceSpec {
             name,
             labels,
@@ -210,9 +214,7 @@ impl From<types::Service> for Service {
             name,
             stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
             image: container.image,
-            previous_image: service
-                .previous_spec
-                .map(|spec| spec.task_template.container_spec.unwrap_or_default().image),
+            previous_image,
             mode: Mode::of(&mode),
             running: status.running_tasks,
             desired: status.desired_tasks,

@@ -139,7 +139,7 @@ fn collect_paths(
 
 /// Returns the mounts of the service's current and previous spec.
 fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
-    let specs = std::iter::once(&service.spec).chain(service.previous_spec.as_deref());
+    let specs = std::iter::once(&service.spec).chain(service.rollback_spec());
     let containers = specs.flat_map(|spec| &spec.task_template.container_spec);
     containers.flat_map(|container| &container.mounts)
 }

@@ -22,7 +22,7 @@ use crate::translate;
 /// Warns, before a revert, of the services whose updates in Shoal will be lost.
 pub(super) fn warn_of_updates(in_shoal: &Members) {
     for ServiceMember { service, .. } in &in_shoal.services {
-        if service.previous_spec.is_some() {
+        if service.rollback_spec().is_some() {
             let name = &service.spec.name;
             note(&format!(
                 "WARNING: service {name} was updated in Shoal, but Docker runs its earlier spec"
