@@ -69,10 +69,14 @@ impl NetworkBackend for Networks {
                         .await
                         .map_err(|error| network_error(&error))?;
                 }
-                return Ok(self.predefined_network(name, driver, with_containers));
+                let resource = self.predefined_network(name, driver, with_containers);
+                return Ok(convert::with_local_status(resource));
             }
             match self.worker.networks().find(id) {
-                Ok(view) => return Ok(convert::local_network_resource(view, with_containers)),
+                Ok(view) => {
+                    let resource = convert::local_network_resource(view, with_containers);
+                    return Ok(convert::with_local_status(resource));
+                }
                 Err(HostNetworkError::NotFound(_)) => {}
                 Err(error) => return Err(network_error(&error)),
             }
@@ -92,6 +96,8 @@ impl NetworkBackend for Networks {
             let nodes = control.nodes().await?;
             let tasks = control.tasks(TaskFilter::default()).await?;
             resource.services = convert::network_services(&network, &services, &tasks, &nodes);
+            // Only on request, because it needs all tasks, and clients inspect a network for each service they create.
+            resource.status = convert::overlay_status(&network, &resource.ipam, &services, &tasks, &nodes);
         }
         self.add_local_details(network.id, &mut resource);
         Ok(resource)

@@ -17,7 +17,7 @@ use super::container_isolation::{api_device, api_device_request};
 use super::container_mounts::{bind_parts, clean_path};
 use super::container_ports::{active_bindings, api_ports};
 use super::container_resources::show_resources;
-use super::container_state::{api_state, container_status, status_text};
+use super::container_state::{api_state, container_status, health_status, status_text};
 use super::endpoint::api_endpoints;
 use super::standalone_inspect::add_standalone_spec;
 use super::validation::timestamp;
@@ -71,6 +71,10 @@ pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> Containe
             network_mode: record.network.mode.clone(),
             annotations: facts.spec.map(|spec| spec.annotations.clone()).unwrap_or_default(),
         },
+        health: Some(types::HealthSummary {
+            status: health_status(&facts.health).to_owned(),
+            failing_streak: i64::from(facts.health.failing_streak),
+        }),
         network_settings: SummaryNetworkSettings { networks },
         mounts: mounts(record, facts.spec),
         ..ContainerSummary::default()

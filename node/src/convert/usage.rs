@@ -16,6 +16,7 @@ pub fn container_stats(record: &ContainerRecord, sample: Option<StatsSample>, me
     let id_and_name = ContainerStats {
         id: record.id.clone(),
         name: format!("/{}", record.name),
+        os_type: "linux".to_owned(),
         ..ContainerStats::default()
     };
     let Some(sample) = sample else { return id_and_name };

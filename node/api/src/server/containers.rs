@@ -34,6 +34,11 @@ pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let mut containers = app.backend.containers.list_containers(query).await?;
     containers.retain(|container| caller.sees_container(&container.labels));
     containers.truncate(limit.map_or(usize::MAX, |limit| limit as usize));
+    if call.version.before(52) {
+        for container in &mut containers {
+            container.health = None;
+        }
+    }
     response::json(&containers)
 }
 

@@ -31,6 +31,9 @@ pub(super) async fn inspect(app: &App, call: &Call) -> HandlerResult {
     if !visible::network(&caller, &mut network) {
         caller.require(Right::View, "the networks of a host")?;
     }
+    if call.version.before(52) {
+        network.status = None;
+    }
     response::json(&network)
 }
 

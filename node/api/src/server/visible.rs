@@ -59,11 +59,12 @@ pub(super) fn container(container: &mut ContainerInspect) {
     };
 }
 
-/// Hides the network's containers unless the caller may see all. Returns whether the network is visible at all.
+/// Hides the network's containers and address counts unless the caller may see all. Returns whether it is visible.
 pub(super) fn network(caller: &Caller, network: &mut NetworkResource) -> bool {
     let views_whole_swarm = caller.rights.has(Right::View, None);
     if !views_whole_swarm {
         network.containers.clear();
+        network.status = None;
     }
     network.scope == "swarm" || ["host", "none", "bridge"].contains(&network.name.as_str()) || views_whole_swarm
 }

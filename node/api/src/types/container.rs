@@ -34,8 +34,19 @@ pub struct ContainerSummary {
     /// Human-readable, such as `Up 5 minutes`.
     pub status: String,
     pub host_config: SummaryHostConfig,
+    /// From API 1.52.
+    #[serde(skip_serializing_if = "unset")]
+    pub health: Option<HealthSummary>,
     pub network_settings: SummaryNetworkSettings,
     pub mounts: Vec<MountPoint>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct HealthSummary {
+    /// The same values as [`ContainerHealth::status`].
+    pub status: String,
+    pub failing_streak: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -64,7 +64,7 @@ pub use backups::{BackupStatus, EndedActivity, RecoveryPoint, RunningActivity, S
 pub use base64_bytes::Base64Bytes;
 pub use container::{
     ContainerHealth, ContainerInspect, ContainerNetworkSettings, ContainerState, ContainerSummary, GraphDriver,
-    HealthLogEntry, MountPoint, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
+    HealthLogEntry, HealthSummary, MountPoint, PortSummary, SummaryHostConfig, SummaryNetworkSettings,
 };
 pub use container_config::{ContainerConfig, HostConfig, LogConfig, PortBinding, RestartPolicyConfig};
 pub use container_create::{
@@ -98,8 +98,8 @@ pub use mount::{BindOptions, ClusterOptions, ImageOptions, Mount, MountType, Tmp
 pub use moves::{Move, MovePhase, MoveProgress};
 pub use network::{
     ConfigReferenceName, EndpointIpamConfig, EndpointResource, EndpointSettings, HostVerification, Ipam, IpamConfig,
-    NetworkCreateRequest, NetworkCreateResponse, NetworkPeer, NetworkPruneResponse, NetworkResource, NetworkService,
-    NetworkServiceTask, TaskEndpoint, TaskTraffic,
+    IpamStatus, NetworkCreateRequest, NetworkCreateResponse, NetworkPeer, NetworkPruneResponse, NetworkResource,
+    NetworkService, NetworkServiceTask, NetworkStatus, SubnetStatus, TaskEndpoint, TaskTraffic,
 };
 pub use node::{
     EngineDescription, ManagerStatus, Node, NodeAvailability, NodeDescription, NodeRole, NodeSpec, NodeState,

@@ -38,6 +38,35 @@ pub struct NetworkResource {
     /// Keyed by service name. Set only with `verbose`.
     #[serde(skip_serializing_if = "unset")]
     pub services: BTreeMap<String, NetworkService>,
+    /// Only in inspect, from API 1.52.
+    #[serde(skip_serializing_if = "unset")]
+    pub status: Option<NetworkStatus>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkStatus {
+    #[serde(rename = "IPAM")]
+    pub ipam: IpamStatus,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct IpamStatus {
+    /// Keyed by the subnet in CIDR notation.
+    #[serde(skip_serializing_if = "unset")]
+    pub subnets: BTreeMap<String, SubnetStatus>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SubnetStatus {
+    /// Includes the reserved addresses, such as the gateway's.
+    #[serde(rename = "IPsInUse")]
+    pub ips_in_use: u64,
+    /// The free addresses in the subnet's IP range, up to `u64::MAX`.
+    #[serde(rename = "DynamicIPsAvailable")]
+    pub dynamic_ips_available: u64,
 }
 
 /// A service on a network.

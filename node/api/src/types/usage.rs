@@ -15,6 +15,8 @@ pub struct ContainerStats {
     pub id: String,
     /// With a leading slash.
     pub name: String,
+    #[serde(skip_serializing_if = "unset")]
+    pub os_type: String,
     pub read: Timestamp,
     pub preread: Timestamp,
     pub cpu_stats: CpuStats,
