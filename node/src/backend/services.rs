@@ -464,6 +464,7 @@ fn updated_credentials(
     }
     match query.registry_auth_from {
         RegistryAuthFrom::Spec => kept_credentials(&current.spec, spec),
+        RegistryAuthFrom::PreviousSpec if current.reports_spec_as_previous() => kept_credentials(&current.spec, spec),
         RegistryAuthFrom::PreviousSpec => kept_credentials(current.previous_spec.as_deref()?, spec),
     }
 }

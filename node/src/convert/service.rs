@@ -234,6 +234,14 @@ pub fn service(
         Some(schedule) => Some(api_cron_status(&service, schedule)),
         None => service.update_status.clone().map(api_update_status),
     };
+    let api_spec = |spec: ServiceSpec| Box::new(api_service_spec(spec, defaults));
+    let rollback_spec = service.previous_spec.take().map(|spec| api_spec(*spec));
+    let (previous_spec, rollback_target) = if service.reports_spec_as_previous() {
+        let target = types::RollbackTarget { spec: rollback_spec };
+        (Some(api_spec(service.spec.clone())), Some(target))
+    } else {
+        (rollback_spec, None)
+    };
     types::Service {
         id: service.id.to_string(),
         version: api_meta.version,
@@ -256,9 +264,8 @@ pub fn service(
                 reason: scale.reason,
             }),
         spec: api_service_spec(service.spec, defaults),
-        previous_spec: service
-            .previous_spec
-            .map(|spec| Box::new(api_service_spec(*spec, defaults))),
+        previous_spec,
+        rollback_target,
         endpoint: api_endpoint(service.endpoint, networks),
         service_status: with_status.then_some(status),
     }

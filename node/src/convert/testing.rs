@@ -58,6 +58,7 @@ pub(crate) fn service() -> Service {
         spec,
         spec_version: Version(1),
         previous_spec: None,
+        is_spec_repeated: false,
         is_held: false,
         canary: None,
         scale: None,

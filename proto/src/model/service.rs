@@ -26,6 +26,10 @@ pub struct Service {
     /// The spec before the last update, for rollback.
     pub previous_spec: Option<Box<ServiceSpec>>,
     pub previous_spec_version: Option<Version>,
+    /// A client's last update left the spec unchanged. It affects only what the API reports, and whether a rollback
+    /// without a target fails, so an older manager may drop it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_spec_repeated: bool,
     /// The allocated ports and virtual IPs.
     pub endpoint: Endpoint,
     /// The current or most recent update.
@@ -65,6 +69,13 @@ impl Service {
             (Some(_), Some(spec), Some(version)) => (spec, version),
             _ => (&self.spec, self.spec_version),
         }
+    }
+
+    /// Returns whether the API shows the current spec as `PreviousSpec`, as Docker does after an unchanged update.
+    /// During a canary release, it always shows the stable version.
+    #[must_use]
+    pub fn reports_spec_as_previous(&self) -> bool {
+        self.is_spec_repeated && self.canary.is_none()
     }
 
     #[must_use]

@@ -35,6 +35,9 @@ unchanged-update() {
     version=$(get /services/s .Version.Index)
     status POST "/services/s/update?version=$version" "$(get /services/s .Spec)"
     get /services/s ".Version.Index > $version"
+    # Shepherd exits if this template fails, and reports an update if the images differ.
+    code docker service inspect s -f '{{.PreviousSpec.TaskTemplate.ContainerSpec.Image}}'
+    get /services/s '.PreviousSpec.TaskTemplate.ContainerSpec.Image == .Spec.TaskTemplate.ContainerSpec.Image'
     quiet service update --detach --label-add a=b s
     error POST "/services/s/update?version=$version" "$(get /services/s '.Spec | .Labels = {}')" | sed 's/rpc error: .* desc = //'
     quiet service rm s
@@ -47,10 +50,12 @@ grpc-prefix-of-errors() {
     code grep 'rpc error: code = AlreadyExists' response
 }
 
-previous-spec-after-an-unchanged-update() {
+rollback-after-an-unchanged-update() {
     service s --replicas 0
+    quiet service update --detach --label-add a=b s
     status POST "/services/s/update?version=$(get /services/s .Version.Index)" "$(get /services/s .Spec)"
-    get /services/s 'has("PreviousSpec")'
+    quiet service rollback --detach s
+    get /services/s .Spec.Labels.a
     quiet service rm s
 }
 

@@ -155,6 +155,7 @@ impl Shape {
             spec,
             spec_version: Version(10),
             previous_spec: None,
+            is_spec_repeated: false,
             is_held: false,
             canary: None,
             scale: None,

@@ -182,6 +182,7 @@ fn restore_previous_spec(service: &mut Service, status: UpdateStatus, new_versio
     } else {
         new_version
     };
+    service.is_spec_repeated = false;
     let abandoned_spec = std::mem::replace(&mut service.spec, spec);
     let abandoned_image = abandoned_spec.task.container.image;
     let reason = if service.canary.is_some() {

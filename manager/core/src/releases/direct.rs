@@ -19,7 +19,7 @@ use crate::admission::{
 use crate::labels::routes::effective_routes;
 use crate::limits::{DIRECT_CHANGE_GAP, DIRECT_CHANGES_MAX};
 use crate::lookup::find_service;
-use crate::objects::{not_found, unused_id};
+use crate::objects::{check_version, not_found, unused_id};
 use crate::random::Random;
 use crate::reconcile::allocator::check_virtual_ips;
 use crate::reconcile::execute;
@@ -78,6 +78,7 @@ pub(crate) fn update(
     } else {
         UpdateKind::Rollback(rollback)
     };
+    let has_current_version = check_version(pending, ObjectKey::Service(id), version).is_ok();
     let reply = update_service(pending, random, id, version, spec, kind)?;
     let after = stored(pending)?;
     if rollback != Rollback::No {
@@ -86,6 +87,9 @@ pub(crate) fn update(
         if reverts_release {
             return Ok(reply);
         }
+    } else if before.spec == after.spec && has_current_version {
+        // With an outdated version, the request may be a retry of the update that set this spec.
+        pending.change(id, |service| service.is_spec_repeated = true);
     } else if before.spec.task != after.spec.task {
         update_hold(pending, &after);
         // An update wakes a service that has scaled to zero. Undo that if the service is held, so that it does not

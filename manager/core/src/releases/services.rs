@@ -55,6 +55,7 @@ pub(super) fn create_service(
         spec,
         spec_version: version,
         previous_spec: None,
+        is_spec_repeated: false,
         is_held: false,
         canary: None,
         scale: None,
@@ -112,6 +113,12 @@ pub(super) fn update_service(
         .map_err(|error| with_fields(error, &conflict_diff::service_conflict(&service, &resolved, version)))?;
     check_service_change(&service, &spec)?;
     check_service(pending_state.tables(), Some(&service), &spec)?;
+    if rollback != Rollback::No && service.is_spec_repeated && service.previous_spec.is_none() {
+        // The client was shown the current spec as the previous one, so as in Docker, it may roll back to that.
+        pending_state.rewrite(service);
+        return Ok(ControlReply::Done);
+    }
+    service.is_spec_repeated = false;
     match rollback {
         Rollback::No => set_requested_spec(&mut service, resolved, pending_state.version()),
         Rollback::Previous | Rollback::KeepSecrets => roll_back(&mut service, pending_state, rollback)?,

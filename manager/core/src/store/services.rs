@@ -106,6 +106,7 @@ mod tests {
             },
             spec_version: Version(0),
             previous_spec: None,
+            is_spec_repeated: false,
             is_held: false,
             canary: None,
             scale: None,

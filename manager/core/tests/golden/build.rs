@@ -379,6 +379,7 @@ impl Fixture {
             spec,
             spec_version: version,
             previous_spec: before.as_ref().map(|before| Box::new(before.spec.clone())),
+            is_spec_repeated: false,
             is_held: false,
             canary: None,
             scale: None,

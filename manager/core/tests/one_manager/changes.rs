@@ -319,6 +319,35 @@ fn unchanged_spec_only_raises_the_version_and_stale_update_lists_changed_fields(
     );
     let again = update(&mut host, other, seen);
     host.request(again).unwrap();
+    assert!(
+        !get(&mut host).service.is_spec_repeated,
+        "a retry is not another update"
+    );
+}
+
+#[test]
+fn unchanged_update_is_reported_but_keeps_the_rollback_target() {
+    let repeat_and_roll_back = |host: &mut TestHost| {
+        change(host, |_| ());
+        let service = get(host).service;
+        assert!(service.reports_spec_as_previous());
+        let request = ControlRequest::UpdateService {
+            service: service.id,
+            version: service.meta.version,
+            spec: Box::new(service.spec),
+            rollback: Rollback::Previous,
+        };
+        host.request(request).unwrap();
+        get(host).service
+    };
+    let mut host = host_with_running(web(2));
+    assert_eq!(repeat_and_roll_back(&mut host).spec, web(2));
+
+    change(&mut host, |spec| spec.task.force_update = 1);
+    assert!(!get(&mut host).service.reports_spec_as_previous());
+    let service = repeat_and_roll_back(&mut host);
+    assert_eq!(service.spec, web(2));
+    assert!(!service.reports_spec_as_previous());
 }
 
 #[test]

@@ -126,8 +126,8 @@ pub use route::{
 pub use secret::{Config, ConfigSpec, Secret, SecretSpec};
 pub use service::{
     AutoscaleStatus, CanaryStatus, Endpoint, EndpointMode, EndpointSpec, EndpointVirtualIp, FailureAction, JobStatus,
-    ReplicatedJob, ReplicatedService, Service, ServiceCreateResponse, ServiceMode, ServiceSpec, ServiceStatus,
-    ServiceUpdateResponse, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
+    ReplicatedJob, ReplicatedService, RollbackTarget, Service, ServiceCreateResponse, ServiceMode, ServiceSpec,
+    ServiceStatus, ServiceUpdateResponse, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
 pub use simulation::{SimulatedLoss, SimulatedNode, SimulatedPhase, SimulatedService, Simulation, SimulationRequest};
 pub use swarm::{

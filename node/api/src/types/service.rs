@@ -18,7 +18,7 @@ pub struct Service {
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
     pub spec: ServiceSpec,
-    /// The spec that a rollback restores.
+    /// The spec before the last update, even if that changed nothing. See also [`Self::rollback_spec`].
     #[serde(skip_serializing_if = "unset")]
     pub previous_spec: Option<Box<ServiceSpec>>,
     pub endpoint: Endpoint,
@@ -36,6 +36,28 @@ pub struct Service {
     /// A Shoal extension, set for an autoscaled service. The current number of replicas is in `spec`.
     #[serde(skip_serializing_if = "unset")]
     pub autoscale: Option<AutoscaleStatus>,
+    /// A Shoal extension, set after an unchanged update, which replaces `previous_spec` but not a rollback's target.
+    #[serde(skip_serializing_if = "unset")]
+    pub rollback_target: Option<RollbackTarget>,
+}
+
+impl Service {
+    /// Returns the spec that a rollback restores.
+    #[must_use]
+    pub fn rollback_spec(&self) -> Option<&ServiceSpec> {
+        match &self.rollback_target {
+            Some(target) => target.spec.as_deref(),
+            None => self.previous_spec.as_deref(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RollbackTarget {
+    /// `None` if there is no earlier spec, so that a rollback changes nothing.
+    #[serde(skip_serializing_if = "unset")]
+    pub spec: Option<Box<ServiceSpec>>,
 }
 
 /// A new version that runs beside the previous spec until it is promoted or rolled back.

@@ -10,6 +10,7 @@ fn view(spec: ServiceSpec) -> ServiceView {
         spec,
         spec_version: Version(3),
         previous_spec: None,
+        is_spec_repeated: false,
         is_held: false,
         canary: None,
         scale: None,
@@ -34,6 +35,25 @@ fn inspect(sent: &types::ServiceSpec, defaults: Defaults) -> types::ServiceSpec 
         &BTreeMap::new(),
     )
     .spec
+}
+
+#[test]
+fn an_unchanged_update_replaces_the_previous_spec_but_not_the_rollback_target() {
+    let current = service_spec(serde_json::from_str(FULL).unwrap()).unwrap();
+    let mut earlier = current.clone();
+    earlier.task.force_update = 3;
+    for (stored, expected) in [(None, None), (Some(Box::new(earlier)), Some(3))] {
+        let mut repeated = view(current.clone());
+        repeated.service.previous_spec = stored;
+        repeated.service.is_spec_repeated = true;
+        let sent = service(repeated, false, Defaults::Omit, &BTreeMap::new());
+        let received: types::Service = serde_json::from_value(serde_json::to_value(sent).unwrap()).unwrap();
+        assert_eq!(received.previous_spec.as_deref(), Some(&received.spec));
+        assert_eq!(
+            received.rollback_spec().map(|spec| spec.task_template.force_update),
+            expected
+        );
+    }
 }
 
 /// A spec that sets every field that Shoal supports.

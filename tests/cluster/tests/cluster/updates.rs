@@ -58,6 +58,10 @@ fn unhealthy_tasks_are_replaced_and_failed_updates_roll_back() {
     for client in [Client::Docker, Client::Shoal] {
         swarm.cli_ok("service update -d --env-add V=3 app");
         wait_update_status("completed [V=3]");
+        // Shepherd updates each service to its own image, and then compares the two specs.
+        swarm.cli_ok(&format!("service update app -d --image={image}"));
+        let previous = swarm.cli_ok("service inspect app -f {{.PreviousSpec.TaskTemplate.ContainerSpec.Env}}");
+        assert_eq!(previous.trim(), "[V=3]");
         swarm.hosts[0]
             .client(client, &["service", "rollback", "-d", "app"])
             .ok();

@@ -57,7 +57,7 @@ checked_fields! {
     // Services
     Service {
         id, meta, spec, spec_version, previous_spec, previous_spec_version, endpoint, update_status, job_iteration,
-        cron_state, is_held, canary, scale
+        cron_state, is_held, canary, scale, is_spec_repeated
     }
     Canary { id, share, stage, slots }
     Scale { replicas, reason, last_node, last_slot }
