@@ -191,7 +191,11 @@ async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
     let Some(finish) = Finish::gather(fleet).await? else {
         return print_line("The move is already finished.");
     };
+    let uses_autolock = finish.print_unlock_key().await?;
     if !finish.has_begun() {
+        if uses_autolock {
+            confirm(yes, "Have you stored the unlock key?")?;
+        }
         confirm(
             yes,
             "Docker's swarm and daemons will stop, and no group can go back. Continue?",
@@ -199,9 +203,28 @@ async fn finish(fleet: &Fleet, yes: bool) -> Result<(), Error> {
     }
     let left_volumes = finish.apply().await?;
     print_line("The move is finished, and `docker` on the hosts now reaches Shoal.")?;
-    print_line("Docker's volumes are untouched. When you no longer need them, delete them with:")?;
-    for LeftVolumes { host, directory } in left_volumes {
-        print_line(&format!("  on {host}: rm -r --one-file-system {}", quote(&directory)))?;
+    print_line("Docker's volumes are untouched, and no longer updated.")?;
+    left_volumes.iter().try_for_each(print_left_volumes)
+}
+
+fn print_left_volumes(left: &LeftVolumes) -> Result<(), Error> {
+    let LeftVolumes {
+        host,
+        new_directory,
+        unused,
+        kept,
+    } = left;
+    print_line(&format!(
+        "On {host}, the volumes are now in {new_directory}. Point your backups there."
+    ))?;
+    for (directory, reason) in kept {
+        print_line(&format!("  Keep {}: {reason}.", quote(directory)))?;
+    }
+    if !unused.is_empty() {
+        print_line("  When you no longer need Docker's copies, delete them with:")?;
+    }
+    for directory in unused {
+        print_line(&format!("    rm -r --one-file-system {}", quote(directory)))?;
     }
     Ok(())
 }

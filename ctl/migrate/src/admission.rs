@@ -20,6 +20,15 @@ use crate::translate::{self, Translator};
 /// Stands for a secret's value, which has not been read yet.
 const PLACEHOLDER_VALUE: &[u8] = b"unread";
 
+/// Says how to change a refused object in Docker, which can update only a service in place.
+fn fix_for(kind: &str) -> &'static str {
+    match kind {
+        "service" => "change that with `docker service update` and in its file, or remove the service",
+        "network" | "local-network" => "remove it from Docker, and create it and its users again without that setting",
+        _ => "create it again in Docker without that setting, or remove it",
+    }
+}
+
 /// A running `shoald admit`.
 struct Admission<'a> {
     session: Session,
@@ -36,8 +45,7 @@ impl Admission<'_> {
             Ok(id) => Ok(Some(id)),
             Err(problem) => {
                 let subject = format!("{} {name}", kind.trim_start_matches("local-"));
-                self.findings
-                    .refuse(&subject, problem, "change that in Docker, or remove the object");
+                self.findings.refuse(&subject, problem, fix_for(kind));
                 Ok(None)
             }
         }

@@ -1,5 +1,7 @@
 //! Describes the groups of a plan for the user: their data, the pause that their move takes, and their members.
 
+use std::collections::BTreeMap;
+
 use shoal_api::types::HealthConfig;
 use shoal_console::table::aligned;
 use shoal_syntax::human::{byte_size, counted};
@@ -7,6 +9,7 @@ use shoal_syntax::human::{byte_size, counted};
 use crate::groups::Group;
 use crate::inventory::Inventory;
 use crate::limits::{HANDOVER_SECONDS, HEALTH_INTERVAL_SECONDS, STOP_GRACE_SECONDS};
+use crate::settings::Settings;
 
 /// The delay of a container that Docker never kills.
 const UNLIMITED: i64 = i64::MAX;
@@ -28,6 +31,19 @@ pub(crate) fn describe(inventory: &Inventory, groups: &[&Group]) -> String {
     let remark = "A pause also lasts as long as the programs take to start. Change nothing in Docker during the move.\n\
                   Where dockerd manages iptables, the FORWARD chain gets a rule that accepts Shoal's bridges.";
     format!("\n{}{remark}\n", aligned(&rows))
+}
+
+/// Says where the data goes. `settings` has one entry for each of the inventory's hosts.
+pub(crate) fn data_roots(inventory: &Inventory, settings: &[Settings]) -> String {
+    let mut hosts_by_root: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (host, settings) in inventory.hosts.iter().zip(settings) {
+        hosts_by_root.entry(settings.data_root()).or_default().push(&host.name);
+    }
+    let mut text = String::new();
+    for (root, hosts) in hosts_by_root {
+        text += &format!("Volumes and images are copied to {root} on {}.\n", hosts.join(", "));
+    }
+    text
 }
 
 /// Returns the column DATA: the size and number of the group's volumes.

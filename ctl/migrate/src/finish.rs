@@ -1,44 +1,57 @@
 //! `shoal migrate finish`: ends Docker's swarm and its daemons, once every group serves in Shoal. Deletes no volume.
 
+mod leftovers;
+
 use std::collections::BTreeSet;
 
-use futures_util::future::join_all;
-use shoal_api::types::{LocalNodeState, SystemInfo};
-use shoal_client::ssh::DOCKER;
+use futures_util::future::{join_all, try_join_all};
+use shoal_api::types::{LocalNodeState, Service, SystemInfo};
+use shoal_client::ssh::{DOCKER, quote};
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::note;
 use shoal_hosts::{Findings, SurveyedHost, runner, script};
 
+use crate::dependents::Dependents;
+use crate::docker_paths::DEFAULT_DOCKER_ROOT;
 use crate::fleet::Fleet;
 use crate::groups::{self, Group};
-use crate::inventory::Inventory;
 use crate::objects::Copies;
 use crate::settings::SOCKET_MARKER;
 use crate::state::{self, Lock, Record};
-use crate::{cutover, obstacles, secrets};
+use crate::step::Phase;
+use crate::{autolock, cutover, data_root, disk, obstacles, secrets};
+pub use leftovers::LeftVolumes;
 
 const REPLACE_DOCKER: &str = include_str!("../scripts/replace-docker.sh");
 
-/// Docker's data root, if dockerd no longer runs and cannot be asked.
-const DEFAULT_DOCKER_ROOT: &str = "/var/lib/docker";
+/// Has Docker's data root on a host whose dockerd no longer runs and cannot be asked.
+const DOCKER_ROOT_FILE: &str = "/etc/shoal/docker-root";
 
 /// The end of a migration. It holds the lock on every host.
 #[derive(Debug)]
 pub struct Finish<'a> {
     fleet: &'a Fleet,
     records: Vec<Record>,
+    /// In the order of the fleet's hosts.
+    hosts: Vec<HostEnd>,
     _lock: Lock,
 }
 
-/// The directory in which Docker's volumes remain on one host.
+/// What the end of Docker means for one host.
 #[derive(Debug)]
-pub struct LeftVolumes {
-    pub host: String,
-    pub directory: String,
+struct HostEnd {
+    /// Empty if an earlier release has stopped dockerd.
+    docker_root: String,
+    shoal_root: String,
+    dependents: Dependents,
+    /// The systemd units that run moved containers.
+    container_units: Vec<String>,
+    left_volumes: LeftVolumes,
 }
 
 impl<'a> Finish<'a> {
-    /// Checks that everything has moved, and changes nothing. Returns `None` if the migration is already finished.
+    /// Checks that everything has moved, warns of what the user must still change, and changes nothing itself.
+    /// Returns `None` if the migration is already finished.
     ///
     /// # Errors
     /// Fails if something is left in Docker, or another migration is at work.
@@ -49,15 +62,25 @@ impl<'a> Finish<'a> {
         if records.is_empty() && !has_docker && fleet.existing_swarm().is_some() {
             return Ok(None);
         }
-        let finish = Self {
+        let mut finish = Self {
             fleet,
             records,
+            hosts: Vec::new(),
             _lock: lock,
         };
         if !finish.has_begun() {
             check_all_moved(fleet).await?;
         }
+        finish.hosts = examine_hosts(fleet, &finish.records).await?;
         Ok(Some(finish))
+    }
+
+    /// Prints the swarm's unlock key, if it uses autolock. Returns whether it does.
+    ///
+    /// # Errors
+    /// Fails if the key cannot be read or printed.
+    pub async fn print_unlock_key(&self) -> Result<bool, Error> {
+        autolock::print_key(self.fleet).await
     }
 
     /// Returns whether an earlier run has passed the point from which no group can go back.
@@ -76,7 +99,8 @@ impl<'a> Finish<'a> {
                 record.is_finished = true;
                 record.store(self.fleet).await?;
             }
-            let left_volumes = runner::collect(join_all(self.fleet.hosts.iter().map(replace_docker)).await)?;
+            let hosts = self.fleet.hosts.iter().zip(self.hosts);
+            let left_volumes = runner::collect(join_all(hosts.map(|(host, end)| replace_docker(host, end))).await)?;
             for record in &self.records {
                 record.remove(self.fleet).await?;
             }
@@ -91,7 +115,7 @@ async fn check_all_moved(fleet: &Fleet) -> Result<(), Error> {
     let begun = state::begun(fleet).await?;
     cutover::check_moved(fleet, &begun).await?;
     let moved: Vec<Group> = begun.into_iter().map(|record| record.group).collect();
-    let inventory = Inventory::read(fleet).await?;
+    let inventory = disk::read_inventory(fleet).await?;
     let mut left = left_in_docker(&groups::groups(&inventory, &moved), &moved);
     // Each host's shoald must run, because it is about to take over.
     for host in &fleet.hosts {
@@ -157,9 +181,62 @@ fn contents(groups: &[Group]) -> BTreeSet<Item<'_>> {
     items
 }
 
+/// Examines all hosts, and repeats those of the plan's warnings about them that outlast the migration.
+async fn examine_hosts(fleet: &Fleet, records: &[Record]) -> Result<Vec<HostEnd>, Error> {
+    let in_shoal = records.iter().filter(|record| record.phase == Phase::Shoal);
+    let moved: Vec<&Group> = in_shoal.map(|record| &record.group).collect();
+    let services: Vec<Service> = fleet.shoal()?.get("/services", "list the services").fetch().await?;
+    let ends = try_join_all(fleet.hosts.iter().map(|host| examine_host(host, &moved, &services))).await?;
+    let mut findings = Findings::default();
+    for (host, end) in fleet.hosts.iter().zip(&ends) {
+        let containers = groups::containers_on(&moved, host.name());
+        end.dependents
+            .report_lasting(&end.shoal_root, &containers, &mut findings);
+        if !end.docker_root.is_empty() {
+            data_root::warn_if_nested(host.name(), &end.docker_root, &end.shoal_root, &mut findings);
+        }
+    }
+    Error::all(findings.sorted().report())?;
+    Ok(ends)
+}
+
+async fn examine_host(host: &SurveyedHost, moved: &[&Group], services: &[Service]) -> Result<HostEnd, Error> {
+    let info: SystemInfo = host.shoal()?.get("/info", "ask shoald").fetch().await?;
+    let shoal_root = info.docker_root_dir;
+    let docker_root = read_docker_root(host).await?;
+    let likely_root = if docker_root.is_empty() {
+        DEFAULT_DOCKER_ROOT
+    } else {
+        &docker_root
+    };
+    let dependents = Dependents::find(host, likely_root).await?;
+    let mut left_volumes = leftovers::find(host, likely_root, &shoal_root, moved, services, &dependents).await?;
+    // A guess is no basis for the advice to delete.
+    if docker_root.is_empty() {
+        left_volumes.unused.clear();
+    }
+    let container_units = dependents.units_of(&groups::containers_on(moved, host.name()));
+    Ok(HostEnd {
+        docker_root,
+        shoal_root,
+        dependents,
+        container_units,
+        left_volumes,
+    })
+}
+
+async fn read_docker_root(host: &SurveyedHost) -> Result<String, Error> {
+    if let Some(docker) = &host.docker {
+        let info: SystemInfo = docker.get("/info", "ask dockerd").fetch().await?;
+        return Ok(info.docker_root_dir);
+    }
+    let command = format!("cat {DOCKER_ROOT_FILE} 2>/dev/null || true");
+    let output = host.connection.run("read Docker's data root", &command).await?;
+    Ok(output.trim_end().to_owned())
+}
+
 /// Takes the host out of Docker's swarm, stops its dockerd, and gives the socket to Shoal.
-async fn replace_docker(host: &SurveyedHost) -> Result<LeftVolumes, Error> {
-    let mut root = DEFAULT_DOCKER_ROOT.to_owned();
+async fn replace_docker(host: &SurveyedHost, end: HostEnd) -> Result<LeftVolumes, Error> {
     if let Some(docker) = &host.docker {
         let info: SystemInfo = docker.get("/info", "ask dockerd").fetch().await?;
         if info.swarm.local_node_state != LocalNodeState::Inactive {
@@ -171,14 +248,23 @@ async fn replace_docker(host: &SurveyedHost) -> Result<LeftVolumes, Error> {
                 .await?;
         }
         note(&format!("{}: stopping dockerd", host.name()));
-        root = info.docker_root_dir;
     }
-    let inputs = [("DOCKER_CLIENT", DOCKER), ("SOCKET_MARKER", SOCKET_MARKER)];
-    host.connection
-        .run("replace dockerd", &script::render(REPLACE_DOCKER, &inputs))
-        .await?;
-    Ok(LeftVolumes {
-        host: host.name().to_owned(),
-        directory: format!("{root}/volumes"),
-    })
+    let units = end.container_units.join("\n");
+    let inputs = [
+        ("DOCKER_CLIENT", DOCKER),
+        ("SOCKET_MARKER", SOCKET_MARKER),
+        ("CONTAINER_UNITS", &units),
+        ("DOCKER_ROOT", &end.docker_root),
+        ("ROOT_FILE", DOCKER_ROOT_FILE),
+    ];
+    let command = script::render(REPLACE_DOCKER, &inputs);
+    let failed_units = host.connection.run("replace dockerd", &command).await?;
+    for unit in failed_units.lines() {
+        note(&format!(
+            "WARNING: {}: {unit} has not started; see `systemctl status {}`",
+            host.name(),
+            quote(unit)
+        ));
+    }
+    Ok(end.left_volumes)
 }

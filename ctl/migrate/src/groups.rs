@@ -113,6 +113,12 @@ pub(crate) fn groups(inventory: &Inventory, begun: &[Group]) -> Vec<Group> {
     groups.into_values().collect()
 }
 
+/// Returns the groups' containers on one host.
+pub(crate) fn containers_on<'a>(groups: &[&'a Group], host: &str) -> Vec<&'a GroupContainer> {
+    let containers = groups.iter().copied().flat_map(|group| &group.containers);
+    containers.filter(|container| container.host == host).collect()
+}
+
 /// Divides the candidates into the sets that ties connect, directly or through other candidates.
 fn connected_sets(candidates: &[Candidate]) -> Vec<Vec<&Candidate>> {
     // The indexes of the candidates that have each tie. A tie is removed when it has been followed.

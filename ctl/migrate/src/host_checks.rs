@@ -1,7 +1,7 @@
 //! Checks whether each host is ready for the migration: what it would lose with its dockerd, and whether Shoal has the
 //! plugins, valid settings and disk space that it needs there. Changes nothing.
 
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 use shoal_api::types::Plugin;
 use shoal_client::ssh::quote;
 use shoal_console::error::Error;
@@ -9,12 +9,13 @@ use shoal_fs::chain;
 use shoal_hosts::{Findings, SurveyedHost, script};
 use shoal_syntax::human::byte_size;
 
-use crate::groups::Group;
-use crate::images;
+use crate::dependents::Dependents;
+use crate::groups::{Group, containers_on};
 use crate::inventory::Inventory;
 use crate::limits::DISK_RESERVE_BYTES;
 use crate::options::StartOptions;
 use crate::settings::Settings;
+use crate::{data_root, images};
 
 const CHECK_ACCESS: &str = include_str!("../scripts/check-access.sh");
 const MEASURE_SPACE: &str = include_str!("../scripts/measure-space.sh");
@@ -50,6 +51,38 @@ pub(crate) async fn check_access(
             let problem = "the rules in DOCKER-USER would no longer restrict published ports";
             let fix = "add input rules for those ports, such as `ufw deny 5432`, and then --ignore-docker-firewall";
             findings.refuse(host.name(), problem, fix);
+        }
+    }
+    Ok(())
+}
+
+/// Reports what names Docker or its paths on each host, and a data root in a risky place. `settings` has one entry for
+/// each of the `hosts`. `pending` are those of the `groups` that this command would move.
+pub(crate) async fn check_surroundings(
+    hosts: &[SurveyedHost],
+    settings: &[Settings],
+    inventory: &Inventory,
+    groups: &[&Group],
+    pending: &[&Group],
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    let mut checks = Vec::new();
+    for ((host, docker), settings) in hosts.iter().zip(&inventory.hosts).zip(settings) {
+        checks.push(try_join(
+            Dependents::find(host, &docker.info.docker_root_dir),
+            data_root::is_on_other_disk(host, docker, settings.data_root()),
+        ));
+    }
+    for (index, (dependents, changes_disk)) in try_join_all(checks).await?.into_iter().enumerate() {
+        let host = &inventory.hosts[index];
+        let root = settings[index].data_root();
+        dependents.report_for_move(&containers_on(pending, &host.name), findings);
+        dependents.report_lasting(root, &containers_on(groups, &host.name), findings);
+        data_root::warn_if_nested(&host.name, &host.info.docker_root_dir, root, findings);
+        if changes_disk {
+            let problem = format!("the data moves to {root}, which is on another file system than Docker's volumes");
+            let fix = "to choose the disk, set data-root in /etc/shoal/daemon.json before the first `start`";
+            findings.warn(&host.name, problem, fix);
         }
     }
     Ok(())

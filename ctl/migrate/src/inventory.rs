@@ -78,6 +78,8 @@ pub(crate) struct DockerHost {
     pub(crate) images: Vec<ImageSummary>,
     /// The containers of tasks, by the task's ID.
     pub(crate) task_containers: BTreeMap<String, TaskContainer>,
+    /// Where the mounts' sources and Docker's directories lead, without symbolic links. `disk` fills it in.
+    pub(crate) real_paths: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default)]

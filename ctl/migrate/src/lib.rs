@@ -6,15 +6,23 @@
 //! - A [`Fleet`] has the logins on all hosts, and `inventory` reads what Docker has.
 //! - `groups`, `obstacles` and `translate` decide without I/O. `host_checks` and `admission` ask the hosts for further
 //!   obstacles. A [`Migration`] has the resulting plan.
+//! - `disk` resolves the hosts' links, so that `docker_paths` and `adjustments` can follow binds into volumes.
+//!   `dependents` finds the units, cron jobs and links that name Docker.
 //! - Applying the plan writes the hosts' `settings` and forms Shoal's swarm, which `objects`, `secrets` and `images` fill.
 //! - `cutover` then moves the groups by the decisions of `step`, and `state` stores where each one is.
 //! - [`Finish`] ends Docker.
 //!
 //! The shell scripts that run on the hosts are in the folder `scripts`.
 
+mod adjustments;
 mod admission;
+mod autolock;
 mod cutover;
+mod data_root;
+mod dependents;
 mod description;
+mod disk;
+mod docker_paths;
 mod finish;
 mod fleet;
 mod groups;

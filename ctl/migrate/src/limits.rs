@@ -24,3 +24,5 @@ pub(crate) const HANDOVER_SECONDS: i64 = 3;
 pub(crate) const STOP_GRACE_SECONDS: i64 = 10;
 /// Docker's default time between health checks, for the same estimate.
 pub(crate) const HEALTH_INTERVAL_SECONDS: i64 = 30;
+/// A volume of this size is measured again, without the holes of sparse files. In a smaller one, they do not matter.
+pub(crate) const REMEASURED_VOLUME_BYTES_MIN: i64 = 64 << 20;

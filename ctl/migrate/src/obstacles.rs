@@ -13,6 +13,7 @@ use shoal_api::types::{
 use shoal_hosts::Findings;
 use shoal_syntax::human::byte_size;
 
+use crate::docker_paths::{self, DockerPath};
 use crate::groups::{Group, GroupService, uncopied_volumes};
 use crate::images;
 use crate::inventory::{DockerHost, DockerService, DockerTask, Inventory, is_anonymous};
@@ -72,7 +73,7 @@ fn check_swarm(inventory: &Inventory, findings: &mut Findings) {
         }
     }
     if cluster.spec.encryption_config.auto_lock_managers {
-        let fix = "store the key that `shoal swarm unlock-key` prints on a manager, before one restarts";
+        let fix = "store the key that `start` and `finish` print";
         findings.warn("the swarm", "Shoal's managers will be locked too, with a new key", fix);
     }
     if !cluster.spec.ca_config.external_cas.is_empty() {
@@ -260,7 +261,8 @@ impl ServiceCheck<'_> {
 fn check_container(host: &DockerHost, container: &ContainerInspect, subject: &str, findings: &mut Findings) {
     if container.host_config.auto_remove {
         let problem = "Docker removes it when it stops, so it could not go back";
-        findings.refuse(subject, problem, "stop it first");
+        let fix = "stop it, which deletes it and its anonymous volumes, and run it without --rm or after the move";
+        findings.refuse(subject, problem, fix);
     }
     if container.state.paused {
         findings.refuse(subject, "paused", "run `docker unpause` or `docker stop`");
@@ -292,13 +294,47 @@ fn has_fixed_address(endpoint: &EndpointSettings) -> bool {
 /// Returns whether the path is at or below the directory of one of Docker's volumes. Their common parent,
 /// `DATA_ROOT/volumes`, does not count.
 fn is_in_a_volume(host: &DockerHost, path: &str) -> bool {
-    let below = Path::new(path).strip_prefix(Path::new(&host.info.docker_root_dir).join("volumes"));
-    below.is_ok_and(|below| below.iter().next().is_some())
+    docker_paths::locate(host, path).is_some_and(|place| place != DockerPath::InDataRoot)
+}
+
+/// Reports a bind source that leads into Docker's data.
+fn check_bind_of_data(host: &DockerHost, mount: &MountPoint, subject: &str, findings: &mut Findings) {
+    let source = &mount.source;
+    if docker_paths::is_refused(source, mount.read_write) {
+        let fix = "remove the mount, or mount all of /var/lib/docker read-only, which then leads to Shoal's data root";
+        findings.refuse(subject, format!("Shoal would refuse its mount of {source}"), fix);
+        return;
+    }
+    match docker_paths::locate(host, source) {
+        Some(DockerPath::AroundVolume) => {
+            let problem = format!("mounts {source}, which stays behind when the volume is copied");
+            findings.refuse(subject, problem, "mount the volume by its name, or its directory _data");
+        }
+        Some(DockerPath::BesideVolumes) => {
+            let problem = format!("mounts {source}, which is in no volume, and stays in use where it is");
+            findings.warn(
+                subject,
+                problem,
+                "move it elsewhere before you delete Docker's data or purge its package",
+            );
+        }
+        Some(DockerPath::InDataRoot) | None if docker_paths::is_redirected(source) => {
+            let problem = format!("mounts {source}, and will get Shoal's directory at the same path");
+            let fix = "if you keep files of your own there, move them out first, or Shoal refuses the mount";
+            findings.warn(subject, problem, fix);
+        }
+        Some(DockerPath::InDataRoot) => {
+            let problem = format!("mounts {source}, which Shoal does not write to");
+            let fix = "afterwards, mount /var/lib/docker/volumes or /var/lib/docker/containers, which lead to Shoal's";
+            findings.warn(subject, problem, fix);
+        }
+        // `adjustments` makes a bind follow its volume, and reports that.
+        Some(DockerPath::InVolume { .. }) | None => {}
+    }
 }
 
 /// Reports the bind mounts of Docker's own socket and directories.
 fn check_binds(host: &DockerHost, mounts: &[MountPoint], subject: &str, findings: &mut Findings) {
-    let docker_root = &host.info.docker_root_dir;
     for mount in mounts.iter().filter(|mount| mount.kind == "bind") {
         let source = Path::new(&mount.source);
         if source.ends_with("docker.sock") {
@@ -309,13 +345,8 @@ fn check_binds(host: &DockerHost, mounts: &[MountPoint], subject: &str, findings
             let problem = format!("mounts {}, which has Docker's socket", mount.source);
             let fix = "if it uses docker.sock there, restart it after `shoal migrate finish`";
             findings.warn(subject, problem, fix);
-        } else if is_in_a_volume(host, &mount.source) {
-            let problem = format!("mounts {}, which stays behind when the volume is copied", mount.source);
-            findings.refuse(subject, problem, "mount the volume by its name");
-        } else if !docker_root.is_empty() && source.starts_with(docker_root) {
-            let problem = format!("mounts {}, which Shoal does not write to", mount.source);
-            let fix = "afterwards, read logs through the socket, and mount volumes by name";
-            findings.warn(subject, problem, fix);
+        } else {
+            check_bind_of_data(host, mount, subject, findings);
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::options::{Purpose, StartOptions};
 use crate::settings::Settings;
 use crate::state::{self, Lock, Record};
 use crate::step::Phase;
-use crate::{admission, description, host_checks, objects, obstacles, secrets};
+use crate::{adjustments, admission, autolock, description, disk, host_checks, objects, obstacles, secrets};
 
 /// The plan for the hosts and for the groups that have yet to move.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl<'a> Migration<'a> {
             Purpose::Show => Lock::default(),
             Purpose::Start { .. } => state::lock(&fleet).await?,
         };
-        let inventory = Inventory::read(&fleet).await?;
+        let mut inventory = disk::read_inventory(&fleet).await?;
         let begun = begun_groups(&fleet).await?;
         let groups = groups::groups(&inventory, &begun);
         let pending = pending_groups(&groups, &begun, options.group.as_deref())?;
@@ -73,6 +73,19 @@ impl<'a> Migration<'a> {
         host_checks::check_access(&fleet.hosts, options, &mut findings).await?;
 
         let (mut setup, settings) = plan_hosts(ssh, options, fleet, &inventory).await?;
+        let data_roots: Vec<&str> = settings.iter().map(Settings::data_root).collect();
+        adjustments::apply(&mut inventory, &data_roots, &mut findings);
+        let surroundings = host_checks::check_surroundings(
+            &setup.hosts,
+            &settings,
+            &inventory,
+            &all_groups,
+            &pending,
+            &mut findings,
+        );
+        if let Err(problem) = surroundings.await {
+            problems.push(problem);
+        }
 
         // The remaining checks use the package that the setup has uploaded.
         let in_shoal_afterwards: Vec<&Group> = begun.iter().chain(pending.iter().copied()).collect();
@@ -103,7 +116,8 @@ impl<'a> Migration<'a> {
     #[must_use]
     pub fn describe(&self) -> String {
         let groups = description::describe(&self.inventory, &Vec::from_iter(&self.pending));
-        self.setup.describe().unwrap_or_default() + &groups
+        let data_roots = description::data_roots(&self.inventory, &self.settings);
+        self.setup.describe().unwrap_or_default() + &data_roots + &groups
     }
 
     /// Prints the warnings.
@@ -141,6 +155,7 @@ impl<'a> Migration<'a> {
             try_join_all(hosts.map(|(host, settings)| settings.write(host))).await?;
             setup.apply(&options.locator).await?;
             let fleet = Fleet { hosts: setup.hosts };
+            autolock::print_key(&fleet).await?;
             let translator = objects::copy(&fleet, &inventory, options).await?;
             let originals = Originals {
                 inventory: &inventory,

@@ -13,16 +13,17 @@ use shoal_api::types::SystemInfo;
 use shoal_console::error::Error;
 use shoal_hosts::{SurveyedHost, script, subnets};
 
+use crate::data_root::{self, DEFAULT_DATA_ROOT};
 use crate::inventory::DockerHost;
 
 const READ_SETTINGS: &str = include_str!("../scripts/read-settings.sh");
 const WRITE_SETTINGS: &str = include_str!("../scripts/write-settings.sh");
 const PREPARE_HOST: &str = include_str!("../scripts/prepare-host.sh");
+const REQUIRE_DATA_DISK: &str = include_str!("../scripts/require-data-disk.sh");
 const ACCEPT_BRIDGES: &str = include_str!("../scripts/accept-bridges.sh");
 
 const DOCKER_FILE: &str = "/etc/docker/daemon.json";
 const SHOAL_FILE: &str = "/etc/shoal/daemon.json";
-const DEFAULT_DATA_ROOT: &str = "/var/lib/shoal";
 
 /// While this file exists, containers that mount Docker's socket get Shoal's. If the file contains "host", Shoal also
 /// takes over Docker's socket on the host itself.
@@ -67,7 +68,13 @@ impl Settings {
         }
         let of_docker = Self::read(host, DOCKER_FILE).await?;
         let taken: Vec<Ipv4Net> = host.facts.routes.iter().chain(taken).copied().collect();
-        Ok(Self::merge(of_docker, of_shoal, &docker.info, &taken))
+        let mut settings = Self::merge(of_docker, of_shoal, &docker.info, &taken);
+        if !settings.values.contains_key("data-root")
+            && let Some(root) = data_root::on_dockers_disk(host, docker).await?
+        {
+            settings.set("data-root", json!(root));
+        }
+        Ok(settings)
     }
 
     /// Reads a file on the host. A missing one has no settings.
@@ -160,7 +167,11 @@ impl Settings {
     pub(crate) async fn write(&self, host: &SurveyedHost) -> Result<(), Error> {
         let accept_bridges = script::render(ACCEPT_BRIDGES, &[]);
         let inputs = [("SOCKET_MARKER", SOCKET_MARKER), ("ACCEPT_BRIDGES", &accept_bridges)];
-        let mut commands = script::render(PREPARE_HOST, &inputs);
+        let mut commands = String::new();
+        if self.data_root() != DEFAULT_DATA_ROOT {
+            commands += &script::render(REQUIRE_DATA_DISK, &[("DATA_ROOT", self.data_root())]);
+        }
+        commands += &script::render(PREPARE_HOST, &inputs);
         let mut text = String::new();
         if !is_in_swarm(host) {
             text = self.text();

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use shoal_api::types::{ContainerInspect, MountType, RestartCondition, ServiceSpec, TaskState};
+use shoal_api::types::{ContainerInspect, MountPoint, MountType, RestartCondition, ServiceSpec, TaskState};
 
 use super::{Group, GroupContainer, GroupService, GroupVolume};
+use crate::docker_paths::{self, DockerPath};
 use crate::inventory::{DockerHost, DockerService, DockerTask, Inventory, is_anonymous, is_predefined, volume_names};
 
 const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -110,6 +111,7 @@ impl Candidate {
             for name in named_volumes(task) {
                 candidate.add_volume(host, name);
             }
+            candidate.add_bound_volumes(host, &task.mounts);
             // The tasks of a global service have no slots, which Docker reports as slot 0.
             let has_slot = task.slot > 0;
             if has_slot && has_data_on_host(task) {
@@ -140,6 +142,7 @@ impl Candidate {
         for volume in volume_names(&container.mounts) {
             candidate.add_volume(host, volume);
         }
+        candidate.add_bound_volumes(host, &container.mounts);
         for mount in &container.mounts {
             if mount.kind == "bind" && mount.read_write {
                 candidate.add_written_path(&mount.source);
@@ -171,15 +174,36 @@ impl Candidate {
             if mount.kind == Some(MountType::Bind) && !mount.read_only {
                 self.add_written_path(&mount.source);
             }
-            if mount.kind == Some(MountType::Volume) && !mount.source.is_empty() {
-                self.ties.push(Tie::Volume(mount.source.clone()));
-                // If no task shows which host's copy is the current one, all of them move.
-                let is_located = self.group.volumes.iter().any(|volume| volume.name == mount.source);
-                if !is_located {
-                    for host in &inventory.hosts {
-                        self.add_volume(host, &mount.source);
-                    }
+            if mount.kind == Some(MountType::Bind) {
+                for name in inventory
+                    .hosts
+                    .iter()
+                    .filter_map(|host| bound_volume(host, &mount.source))
+                {
+                    self.add_volume_of_spec(inventory, name);
                 }
+            }
+            if mount.kind == Some(MountType::Volume) && !mount.source.is_empty() {
+                self.add_volume_of_spec(inventory, &mount.source);
+            }
+        }
+    }
+
+    fn add_volume_of_spec(&mut self, inventory: &Inventory, name: &str) {
+        self.ties.push(Tie::Volume(name.to_owned()));
+        // If no task shows which host's copy is the current one, all of them move.
+        let is_located = self.group.volumes.iter().any(|volume| volume.name == name);
+        if !is_located {
+            for host in &inventory.hosts {
+                self.add_volume(host, name);
+            }
+        }
+    }
+
+    fn add_bound_volumes(&mut self, host: &DockerHost, mounts: &[MountPoint]) {
+        for mount in mounts.iter().filter(|mount| mount.kind == "bind") {
+            if let Some(name) = bound_volume(host, &mount.source) {
+                self.add_volume(host, name);
             }
         }
     }
@@ -217,6 +241,14 @@ impl Candidate {
         if let Some(volume) = host.volumes.get(name) {
             self.group.volumes.push(GroupVolume::new(host, volume));
         }
+    }
+}
+
+/// Returns the volume whose data a bind source leads into.
+fn bound_volume<'a>(host: &'a DockerHost, source: &str) -> Option<&'a str> {
+    match docker_paths::locate(host, source)? {
+        DockerPath::InVolume { name, .. } => Some(name),
+        DockerPath::AroundVolume | DockerPath::BesideVolumes | DockerPath::InDataRoot => None,
     }
 }
 

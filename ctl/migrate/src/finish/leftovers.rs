@@ -1,0 +1,147 @@
+//! Finds which of Docker's volumes the user may delete: those that Shoal has a copy of, and that nothing uses.
+//!
+//! Only a volume's `_data` is ever named, because whatever the user has put beside it was not copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use shoal_api::types::{ContainerSummary, Service, VolumeListResponse};
+use shoal_console::error::Error;
+use shoal_hosts::SurveyedHost;
+
+use crate::dependents::Dependents;
+use crate::disk;
+use crate::docker_paths::is_redirected;
+use crate::groups::Group;
+use crate::inventory::has_data;
+
+/// Docker's copies of the moved volumes on one host. All paths have their symbolic links resolved.
+#[derive(Debug, Default)]
+pub struct LeftVolumes {
+    pub host: String,
+    /// The directory of Shoal's volumes.
+    pub new_directory: String,
+    /// The directories that can be deleted.
+    pub unused: Vec<String>,
+    /// The other directories, each with the reason to keep it.
+    pub kept: BTreeMap<String, String>,
+}
+
+/// `services` are Shoal's. One that has no task now may still mount a path later.
+pub(super) async fn find(
+    host: &SurveyedHost,
+    docker_root: &str,
+    shoal_root: &str,
+    moved: &[&Group],
+    services: &[Service],
+    dependents: &Dependents,
+) -> Result<LeftVolumes, Error> {
+    let volumes_directory = format!("{docker_root}/volumes");
+    let mut used = bind_sources(host, services).await?;
+    used.extend(dependents.paths());
+    let mut copied = Vec::new();
+    let in_shoal: VolumeListResponse = host.shoal()?.get("/volumes", "list the volumes").fetch().await?;
+    for volume in &in_shoal.volumes {
+        let name = &volume.name;
+        if has_data(volume) && moved.iter().any(|group| group.has_volume(host.name(), name)) {
+            copied.push(format!("{volumes_directory}/{name}/_data"));
+        }
+        let device = volume.options.as_ref().and_then(|options| options.get("device"));
+        used.insert(
+            device.unwrap_or(&volume.mountpoint).clone(),
+            format!("Shoal's volume {name}"),
+        );
+    }
+
+    let mut paths: BTreeSet<String> = used.keys().chain(&copied).cloned().collect();
+    paths.insert(volumes_directory.clone());
+    let real_paths = disk::resolve(host, paths).await?;
+    let real = |path: &String| real_paths.get(path).unwrap_or(path).clone();
+    let used: BTreeMap<String, String> = used.into_iter().map(|(path, user)| (real(&path), user)).collect();
+
+    let mut left = LeftVolumes {
+        host: host.name().to_owned(),
+        new_directory: format!("{shoal_root}/volumes"),
+        ..LeftVolumes::default()
+    };
+    for (path, user) in &used {
+        let is_copied = copied.iter().any(|directory| {
+            let directory = real(directory);
+            Path::new(path).starts_with(&directory) || Path::new(&directory).starts_with(path)
+        });
+        if !is_copied && Path::new(path).starts_with(real(&volumes_directory)) {
+            left.kept
+                .insert(path.clone(), format!("it was not copied, and {user} uses it"));
+        }
+    }
+    for path in &copied {
+        let directory = real(path);
+        if let Some(reason) = reason_to_keep(Path::new(&directory), &real(&volumes_directory), &used) {
+            left.kept.insert(directory, reason);
+        } else {
+            left.unused.push(directory);
+        }
+    }
+    Ok(left)
+}
+
+/// Returns the host paths that Shoal mounts as they are, each with one of its users.
+async fn bind_sources(host: &SurveyedHost, services: &[Service]) -> Result<BTreeMap<String, String>, Error> {
+    let list = host.shoal()?.get("/containers/json", "list the containers");
+    let containers: Vec<ContainerSummary> = list.query("all", "1").fetch().await?;
+    let mut sources = BTreeMap::new();
+    for container in &containers {
+        let name = container.names.first().unwrap_or(&container.id).trim_start_matches('/');
+        for mount in &container.mounts {
+            sources.insert(mount.source.clone(), format!("container {name}"));
+        }
+    }
+    for Service { spec, .. } in services {
+        for mount in spec
+            .task_template
+            .container_spec
+            .iter()
+            .flat_map(|container| &container.mounts)
+        {
+            sources.insert(mount.source.clone(), format!("service {}", spec.name));
+        }
+    }
+    sources.retain(|source, _| !is_redirected(source));
+    Ok(sources)
+}
+
+/// `used` has the paths in use, each with its user. One above `volumes_directory` does not count, because monitoring
+/// tools mount the whole host.
+fn reason_to_keep(directory: &Path, volumes_directory: &str, used: &BTreeMap<String, String>) -> Option<String> {
+    if !directory.starts_with(volumes_directory) {
+        return Some("it is outside of Docker's data, so other programs may use it".to_owned());
+    }
+    for (path, user) in used {
+        let path = Path::new(path);
+        let overlaps = path.starts_with(directory) || directory.starts_with(path);
+        if overlaps && path.starts_with(volumes_directory) {
+            return Some(format!("{user} still uses it"));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_kept_while_something_may_use_it() {
+        let is_kept = |directory: &str, used: &str| {
+            let used = BTreeMap::from([(used.to_owned(), "container web".to_owned())]);
+            reason_to_keep(Path::new(directory), "/big/volumes", &used).is_some()
+        };
+        for used in ["/big/volumes", "/big/volumes/wiki", "/big/volumes/wiki/_data/pages"] {
+            assert!(is_kept("/big/volumes/wiki/_data", used), "{used}");
+        }
+        for used in ["", "/", "/big/volumes/wiki2", "/big/volumes/wiki/config"] {
+            assert!(!is_kept("/big/volumes/wiki/_data", used), "{used}");
+        }
+        assert!(is_kept("/home/ann", "/"));
+    }
+}
