@@ -4,18 +4,20 @@
 //! If a service names its image with a digest, Shoal pulls the image, because a copy from Docker would lose the digest.
 //! Any other service's image is copied, and the service is pinned to the image's ID. Every manager gets the copied
 //! images, since a deploy through a manager that lacks the image would remove the pin. The images of standalone
-//! containers are copied on their own hosts.
+//! containers are copied on their own hosts, or pulled there if they are named with a digest.
 
 mod copy;
+mod unlisted;
 
 use std::collections::BTreeSet;
 
-use shoal_api::types::ImageSummary;
+use shoal_api::types::{ImageConfig, ImageInspect, ImageSummary};
 use shoal_client::images::with_tag;
 
 use crate::inventory::{DockerHost, Inventory, SECRET_READER};
 
 pub(crate) use copy::copy;
+pub(crate) use unlisted::add_unlisted;
 
 /// Shoal stores each layer twice: unpacked, and as an archive.
 const COPIES_OF_A_LAYER: u64 = 2;
@@ -111,6 +113,7 @@ fn source_for<'a>(inventory: &'a Inventory, host: &DockerHost, reference: &str) 
 }
 
 /// Returns an upper bound of the space that the images take in the named host's Shoal, provided that the pulls succeed.
+/// It includes the containers' writable layers.
 pub(crate) fn bytes(inventory: &Inventory, host_name: &str) -> u64 {
     let Some(host) = inventory.host(host_name) else {
         return 0;
@@ -127,5 +130,51 @@ pub(crate) fn bytes(inventory: &Inventory, host_name: &str) -> u64 {
         .iter()
         .map(|(_, size)| u64::try_from(*size).unwrap_or(0))
         .sum();
-    COPIES_OF_A_LAYER * unpacked
+    let writable_sizes = host.containers.iter().filter_map(|container| container.size_rw);
+    let writable: u64 = writable_sizes.map(|size| u64::try_from(size).unwrap_or(0)).sum();
+    COPIES_OF_A_LAYER * unpacked + writable
+}
+
+/// Returns whether two daemons' images have the same files and settings. Their IDs do not tell: Shoal's is the digest
+/// of the image's config, and that in containerd's image store is the digest of its index or manifest.
+fn is_same_image(one: &ImageInspect, other: &ImageInspect) -> bool {
+    one.root_fs.layers == other.root_fs.layers
+        && one.architecture == other.architecture
+        && settings(one) == settings(other)
+}
+
+/// Returns the image's config with every unset list as an empty one, because daemons differ in which they report.
+fn settings(image: &ImageInspect) -> ImageConfig {
+    let mut config = image.config.clone();
+    for list in [
+        &mut config.env,
+        &mut config.entrypoint,
+        &mut config.cmd,
+        &mut config.on_build,
+    ] {
+        list.get_or_insert_default();
+    }
+    config.volumes.get_or_insert_default();
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn an_image_is_recognized_by_its_layers_and_settings() {
+        let image = |id: &str, layer: &str, config: Value| -> ImageInspect {
+            serde_json::from_value(json!({"Id": id, "RootFS": {"Layers": [layer]}, "Config": config})).unwrap()
+        };
+        let original = image("index", "a", json!({"Cmd": ["v1"]}));
+        assert!(is_same_image(
+            &original,
+            &image("config", "a", json!({"Cmd": ["v1"], "Env": []}))
+        ));
+        assert!(!is_same_image(&original, &image("config", "a", json!({"Cmd": ["v2"]}))));
+        assert!(!is_same_image(&original, &image("config", "b", json!({"Cmd": ["v1"]}))));
+    }
 }

@@ -1,10 +1,11 @@
 //! Pulls images, or copies them from Docker to Shoal with `docker save` and `shoal load`. What Shoal already has is
 //! skipped.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use futures_util::future::{join_all, try_join_all};
-use shoal_api::types::{ImageInspect, Platform};
+use shoal_api::types::{ImageInspect, ImageSummary, Platform};
 use shoal_client::images::{pull_image, with_tag};
 use shoal_client::ssh::{DOCKER, SHOAL, quote};
 use shoal_console::error::Error;
@@ -14,7 +15,7 @@ use shoal_console::streams::note;
 use shoal_fs::chain;
 use shoal_hosts::{SurveyedHost, script};
 
-use super::{HostImage, find, have_one_architecture, newest, of_host, of_services, tags};
+use super::{HostImage, find, have_one_architecture, is_same_image, newest, of_host, of_services, tags};
 use crate::fleet::Fleet;
 use crate::inventory::{DockerHost, Inventory};
 use crate::requests::optional;
@@ -40,9 +41,10 @@ pub(crate) async fn copy(fleet: &Fleet, inventory: &Inventory, translator: &mut 
 /// ID.
 async fn copy_on_host(fleet: &Fleet, docker: &DockerHost) -> Result<Vec<(String, ContainerImage)>, Error> {
     let host = fleet.host(&docker.name)?;
+    pull_pinned(host, docker).await;
     let mut container_images = Vec::new();
     for image in of_host(docker) {
-        let id = transfer(host, host, &image.id, &tags(image)).await?.id;
+        let id = transfer(host, host, image, &tags(image)).await?.id;
         for container in docker.containers.iter().filter(|container| container.image == image.id) {
             // The tag may have moved to another image since the container was created.
             let tag = &container.config.image;
@@ -55,6 +57,21 @@ async fn copy_on_host(fleet: &Fleet, docker: &DockerHost) -> Result<Vec<(String,
         }
     }
     Ok(container_images)
+}
+
+/// Pulls the images that the host's containers name with a digest, which a copy from Docker would lose.
+async fn pull_pinned(host: &SurveyedHost, docker: &DockerHost) {
+    let references = docker.containers.iter().map(|container| &container.config.image);
+    let pinned: BTreeSet<&String> = references.filter(|reference| reference.contains('@')).collect();
+    for reference in pinned {
+        if let Err(error) = pull(host, reference).await {
+            note(&format!(
+                "WARNING: copying {reference} from Docker, without its digest: {}\nfix: the next `docker compose up` \
+                 pulls it; to avoid that, run `shoal login` before its group moves",
+                chain(&error)
+            ));
+        }
+    }
 }
 
 /// Gives Shoal the image that services name as `reference`: by a pull if the reference has a digest, and otherwise, or
@@ -87,7 +104,7 @@ async fn copy_for_services(
         // No single ID suits all hosts, so each keeps its own image under the tag.
         let copy_in_place = async |found: &HostImage<'_>| {
             let host = fleet.host(&found.host.name)?;
-            transfer(host, host, &found.image.id, &tags).await
+            transfer(host, host, found.image, &tags).await
         };
         try_join_all(in_docker.iter().map(&copy_in_place)).await?;
         return Ok(None);
@@ -131,7 +148,7 @@ async fn distribute(
 ) -> Result<ImageInspect, Error> {
     let id = &newest.image.id;
     let source = fleet.host(&newest.host.name)?;
-    let mut copied = transfer(source, source, id, tags).await?;
+    let mut copied = transfer(source, source, newest.image, tags).await?;
     for host in fleet.hosts.iter().filter(|host| host.name() != source.name()) {
         let Some(docker) = inventory.host(host.name()) else {
             continue;
@@ -142,7 +159,7 @@ async fn distribute(
         if can_run_it && needs_it {
             let has_newest = local_image.is_some_and(|local| local.image.id == *id);
             let from = if has_newest { host } else { source };
-            copied = transfer(from, host, id, tags).await?;
+            copied = transfer(from, host, newest.image, tags).await?;
         }
     }
     Ok(copied)
@@ -162,10 +179,42 @@ async fn inspect(host: &SurveyedHost, name: &str) -> Result<Option<ImageInspect>
     optional(call.fetch().await)
 }
 
+/// Returns the image in the Shoal of `to` that equals an image in the Docker of `from`, if there is one.
+async fn find_copy(
+    from: &SurveyedHost,
+    to: &SurveyedHost,
+    original: &ImageSummary,
+) -> Result<Option<ImageInspect>, Error> {
+    if let Some(copy) = inspect(to, &original.id).await? {
+        return Ok(Some(copy));
+    }
+    let path = format!("/images/{}/json", original.id);
+    let in_docker: ImageInspect = from.docker()?.get(path, "inspect Docker's image").fetch().await?;
+    let list = to.shoal()?.get("/images/json", "list the images").query("all", "1");
+    let in_shoal: Vec<ImageSummary> = list.fetch().await?;
+    for candidate in in_shoal {
+        let has_same_tag = candidate.repo_tags.iter().any(|tag| original.repo_tags.contains(tag));
+        let may_be_copy = has_same_tag || candidate.created == original.created;
+        if may_be_copy
+            && let Some(copy) = inspect(to, &candidate.id).await?
+            && is_same_image(&in_docker, &copy)
+        {
+            return Ok(Some(copy));
+        }
+    }
+    Ok(None)
+}
+
 /// Copies an image from the Docker of `from` to the Shoal of `to`, unless that Shoal already has it. Then adds those of
 /// the `tags` that name no image there yet.
-async fn transfer(from: &SurveyedHost, to: &SurveyedHost, id: &str, tags: &[String]) -> Result<ImageInspect, Error> {
-    let mut image = inspect(to, id).await?;
+async fn transfer(
+    from: &SurveyedHost,
+    to: &SurveyedHost,
+    original: &ImageSummary,
+    tags: &[String],
+) -> Result<ImageInspect, Error> {
+    let id = original.id.as_str();
+    let mut image = find_copy(from, to, original).await?;
     if image.is_none() {
         let name = tags.first().map_or(short_id(id), String::as_str);
         note(&format!("{}: copying the image {name}", to.name()));
