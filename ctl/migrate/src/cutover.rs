@@ -9,16 +9,20 @@
 //!
 //! 1. Read the members' state in both systems (`members`, `readiness`).
 //! 2. Choose the next step (`crate::step`).
-//! 3. Perform it (`services`, `containers`, `volumes`).
+//! 3. Perform it (`services`, `containers`, `start_block`, `volumes`).
 
 mod containers;
 mod driver;
+mod layer_pairs;
+mod losses;
 mod members;
+mod order;
 mod placement;
 mod readiness;
 mod records;
 mod services;
 mod specs;
+mod start_block;
 mod status;
 mod volumes;
 
@@ -117,8 +121,8 @@ async fn store_changes(fleet: &Fleet, stored: &[Record], current: &[Record]) -> 
 /// Returns the system to which `start` takes an interrupted group. One that has failed, or that was already restarting
 /// in Docker, completes its way back. Any other goes to Shoal.
 fn interrupted_goal(record: &Record) -> System {
-    let is_reverted_while_stopping = record.phase == Phase::Stopping && record.is_reverted;
-    let is_restarting_in_docker = record.phase == Phase::Restoring || is_reverted_while_stopping;
+    let is_reverted_before_handover = matches!(record.phase, Phase::Preparing | Phase::Stopping) && record.is_reverted;
+    let is_restarting_in_docker = record.phase == Phase::Restoring || is_reverted_before_handover;
     let has_failed = !record.failure.is_empty();
     if is_restarting_in_docker || has_failed {
         System::Docker
@@ -174,7 +178,7 @@ pub(crate) async fn check_moved(fleet: &Fleet, begun: &[Record]) -> Result<(), E
             });
         }
         let docker = Members::read(fleet, System::Docker, &record.group).await?;
-        if let Some(name) = docker.first_active() {
+        if let Some(name) = docker.first_started_again(&record.group) {
             return Err(Error::Task {
                 message: format!(
                     "{name} was started in Docker after group {} had moved",

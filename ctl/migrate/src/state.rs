@@ -5,7 +5,7 @@
 //! Each group has a config, with its [`Record`] as JSON in a label, because a config's labels can change and its data
 //! cannot. The [`Lock`] is a file lock on every host, which ends with the SSH session that holds it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{LocalBoxFuture, select_all};
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,10 @@ pub(crate) struct Record {
     pub(crate) ready: BTreeMap<String, usize>,
     /// The restart policy that each container had before the move, by its ID in Docker.
     pub(crate) policies: BTreeMap<String, RestartPolicyConfig>,
+    /// Shoal's ID of each container that got a copy of its original's writable layer, by Docker's ID.
+    pub(crate) layer_copies: BTreeMap<String, String>,
+    /// Docker's IDs of the containers that were paused when the group last served.
+    pub(crate) paused: BTreeSet<String>,
     /// When each host last finished copying the volumes, by host name, in Unix seconds of that host's clock. The copy
     /// is the final one from Docker, or the last one back to Docker. The map is empty during a copy back.
     pub(crate) copied_at: BTreeMap<String, f64>,
@@ -198,7 +202,15 @@ mod tests {
     /// A renamed field would be read as its default, and the default phase says that Docker has the newest data.
     #[test]
     fn the_stored_names_stay_as_they_are() {
-        for phase in ["Docker", "Stopping", "Starting", "Shoal", "Returning", "Restoring"] {
+        for phase in [
+            "Docker",
+            "Preparing",
+            "Stopping",
+            "Starting",
+            "Shoal",
+            "Returning",
+            "Restoring",
+        ] {
             let stored = json!({
                 "group": {
                     "name": "shop",
@@ -209,6 +221,8 @@ mod tests {
                 "phase": phase,
                 "ready": {"s": 1},
                 "policies": {"c": {"Name": "on-failure", "MaximumRetryCount": 3}},
+                "layer_copies": {"c": "d"},
+                "paused": ["c"],
                 "copied_at": {"a": 1.5},
                 "failure": "not ready",
                 "is_reverted": true,

@@ -1,8 +1,8 @@
 //! Decides the next step of a group's move between Docker and Shoal, in either direction. Does no I/O. A *group* is a
 //! set of services and standalone containers, its *members*, that must move together.
 //!
-//! A move to Shoal passes through the phases `Docker`, `Stopping`, `Starting` and `Shoal`. A move back passes through
-//! `Returning` and `Restoring` to `Docker`. The *goal* is the system in which the group is to serve.
+//! A move to Shoal passes through the phases `Docker`, `Preparing`, `Stopping`, `Starting` and `Shoal`. A move back
+//! passes through `Returning` and `Restoring` to `Docker`. The *goal* is the system in which the group is to serve.
 //!
 //! Only the phase is stored. Every other step can be repeated, so a new run continues from the phase and from what both
 //! systems show. The group never starts on stale data: it is started in a system only after a final copy to that
@@ -40,9 +40,11 @@ pub(crate) enum Phase {
     /// The group serves in Docker.
     #[default]
     Docker,
+    /// Shoal's standalone containers are created while Docker still serves. A group without any skips this phase.
+    Preparing,
     /// Docker stops, and the last changes are copied.
     Stopping,
-    /// Shoal's members are created and started.
+    /// Shoal's services are created, and its containers are started.
     Starting,
     /// The group serves in Shoal.
     Shoal,
@@ -53,9 +55,13 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    /// Returns whether the group serves in one of the systems. In the other phases, it may be down.
+    /// Returns whether the group serves in one of the systems, with no move in progress.
     pub(crate) fn is_settled(self) -> bool {
         matches!(self, Self::Docker | Self::Shoal)
+    }
+
+    pub(crate) fn may_be_down(self) -> bool {
+        !self.is_settled() && self != Self::Preparing
     }
 }
 
@@ -63,6 +69,8 @@ impl Phase {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Side {
     pub(crate) has_members: bool,
+    /// A member is a service, or a container that has run. [`Step::Prepare`] leaves neither.
+    pub(crate) has_used_members: bool,
     /// The system may start a member, now or after a reboot.
     pub(crate) is_enabled: bool,
     /// A member runs, or something else that mounts one of the volumes.
@@ -80,6 +88,8 @@ pub(crate) struct Side {
 pub(crate) struct Seen {
     pub(crate) docker: Side,
     pub(crate) shoal: Side,
+    /// The group has standalone containers.
+    pub(crate) has_containers: bool,
     /// Someone has changed a member in Docker.
     pub(crate) is_changed: bool,
     /// Docker no longer has a member, as after `docker system prune`, so the group cannot go back.
@@ -93,6 +103,8 @@ pub(crate) enum Step {
     Enter(Phase),
     /// Copies the volumes from this system, while it serves.
     CopyLive(System),
+    /// Creates Shoal's containers, and copies their writable layers while Docker serves.
+    Prepare,
     /// Copies the last changes from this system, after it has stopped.
     CopyFinal(System),
     Stop(System),
@@ -125,9 +137,14 @@ pub(crate) fn next(phase: Phase, goal: System, last: Option<Step>, seen: &Seen) 
     if let Some(conflict) = conflict(phase, goal, seen) {
         return Step::Refuse(conflict);
     }
+    let has_prepared_containers = seen.shoal.has_members && !seen.shoal.has_used_members;
     match (phase, goal) {
         // Towards Shoal.
+        (Phase::Docker, Shoal) if seen.has_containers => {
+            once_then_enter(Step::CopyLive(Docker), Phase::Preparing, last)
+        }
         (Phase::Docker, Shoal) => once_then_enter(Step::CopyLive(Docker), Phase::Stopping, last),
+        (Phase::Preparing, Shoal) => once_then_enter(Step::Prepare, Phase::Stopping, last),
         (Phase::Stopping, Shoal) => hand_over(Docker, seen.docker, Phase::Starting, last),
         (Phase::Starting, Shoal) => start_in_shoal(seen.shoal, last),
         (Phase::Shoal, Shoal) => Step::Done,
@@ -139,6 +156,8 @@ pub(crate) fn next(phase: Phase, goal: System, last: Option<Step>, seen: &Seen) 
         (Phase::Returning, Docker) => hand_over(Shoal, seen.shoal, Phase::Restoring, last),
         (Phase::Restoring, _) if seen.shoal.has_members => Step::RemoveFromShoal,
         (Phase::Restoring, _) => once_then_enter(Step::Start(Docker), Phase::Docker, last),
+        (Phase::Preparing | Phase::Stopping, Docker) if has_prepared_containers => Step::RemoveFromShoal,
+        (Phase::Preparing, Docker) => Step::Enter(Phase::Docker),
         // A new task must not share a volume with one that is still stopping.
         (Phase::Stopping, Docker) if seen.docker.is_stopping => Step::AwaitStop(Docker),
         (Phase::Stopping, Docker) => once_then_enter(Step::Start(Docker), Phase::Docker, last),
@@ -152,10 +171,11 @@ fn conflict(phase: Phase, goal: System, seen: &Seen) -> Option<Conflict> {
     use System::{Docker, Shoal};
     let runs_in_docker = seen.docker.is_enabled || seen.docker.is_busy;
     match (phase, goal) {
-        (Phase::Docker | Phase::Stopping, Shoal) if seen.is_changed => Some(Conflict::Changed),
-        (Phase::Docker | Phase::Stopping, Shoal) if seen.shoal.has_members => Some(Conflict::NameTaken),
-        (Phase::Docker | Phase::Stopping, Shoal) => stranger(seen),
-        (Phase::Docker | Phase::Stopping, Docker) | (Phase::Restoring, _) => None,
+        (Phase::Docker | Phase::Preparing | Phase::Stopping, Shoal) if seen.is_changed => Some(Conflict::Changed),
+        (Phase::Docker, Shoal) if seen.shoal.has_members => Some(Conflict::NameTaken),
+        (Phase::Preparing | Phase::Stopping, Shoal) if seen.shoal.has_used_members => Some(Conflict::NameTaken),
+        (Phase::Docker | Phase::Preparing | Phase::Stopping, Shoal) => stranger(seen),
+        (Phase::Docker | Phase::Preparing | Phase::Stopping, Docker) | (Phase::Restoring, _) => None,
 
         // In the remaining phases, Shoal has the newest data.
         (Phase::Starting | Phase::Shoal | Phase::Returning, _) if runs_in_docker => {
@@ -216,11 +236,18 @@ fn start_in_shoal(shoal: Side, last: Option<Step>) -> Step {
 /// Returns where a group goes when a step fails, or `None` if it stays where it is.
 pub(crate) fn fallback(phase: Phase, goal: System) -> Option<System> {
     match (phase, goal) {
-        (Phase::Stopping | Phase::Starting, System::Shoal) => Some(System::Docker),
+        (Phase::Preparing | Phase::Stopping | Phase::Starting, System::Shoal) => Some(System::Docker),
         (Phase::Returning, System::Docker) => Some(System::Shoal),
-        (Phase::Docker | Phase::Stopping | Phase::Starting | Phase::Shoal | Phase::Returning | Phase::Restoring, _) => {
-            None
-        }
+        (
+            Phase::Docker
+            | Phase::Preparing
+            | Phase::Stopping
+            | Phase::Starting
+            | Phase::Shoal
+            | Phase::Returning
+            | Phase::Restoring,
+            _,
+        ) => None,
     }
 }
 

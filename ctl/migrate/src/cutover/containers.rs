@@ -1,5 +1,5 @@
 //! Creates, stops and starts the standalone containers of a group that moves between Docker and Shoal, in the order of
-//! their Compose dependencies. Every function can be repeated.
+//! their dependencies. Every function can be repeated.
 
 use std::time::{Duration, Instant};
 
@@ -12,16 +12,19 @@ use shoal_hosts::{SurveyedHost, runner};
 
 use super::Originals;
 use super::members::{ContainerMember, Members};
+use super::order::{condition, start_order, stop_rounds};
 use crate::fleet::{Fleet, daemon};
 use crate::groups::{Group, GroupContainer};
 use crate::limits::{CONTAINER_STOPS_AT_ONCE, CUTOVER_POLL_INTERVAL};
 use crate::state::Record;
 use crate::step::System;
 
-const PROJECT_LABEL: &str = "com.docker.compose.project";
-const SERVICE_LABEL: &str = "com.docker.compose.service";
-/// Has entries of the form `SERVICE:CONDITION:RESTART`, separated by commas.
-const DEPENDS_ON_LABEL: &str = "com.docker.compose.depends_on";
+fn never_restart() -> RestartPolicyConfig {
+    RestartPolicyConfig {
+        name: "no".to_owned(),
+        maximum_retry_count: 0,
+    }
+}
 
 async fn set_policy(daemon: &Client, id: &str, policy: &RestartPolicyConfig) -> Result<(), Error> {
     let call = daemon.post(
@@ -31,7 +34,7 @@ async fn set_policy(daemon: &Client, id: &str, policy: &RestartPolicyConfig) -> 
     call.json(&json!({"RestartPolicy": policy})).done().await
 }
 
-/// Sends `start`, `stop` or `restart`. A container that is already in that state is no error.
+/// Sends a verb such as `start` or `stop`. A container that is already in that state is no error.
 async fn change_state(daemon: &Client, id: &str, verb: &str, action: &'static str) -> Result<(), Error> {
     match daemon.post(format!("/containers/{id}/{verb}"), action).done().await {
         Err(Error::Api { status: 304, .. }) => Ok(()),
@@ -39,16 +42,19 @@ async fn change_state(daemon: &Client, id: &str, verb: &str, action: &'static st
     }
 }
 
-/// Stops the containers, a few at a time and dependents first.
+/// Stops the containers, a few at a time. Each gets its signal only after its dependents have ended.
 pub(super) async fn stop(fleet: &Fleet, members: &Members) -> Result<(), Error> {
-    let stop_order = start_order(members.containers.iter().collect()).into_iter().rev();
-    let stops: Vec<_> = stop_order
-        .map(|member| stop_one(fleet, members.system, member))
-        .collect();
-    stream::iter(stops)
-        .buffer_unordered(CONTAINER_STOPS_AT_ONCE)
-        .try_collect()
-        .await
+    for round in stop_rounds(members.containers.iter().collect()) {
+        let stops: Vec<_> = round
+            .into_iter()
+            .map(|member| stop_one(fleet, members.system, member))
+            .collect();
+        stream::iter(stops)
+            .buffer_unordered(CONTAINER_STOPS_AT_ONCE)
+            .try_collect::<()>()
+            .await?;
+    }
+    Ok(())
 }
 
 /// Stops one container. It first removes the restart policy, because `always` would start the stopped container again
@@ -56,26 +62,28 @@ pub(super) async fn stop(fleet: &Fleet, members: &Members) -> Result<(), Error> 
 async fn stop_one(fleet: &Fleet, system: System, member: &ContainerMember) -> Result<(), Error> {
     let daemon = daemon(fleet.host(&member.host)?, system)?;
     if member.has_restart_policy() {
-        let never = RestartPolicyConfig {
-            name: "no".to_owned(),
-            maximum_retry_count: 0,
-        };
-        set_policy(daemon, &member.container.id, &never).await?;
+        set_policy(daemon, &member.container.id, &never_restart()).await?;
+    }
+    if member.container.state.paused {
+        change_state(daemon, &member.container.id, "unpause", "unpause a container").await?;
     }
     change_state(daemon, &member.container.id, "stop", "stop a container").await
 }
 
 /// Creates the containers that Shoal lacks. They are created in their original order, because one can refer to an older
-/// one.
+/// one. They get their restart policies only from [`start`], so that a reboot does not start them beside Docker's.
 pub(super) async fn create(
     fleet: &Fleet,
     in_shoal: &Members,
-    group: &Group,
+    record: &Record,
     originals: Originals<'_>,
 ) -> Result<(), Error> {
     let mut missing = Vec::new();
-    for member in &group.containers {
-        if in_shoal.container(&member.host, &member.name).is_none()
+    for member in &record.group.containers {
+        // If someone has removed the container that got the layer, a new one would start without those files.
+        let was_created = record.layer_copies.contains_key(&member.id);
+        if !was_created
+            && in_shoal.container(&member.host, &member.name).is_none()
             && let Some((_, original)) = originals.inventory.container(&member.host, &member.id)
         {
             missing.push((member, original));
@@ -83,16 +91,34 @@ pub(super) async fn create(
     }
     missing.sort_by_key(|(_, original)| original.created);
     for (member, original) in missing {
+        // Its tag may name another image. The plan refuses that too, but does not check an interrupted group.
+        if !originals.translator.container_images.contains_key(&member.id) {
+            return Err(Error::NotFound {
+                kind: "image",
+                name: original.image.clone(),
+            });
+        }
         let shoal = fleet.host(&member.host)?.shoal()?;
-        let request = originals.translator.container(original);
+        let mut request = originals.translator.container(original);
+        if !request.host_config.restart_policy.name.is_empty() {
+            request.host_config.restart_policy = never_restart();
+        }
         let call = shoal.post("/containers/create", "create a container in Shoal");
-        call.query("name", &member.name).json(&request).done().await?;
+        match call.query("name", &member.name).json(&request).done().await {
+            Err(error @ Error::Api { status: 400..500, .. }) => {
+                return Err(Error::Task {
+                    message: format!("container {} on {}: {error}", member.name, member.host),
+                    hint: "correct that or remove the container from Docker, and run the command again".to_owned(),
+                });
+            }
+            outcome => outcome?,
+        }
     }
     Ok(())
 }
 
 /// Starts the containers that ran before the move, and gives all containers their recorded restart policies. `timeout`
-/// limits the waits for healthy dependencies, in total.
+/// limits the waits for healthy dependencies, in total. Those that were paused are paused again once all have started.
 pub(super) async fn start(fleet: &Fleet, system: System, record: &Record, timeout: Duration) -> Result<(), Error> {
     let deadline = Instant::now() + timeout;
     let mut all = Vec::new();
@@ -102,6 +128,7 @@ pub(super) async fn start(fleet: &Fleet, system: System, record: &Record, timeou
             all.push(member);
         }
     }
+    let mut to_pause = Vec::new();
     for member in start_order(all.iter().collect()) {
         let Some(recorded) = recorded_as(member, system, &record.group) else {
             continue;
@@ -109,7 +136,12 @@ pub(super) async fn start(fleet: &Fleet, system: System, record: &Record, timeou
         let id = &member.container.id;
         let host = fleet.host(&member.host)?;
         let daemon = daemon(host, system)?;
-        if recorded.is_running {
+        let policy = record.policies.get(&recorded.id);
+        // The policy must apply even to a program that exits at once. In Docker it comes last; see `may_be_stopping`.
+        if system == System::Shoal {
+            restore_policy(daemon, member, policy).await?;
+        }
+        if recorded.is_running && !member.container.state.paused {
             for dependency in &all {
                 if condition(member, dependency) == Some("service_healthy") {
                     await_health_check(host, system, dependency.name(), deadline).await?;
@@ -121,12 +153,33 @@ pub(super) async fn start(fleet: &Fleet, system: System, record: &Record, timeou
                 system == System::Docker && member.container.state.running && !member.has_restart_policy();
             let verb = if may_be_stopping { "restart" } else { "start" };
             change_state(daemon, id, verb, "start a container").await?;
+            if record.paused.contains(&recorded.id) {
+                to_pause.push((daemon, id));
+            }
         }
-        if let Some(policy) = record.policies.get(&recorded.id)
-            && *policy != member.container.host_config.restart_policy
-        {
-            set_policy(daemon, id, policy).await?;
+        if system == System::Docker {
+            restore_policy(daemon, member, policy).await?;
         }
+    }
+    for (daemon, id) in to_pause {
+        match change_state(daemon, id, "pause", "pause a container").await {
+            // It has already exited, which the wait for readiness reports.
+            Err(Error::Api { status: 409, .. }) => {}
+            outcome => outcome?,
+        }
+    }
+    Ok(())
+}
+
+async fn restore_policy(
+    daemon: &Client,
+    member: &ContainerMember,
+    recorded: Option<&RestartPolicyConfig>,
+) -> Result<(), Error> {
+    if let Some(policy) = recorded
+        && *policy != member.container.host_config.restart_policy
+    {
+        set_policy(daemon, &member.container.id, policy).await?;
     }
     Ok(())
 }
@@ -151,63 +204,4 @@ async fn await_health_check(host: &SurveyedHost, system: System, name: &str, dea
         runner::follow()?.pause_for(CUTOVER_POLL_INTERVAL).await?;
     }
     Ok(())
-}
-
-/// Returns the condition with which a container of a Compose project depends on another, or `None` if it does not.
-fn condition<'a>(member: &'a ContainerMember, dependency: &ContainerMember) -> Option<&'a str> {
-    let labels = &member.container.config.labels;
-    let dependency_labels = &dependency.container.config.labels;
-    if member.host != dependency.host || labels.get(PROJECT_LABEL) != dependency_labels.get(PROJECT_LABEL) {
-        return None;
-    }
-    let service = dependency_labels.get(SERVICE_LABEL)?;
-    for entry in labels.get(DEPENDS_ON_LABEL)?.split(',') {
-        let mut fields = entry.split(':');
-        let name = fields.next().unwrap_or_default();
-        let condition = fields.next().unwrap_or_default();
-        if name == service {
-            return Some(condition);
-        }
-    }
-    None
-}
-
-/// Puts each container after those that it depends on, and otherwise in the order of creation.
-fn start_order(mut waiting: Vec<&ContainerMember>) -> Vec<&ContainerMember> {
-    waiting.sort_by_key(|member| member.container.created);
-    let mut order = Vec::new();
-    while !waiting.is_empty() {
-        let can_start = |member: &&ContainerMember| waiting.iter().all(|other| condition(member, other).is_none());
-        // In a cycle, the oldest container comes first.
-        let next = waiting.iter().position(can_start).unwrap_or(0);
-        order.push(waiting.remove(next));
-    }
-    order
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_container_starts_after_those_that_it_depends_on() {
-        let member = |name: &str, year: u32, depends_on: &str| {
-            let labels = json!({"com.docker.compose.service": name, "com.docker.compose.depends_on": depends_on});
-            let container =
-                json!({"Name": name, "Created": format!("{year}-01-01T00:00:00Z"), "Config": {"Labels": labels}});
-            ContainerMember {
-                host: String::new(),
-                container: serde_json::from_value(container).unwrap(),
-            }
-        };
-        let web = member("web", 2020, "cache:service_started:false,db:service_healthy:false");
-        let db = member("db", 2022, "");
-        let cache = member("cache", 2021, "");
-        let order: Vec<&str> = start_order(vec![&web, &db, &cache])
-            .into_iter()
-            .map(ContainerMember::name)
-            .collect();
-        assert_eq!(order, ["cache", "db", "web"]);
-        assert_eq!(condition(&web, &db), Some("service_healthy"));
-    }
 }

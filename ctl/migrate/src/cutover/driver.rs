@@ -18,9 +18,10 @@ use shoal_console::streams::{note, print_line};
 use shoal_fs::chain;
 use shoal_hosts::runner;
 
+use super::layer_pairs::{self, LayerPair};
 use super::members::Members;
 use super::volumes::{self, Copier, Pass};
-use super::{Originals, containers, placement, readiness, services};
+use super::{Originals, containers, losses, placement, readiness, services, start_block};
 use crate::fleet::Fleet;
 use crate::limits::{CUTOVER_POLL_INTERVAL, CUTOVER_STOP_TIMEOUT};
 use crate::state::Record;
@@ -38,6 +39,8 @@ pub(super) struct Driver<'a> {
     /// How long the members may take to become ready.
     timeout: Duration,
     copier: Copier,
+    /// The writable layers that the copier copies. `None` until they have been looked up.
+    layers: Option<Vec<LayerPair>>,
     /// The step that was completed last, on the way to the current goal.
     completed: Option<Step>,
     announced: Option<Announcement>,
@@ -77,6 +80,7 @@ impl View {
         Seen {
             docker: self.docker.side(),
             shoal: self.shoal.side(),
+            has_containers: !record.group.containers.is_empty(),
             is_changed: self.docker.members.first_changed(record).is_some(),
             is_removed: self.docker.members.first_removed(&record.group).is_some(),
         }
@@ -88,6 +92,7 @@ impl SystemView {
         let members = &self.members;
         Side {
             has_members: members.first().is_some(),
+            has_used_members: members.first_used().is_some(),
             is_enabled: members.first_enabled().is_some(),
             is_busy: members.first_busy().is_some(),
             is_stopping: members.is_stopping(),
@@ -106,6 +111,7 @@ impl<'a> Driver<'a> {
             is_unsaved: false,
             timeout,
             copier: Copier::default(),
+            layers: None,
             completed: None,
             announced: None,
             ready_since: BTreeMap::new(),
@@ -122,7 +128,7 @@ impl<'a> Driver<'a> {
             group, phase, failure, ..
         } = &self.record;
         let name = &group.name;
-        if !phase.is_settled() {
+        if phase.may_be_down() {
             note(&format!(
                 "WARNING: group {name} may be down. To continue, run the same command again."
             ));
@@ -229,21 +235,26 @@ impl<'a> Driver<'a> {
 
     async fn perform(&mut self, step: Step, view: &View) -> Result<(), Error> {
         match step {
-            Step::Enter(phase) => self.enter(phase).await,
-            Step::CopyLive(from) => self.copy_live(&view.of(from).members).await,
-            Step::CopyFinal(from) => self.copy(from, Pass::Final).await,
+            Step::Enter(phase) => self.enter(phase, view).await,
+            Step::CopyLive(from) => self.copy_live(from, view).await,
+            Step::Prepare => self.prepare(view).await,
+            Step::CopyFinal(from) => self.copy_final(from, view).await,
             Step::Stop(system) => self.stop(&view.of(system).members).await,
             Step::AwaitStop(system) => self.await_stop(&view.of(system).members).await,
             Step::Start(system) => self.start(&view.of(system).members).await,
             Step::AwaitReady(system) => self.await_ready(view.of(system)).await,
             Step::RemoveFromShoal => view.shoal.members.remove_from_shoal(self.fleet).await,
             Step::Refuse(conflict) => Err(self.refusal(conflict, view)),
+            // An earlier release may have moved the group. It neither copied layers nor blocked Docker's containers.
+            Step::Done if self.record.phase == Phase::Shoal && self.record.layer_copies.is_empty() => {
+                start_block::add(self.fleet, &view.docker.members, &self.record.group).await
+            }
             Step::Done => Ok(()),
         }
     }
 
     /// Stores the new phase. The driver's own record changes only once that has succeeded.
-    async fn enter(&mut self, phase: Phase) -> Result<(), Error> {
+    async fn enter(&mut self, phase: Phase, view: &View) -> Result<(), Error> {
         if phase == Phase::Returning {
             volumes::check_unwritten(self.fleet, &self.record).await?;
         }
@@ -254,9 +265,23 @@ impl<'a> Driver<'a> {
         // The time of the final copy is stored, so that later writes to Docker's volumes can be detected.
         if self.record.phase == Phase::Stopping && phase == Phase::Starting {
             record.copied_at = self.copier.copied_at();
+            for pair in self.layers.iter().flatten() {
+                record
+                    .layer_copies
+                    .insert(pair.docker_id.clone(), pair.shoal_id.clone());
+            }
+        }
+        if phase == Phase::Docker {
+            record.layer_copies.clear();
+        }
+        // The stop that follows unpauses the containers.
+        if phase == Phase::Stopping {
+            record.paused = view.docker.members.paused(&record.group);
+        } else if self.record.phase == Phase::Shoal {
+            record.paused = view.shoal.members.paused(&record.group);
         }
         // A move to Shoal has begun or succeeded, so an earlier failure or revert no longer applies.
-        if phase == Phase::Shoal || phase == Phase::Stopping {
+        if matches!(phase, Phase::Preparing | Phase::Stopping | Phase::Shoal) {
             record.failure.clear();
             record.is_reverted = false;
         }
@@ -264,34 +289,80 @@ impl<'a> Driver<'a> {
         record.store(self.fleet).await?;
         self.is_unsaved = false;
         self.record = record;
-        // Only these two phases end with a final copy that continues the live ones. In any other, what the copier
+        // Only these phases lead to a final copy that continues the live ones. In any other, what the copier
         // remembers becomes out of date, so it is discarded.
-        if !matches!(phase, Phase::Stopping | Phase::Returning) {
+        if !matches!(phase, Phase::Preparing | Phase::Stopping | Phase::Returning) {
             self.copier = Copier::default();
+            self.layers = None;
         }
         Ok(())
     }
 
-    async fn copy_live(&mut self, source: &Members) -> Result<(), Error> {
-        if source.system == System::Shoal {
+    async fn copy_live(&mut self, from: System, view: &View) -> Result<(), Error> {
+        let source = &view.of(from).members;
+        if from == System::Shoal {
             services::warn_of_updates(source);
+            self.pair_layers(from, view).await?;
+            let layers = self.layers.as_deref().unwrap_or_default();
+            for warning in losses::of_revert(&view.docker.members, source, &self.record, layers) {
+                note(&format!("WARNING: {warning}"));
+            }
         }
         placement::locate(self.fleet, source, &mut self.record.group).await?;
-        self.copy(source.system, Pass::Live).await
+        self.copy(from, Pass::Live).await
     }
 
-    /// Makes one pass of copying the group's volumes out of the system `from`. A copy back to Docker overwrites
-    /// Docker's volumes, so it first checks that nothing else has written to them.
+    async fn prepare(&mut self, view: &View) -> Result<(), Error> {
+        self.pair_layers(System::Docker, view).await?;
+        // Creating a container fills its empty volumes from the image. Only a new copier would see those files.
+        if self.record.group.volumes.iter().any(|volume| volume.bytes == 0) {
+            self.copier = Copier::default();
+        }
+        self.copy(System::Docker, Pass::Live).await
+    }
+
+    async fn copy_final(&mut self, from: System, view: &View) -> Result<(), Error> {
+        // The stop blocks the containers, but a group in which nothing runs has no stop.
+        let follows_stop = matches!(self.completed, Some(Step::Stop(_)));
+        if from == System::Docker && !follows_stop {
+            start_block::add(self.fleet, &view.docker.members, &self.record.group).await?;
+        }
+        self.pair_layers(from, view).await?;
+        self.copy(from, Pass::Final).await
+    }
+
+    /// Looks up the layers to copy, once for each direction. Towards Shoal, it first creates the containers there.
+    async fn pair_layers(&mut self, from: System, view: &View) -> Result<(), Error> {
+        if self.layers.is_some() {
+            return Ok(());
+        }
+        if from == System::Docker
+            && let Some(originals) = self.originals
+        {
+            containers::create(self.fleet, &view.shoal.members, &self.record, originals).await?;
+        }
+        self.layers = Some(layer_pairs::find(self.fleet, from, &view.docker.members, &self.record).await?);
+        Ok(())
+    }
+
+    /// Makes one pass of copying the group's volumes and layers out of the system `from`. A copy back to Docker
+    /// overwrites Docker's volumes, so it first checks that nothing else has written to them.
     async fn copy(&mut self, from: System, pass: Pass) -> Result<(), Error> {
+        let layers = self.layers.as_deref().unwrap_or_default();
         if from == System::Docker {
-            return self.copier.copy(self.fleet, from, &self.record.group, pass).await;
+            return self
+                .copier
+                .copy(self.fleet, from, &self.record.group, layers, pass)
+                .await;
         }
         volumes::check_unwritten(self.fleet, &self.record).await?;
         // That check compares the times of Docker's files with `copied_at`, and the copy itself changes those times. So
         // `copied_at` is cleared until the copy ends, or a retry would mistake the copy for another writer.
         self.record.copied_at.clear();
         self.record.store(self.fleet).await?;
-        self.copier.copy(self.fleet, from, &self.record.group, pass).await?;
+        self.copier
+            .copy(self.fleet, from, &self.record.group, layers, pass)
+            .await?;
         self.record.copied_at = self.copier.copied_at();
         self.record.store(self.fleet).await
     }
@@ -301,6 +372,10 @@ impl<'a> Driver<'a> {
         // are stored first.
         placement::locate(self.fleet, members, &mut self.record.group).await?;
         self.record.store(self.fleet).await?;
+        // A supervisor such as systemd starts a container again as soon as it has stopped, so the block comes first.
+        if members.system == System::Docker {
+            start_block::add(self.fleet, members, &self.record.group).await?;
+        }
         services::stop(self.fleet, members).await?;
         containers::stop(self.fleet, members).await
     }
@@ -308,11 +383,15 @@ impl<'a> Driver<'a> {
     async fn start(&self, members: &Members) -> Result<(), Error> {
         let group = &self.record.group;
         match members.system {
-            System::Docker => services::start_in_docker(self.fleet, members, group).await?,
+            System::Docker => {
+                services::start_in_docker(self.fleet, members, group).await?;
+                start_block::remove(self.fleet, members, group).await?;
+            }
             System::Shoal => {
                 services::start_in_shoal(self.fleet, members, group, self.originals).await?;
+                // The containers exist by now, unless an earlier release began this move.
                 if let Some(originals) = self.originals {
-                    containers::create(self.fleet, members, group, originals).await?;
+                    containers::create(self.fleet, members, &self.record, originals).await?;
                 }
             }
         }
@@ -369,7 +448,11 @@ impl<'a> Driver<'a> {
                 "was removed from Docker, so the group cannot go back",
                 "keep it in Shoal",
             ),
-            Conflict::NameTaken => (shoal.first(), "already exists in Shoal", "remove it there"),
+            Conflict::NameTaken => (
+                shoal.first_used().or_else(|| shoal.first()),
+                "already exists in Shoal",
+                "remove it there",
+            ),
             Conflict::Stranger(System::Docker) => (
                 docker.stranger.clone(),
                 "mounts one of the group's volumes in Docker",
@@ -402,6 +485,7 @@ impl<'a> Driver<'a> {
 fn describe(step: Step, goal: System) -> Option<String> {
     Some(match step {
         Step::CopyLive(from) => format!("copying the volumes to {}", from.other()),
+        Step::Prepare => "creating the containers in Shoal".to_owned(),
         Step::CopyFinal(from) => format!("copying the last changes to {}", from.other()),
         Step::Stop(system) => format!("stopping in {system}"),
         Step::AwaitStop(system) => format!("waiting until it has stopped in {system}"),

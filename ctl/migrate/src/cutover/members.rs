@@ -4,6 +4,8 @@
 //! A member is *enabled* if its system may start it, now or after a reboot. It is *busy* while it may still write. The
 //! methods named `first_...` return a member's description for messages, such as "service web".
 
+use std::collections::BTreeSet;
+
 use futures_util::future::try_join_all;
 use shoal_api::types::{ContainerInspect, ContainerSummary, Service, Task, TaskState};
 use shoal_client::Client;
@@ -90,17 +92,21 @@ impl ContainerMember {
         !matches!(self.container.host_config.restart_policy.name.as_str(), "" | "no")
     }
 
+    fn is_original(&self, group: &Group) -> bool {
+        group.member_ids().any(|id| *id == self.container.id)
+    }
+
     fn is_running(&self) -> bool {
         self.container.state.running
     }
 
-    /// Returns whether this is Docker's container as it was recorded. Once the move has begun, only its ID is compared,
+    /// Returns whether this is Docker's container as it was recorded. Once the stop has begun, only its ID is compared,
     /// because the migration itself stops it and removes its restart policy.
     fn is_unchanged(&self, recorded: &GroupContainer, record: &Record) -> bool {
         if self.container.id != recorded.id {
             return false;
         }
-        if record.phase != Phase::Docker {
+        if !matches!(record.phase, Phase::Docker | Phase::Preparing) {
             return true;
         }
         let has_same_policy = record.policies.get(&recorded.id) == Some(&self.container.host_config.restart_policy);
@@ -173,6 +179,27 @@ impl Members {
             .find(|member| member.host == host && member.name() == name)
     }
 
+    /// Returns the group's containers in one host's Docker, without any that has only taken over a member's name.
+    pub(super) fn originals_on(&self, host: &str, group: &Group) -> Vec<&ContainerInspect> {
+        let on_host = self.containers.iter().filter(|member| member.host == host);
+        on_host
+            .filter(|member| member.is_original(group))
+            .map(|member| &member.container)
+            .collect()
+    }
+
+    /// Returns Docker's IDs of the containers that are paused in this system.
+    pub(super) fn paused(&self, group: &Group) -> BTreeSet<String> {
+        let mut ids = BTreeSet::new();
+        for recorded in &group.containers {
+            let member = self.container(&recorded.host, &recorded.name);
+            if member.is_some_and(|member| member.container.state.paused) {
+                ids.insert(recorded.id.clone());
+            }
+        }
+        ids
+    }
+
     /// Returns whether a service that was stopped in Docker still has a task.
     pub(super) fn is_stopping(&self) -> bool {
         let is_stopped = |member: &ServiceMember| has_stop_constraint(&member.service.spec.task_template);
@@ -200,6 +227,11 @@ impl Members {
         self.first_where(|_| true, |_| true)
     }
 
+    /// Names a service, or a container that has ever been started.
+    pub(super) fn first_used(&self) -> Option<String> {
+        self.first_where(|_| true, |member| member.container.state.status != "created")
+    }
+
     pub(super) fn first_enabled(&self) -> Option<String> {
         self.first_where(
             |service| service.is_enabled,
@@ -216,6 +248,14 @@ impl Members {
     /// Names something that is enabled or busy.
     pub(super) fn first_active(&self) -> Option<String> {
         self.first_enabled().or_else(|| self.first_busy())
+    }
+
+    /// Names something that was started in Docker after the group had moved. A container that has replaced a member
+    /// there counts even if it has ended.
+    pub(super) fn first_started_again(&self, group: &Group) -> Option<String> {
+        let replacement = self.containers.iter().find(|member| !member.is_original(group));
+        self.first_active()
+            .or_else(|| Some(format!("container {}", replacement?.name())))
     }
 
     /// Names a member of the group that Docker no longer has.
@@ -433,5 +473,23 @@ mod tests {
             "service db has 0 of 1 tasks"
         );
         assert!(unready(&with_task("running", "shutdown", false), &record(), &mut |_| true).is_some());
+    }
+
+    #[test]
+    fn a_replaced_container_is_noticed_after_it_has_ended() {
+        let mut group = record().group;
+        group.containers.push(GroupContainer {
+            id: "old".to_owned(),
+            ..GroupContainer::default()
+        });
+        let mut docker = members(json!({"ID": "1", "Spec": spec(true)}), json!([]));
+        docker.containers.push(ContainerMember {
+            host: String::new(),
+            container: serde_json::from_value(json!({"Id": "old", "Name": "/web"})).unwrap(),
+        });
+        assert_eq!(docker.first_started_again(&group), None);
+        docker.containers[0].container.id = "new".to_owned();
+        assert_eq!(docker.first_started_again(&group).unwrap(), "container web");
+        assert!(docker.originals_on("", &group).is_empty());
     }
 }

@@ -95,6 +95,10 @@ fn container_problem(member: &ContainerMember, is_stable: Stability<'_>) -> Opti
             state.exit_code
         )));
     }
+    // A paused container runs no health check.
+    if state.paused {
+        return None;
+    }
     if let Some(health) = &state.health
         && health.status != "healthy"
     {

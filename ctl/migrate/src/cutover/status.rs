@@ -1,10 +1,11 @@
-//! `shoal migrate status`: says where each group is, from the stored records alone.
+//! `shoal migrate status`: says where each group is, and whether Docker has started a moved group again.
 
 use shoal_console::error::Error;
 
+use super::members::Members;
 use crate::fleet::Fleet;
 use crate::state::{self, Record};
-use crate::step::Phase;
+use crate::step::{Phase, System};
 
 /// Where one group is.
 #[derive(Debug)]
@@ -15,7 +16,7 @@ pub struct GroupStatus {
     pub services: usize,
     pub containers: usize,
     pub volumes: usize,
-    /// Why its last move went back, or else what it is doing.
+    /// What Docker has started since the move, why its last move went back, or else what it is doing.
     pub note: String,
 }
 
@@ -24,8 +25,30 @@ pub struct GroupStatus {
 /// # Errors
 /// Fails if Shoal's swarm cannot be read.
 pub async fn status(fleet: &Fleet) -> Result<Vec<GroupStatus>, Error> {
-    let records = state::load(fleet).await?;
-    Ok(records.into_iter().map(GroupStatus::of).collect())
+    let mut groups = Vec::new();
+    for record in state::load(fleet).await? {
+        let warning = check_docker(fleet, &record).await;
+        let mut group = GroupStatus::of(record);
+        if let Some(warning) = warning {
+            group.note = warning;
+        }
+        groups.push(group);
+    }
+    Ok(groups)
+}
+
+/// Returns a warning if Docker uses a group that has moved, or cannot be asked.
+async fn check_docker(fleet: &Fleet, record: &Record) -> Option<String> {
+    if record.phase != Phase::Shoal || record.is_finished {
+        return None;
+    }
+    match Members::read(fleet, System::Docker, &record.group).await {
+        Ok(docker) => {
+            let name = docker.first_started_again(&record.group).or(docker.stranger)?;
+            Some(format!("WARNING: {name} was started in Docker after the move"))
+        }
+        Err(error) => Some(format!("not checked in Docker: {error}")),
+    }
 }
 
 impl GroupStatus {
@@ -36,6 +59,7 @@ impl GroupStatus {
         let (state, activity) = match record.phase {
             Phase::Docker if record.is_reverted => ("docker", "reverted"),
             Phase::Docker => ("docker", ""),
+            Phase::Preparing => ("moving", "still serves in Docker"),
             Phase::Stopping if !has_failed && !record.is_reverted => ("moving", "stopping in Docker"),
             Phase::Starting if !has_failed => ("moving", "starting in Shoal"),
             Phase::Shoal => ("shoal", ""),

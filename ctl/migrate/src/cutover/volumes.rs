@@ -1,4 +1,5 @@
 //! Copies a group's volumes between the two systems, each on its own host, with `shoald copy-volumes`.
+//! Its containers' writable layers are copied in the same passes.
 //!
 //! The copy is made in passes: some while the group serves, and a final one after it has stopped.
 //!
@@ -19,6 +20,7 @@ use shoal_console::streams::note;
 use shoal_hosts::{Session, SurveyedHost};
 use shoal_syntax::label::MIGRATED_WITH;
 
+use super::layer_pairs::LayerPair;
 use crate::fleet::{Fleet, daemon};
 use crate::groups::{Group, GroupVolume};
 use crate::inventory::has_data;
@@ -51,9 +53,11 @@ struct HostCopier {
     copied_at: Option<f64>,
     /// The volumes that [`prepare`] has handled, by name. The value is `None` for a volume that needs no copy.
     prepared: BTreeMap<String, Option<Directories>>,
+    /// The writable layers on this host.
+    layers: Vec<Directories>,
 }
 
-/// Where the two copies of a volume are on its host.
+/// Where the two copies of a volume or a layer are on its host.
 struct Directories {
     source: String,
     target: String,
@@ -69,14 +73,21 @@ impl Copier {
     }
 
     /// Copies on all hosts at once, and returns when the copies are on disk. After an error, the next call starts anew.
-    pub(super) async fn copy(&mut self, fleet: &Fleet, from: System, group: &Group, pass: Pass) -> Result<(), Error> {
+    pub(super) async fn copy(
+        &mut self,
+        fleet: &Fleet,
+        from: System,
+        group: &Group,
+        layers: &[LayerPair],
+        pass: Pass,
+    ) -> Result<(), Error> {
         // The copiers are put back only after a success, so an error ends their sessions.
         let mut copiers = std::mem::take(&mut self.hosts);
         let mut copies = Vec::new();
         for host in &fleet.hosts {
             let mut copier = copiers.remove(host.name()).unwrap_or_default();
             copies.push(async move {
-                copier.copy(host, from, group, pass).await?;
+                copier.copy(host, from, group, layers, pass).await?;
                 Ok::<_, Error>((host.name().to_owned(), copier))
             });
         }
@@ -88,12 +99,26 @@ impl Copier {
 impl HostCopier {
     /// Makes the final pass once. A live pass is repeated until one is short, so that little is left for the final
     /// pass, during which the group is down.
-    async fn copy(&mut self, host: &SurveyedHost, from: System, group: &Group, pass: Pass) -> Result<(), Error> {
+    async fn copy(
+        &mut self,
+        host: &SurveyedHost,
+        from: System,
+        group: &Group,
+        layers: &[LayerPair],
+        pass: Pass,
+    ) -> Result<(), Error> {
         for GroupVolume { name, .. } in group.volumes_on(host.name()) {
             if !self.prepared.contains_key(name) {
                 let directories = prepare(host, from, &group.name, name).await?;
                 self.prepared.insert(name.clone(), directories);
             }
+        }
+        self.layers.clear();
+        for pair in layers.iter().filter(|pair| pair.host == host.name()) {
+            self.layers.push(Directories {
+                source: pair.directory(from).clone(),
+                target: pair.directory(from.other()).clone(),
+            });
         }
         let failed = host.connection.failure("copy the volumes");
         for _ in 0..LIVE_COPIES_MAX {
@@ -108,7 +133,7 @@ impl HostCopier {
 
     /// Sends the request `[IS_FINAL, [[SOURCE, TARGET], ...]]`. The answer is the host's time once the copy is on disk.
     async fn run_pass(&mut self, host: &SurveyedHost, pass: Pass) -> io::Result<()> {
-        let directories = self.prepared.values().flatten();
+        let directories = self.prepared.values().flatten().chain(&self.layers);
         let pairs: Vec<[&String; 2]> = directories
             .map(|Directories { source, target }| [source, target])
             .collect();

@@ -7,6 +7,7 @@ use super::*;
 #[derive(Clone, Debug, Default)]
 struct Model {
     exists: [bool; 2],
+    was_started: [bool; 2],
     enabled: [bool; 2],
     running: [bool; 2],
     /// The last write that the volume has. `None` after a live or an interrupted copy.
@@ -31,6 +32,7 @@ impl World {
     fn new() -> Self {
         let docker = Model {
             exists: [true; 2],
+            was_started: [true; 2],
             enabled: [true; 2],
             running: [true; 2],
             volume: Some(0),
@@ -44,6 +46,7 @@ impl World {
     fn seen(&self) -> Seen {
         let [docker, shoal] = self.systems.each_ref().map(|model| Side {
             has_members: model.exists.contains(&true),
+            has_used_members: model.was_started.contains(&true),
             is_enabled: model.enabled.contains(&true),
             is_busy: model.running.contains(&true),
             is_stopping: (0..2).any(|member| model.running[member] && !model.enabled[member]),
@@ -53,6 +56,7 @@ impl World {
         Seen {
             docker,
             shoal,
+            has_containers: true,
             is_changed: self.is_changed,
             is_removed: self.is_removed,
         }
@@ -85,13 +89,19 @@ impl World {
             Step::Start(system) => {
                 let model = &mut self.systems[system as usize];
                 model.exists[member] = true;
+                model.was_started[member] = true;
                 model.enabled[member] = true;
             }
             Step::AwaitStop(system) | Step::AwaitReady(system) => {
                 let model = &mut self.systems[system as usize];
                 model.running[member] = model.enabled[member];
             }
-            Step::RemoveFromShoal => self.systems[Shoal as usize].exists[member] = false,
+            Step::Prepare => self.systems[Shoal as usize].exists[member] = true,
+            Step::RemoveFromShoal => {
+                let model = &mut self.systems[Shoal as usize];
+                model.exists[member] = false;
+                model.was_started[member] = false;
+            }
             Step::Enter(_) | Step::Refuse(_) | Step::Done => {}
         }
         self.write();
@@ -134,6 +144,7 @@ impl World {
         assert_eq!(self.systems[system as usize].enabled, [true; 2], "{self:?}");
         let other = &self.systems[system.other() as usize];
         assert_eq!([other.enabled, other.running], [[false; 2]; 2], "{self:?}");
+        assert_eq!(self.systems[Shoal as usize].exists, [system == Shoal; 2], "{self:?}");
     }
 }
 
@@ -199,6 +210,18 @@ fn a_group_goes_back_if_a_step_fails() {
         for state in interruptions(&world, Docker) {
             end(&state, Docker).assert_serves_in(Shoal);
         }
+    }
+}
+
+#[test]
+fn a_container_that_cannot_be_created_costs_no_outage() {
+    let world = World {
+        failing: Some(Step::Prepare),
+        ..World::new()
+    };
+    for state in interruptions(&world, Shoal) {
+        assert_eq!(state.systems[Docker as usize].enabled, [true; 2]);
+        end(&state, Shoal).assert_serves_in(Docker);
     }
 }
 

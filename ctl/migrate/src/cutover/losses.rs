@@ -1,0 +1,76 @@
+//! Describes what a revert does not carry back from Shoal's standalone containers. Does no I/O.
+
+use shoal_api::types::ContainerInspect;
+
+use super::layer_pairs::LayerPair;
+use super::members::{ContainerMember, Members};
+use crate::inventory::volume_names;
+use crate::state::Record;
+
+/// Returns the warnings. `layers` are those that are copied back.
+pub(super) fn of_revert(in_docker: &Members, in_shoal: &Members, record: &Record, layers: &[LayerPair]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for member in &in_shoal.containers {
+        let name = member.name();
+        if let Some(original) = in_docker.container(&member.host, name) {
+            warnings.extend(changes(&original.container, member, record));
+        }
+        if !layers.iter().any(|pair| pair.shoal_id == member.container.id) {
+            warnings.push(format!(
+                "container {name} loses the files that it wrote in Shoal outside of volumes"
+            ));
+        }
+    }
+    warnings
+}
+
+fn changes(original: &ContainerInspect, in_shoal: &ContainerMember, record: &Record) -> Vec<String> {
+    let name = in_shoal.name();
+    let current = &in_shoal.container;
+    let image = &original.config.image;
+    let is_replaced = match record.layer_copies.get(&original.id) {
+        Some(id) => *id != current.id,
+        // The migration itself names an image by its ID if the tag has moved.
+        None => current.config.image != *image && current.config.image != current.image,
+    };
+    let mut warnings = Vec::new();
+    if is_replaced {
+        warnings.push(format!(
+            "container {name} was created again in Shoal, but Docker runs its earlier settings and image ({image}) on \
+             the newer data"
+        ));
+    }
+    for volume in volume_names(&current.mounts) {
+        if !record.group.has_volume(&in_shoal.host, volume) {
+            warnings.push(format!("the new volume {volume} of container {name} stays in Shoal"));
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn an_upgrade_and_a_new_volume_are_reported() {
+        let original: ContainerInspect = from_value(json!({"Id": "d", "Config": {"Image": "db:1"}})).unwrap();
+        let record = Record {
+            layer_copies: [("d".to_owned(), "s".to_owned())].into(),
+            ..Record::default()
+        };
+        let mut member = ContainerMember {
+            host: String::new(),
+            container: from_value(json!({"Id": "s", "Name": "/db", "Config": {"Image": "db:1"}})).unwrap(),
+        };
+        assert!(changes(&original, &member, &record).is_empty());
+
+        member.container.id = "other".to_owned();
+        member.container.mounts = from_value(json!([{"Type": "volume", "Name": "wal"}])).unwrap();
+        let warnings = changes(&original, &member, &record);
+        assert!(warnings[0].starts_with("container db was created again in Shoal"));
+        assert_eq!(warnings[1], "the new volume wal of container db stays in Shoal");
+    }
+}
