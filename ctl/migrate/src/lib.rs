@@ -8,6 +8,7 @@
 //!   obstacles. A [`Migration`] has the resulting plan.
 //! - `disk` resolves the hosts' links, so that `docker_paths` and `adjustments` can follow binds into volumes.
 //!   `dependents` finds the units, cron jobs and links that name Docker.
+//! - `container_checks` finds what standalone containers have lost, and `layers` finds their writable layers.
 //! - Applying the plan writes the hosts' `settings` and forms Shoal's swarm, which `objects`, `secrets` and `images` fill.
 //! - `cutover` then moves the groups by the decisions of `step`, and `state` stores where each one is.
 //! - [`Finish`] ends Docker.
@@ -17,6 +18,7 @@
 mod adjustments;
 mod admission;
 mod autolock;
+mod container_checks;
 mod cutover;
 mod data_root;
 mod dependents;
@@ -29,6 +31,7 @@ mod groups;
 mod host_checks;
 mod images;
 mod inventory;
+mod layers;
 mod limits;
 mod objects;
 mod obstacles;

@@ -265,7 +265,8 @@ fn check_container(host: &DockerHost, container: &ContainerInspect, subject: &st
         findings.refuse(subject, problem, fix);
     }
     if container.state.paused {
-        findings.refuse(subject, "paused", "run `docker unpause` or `docker stop`");
+        let problem = "paused; it resumes in order to stop, and is paused again right after its start in Shoal";
+        findings.warn(subject, problem, "if it must not run at all, end it with `docker kill`");
     }
     for (name, endpoint) in &container.network_settings.networks {
         let is_bridge = host
@@ -277,11 +278,6 @@ fn check_container(host: &DockerHost, container: &ContainerInspect, subject: &st
             let fix = "create it again without the address, and use its name instead";
             findings.refuse(subject, problem, fix);
         }
-    }
-    if container.size_rw.is_some_and(|bytes| bytes > UNCOPIED_BYTES_WARNED) {
-        let problem = "the files that it has written outside of volumes are not copied";
-        let fix = "if `docker diff` shows data that you need, put it in a volume first";
-        findings.warn(subject, problem, fix);
     }
     check_binds(host, &container.mounts, subject, findings);
 }

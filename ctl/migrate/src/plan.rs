@@ -21,8 +21,10 @@ use crate::inventory::Inventory;
 use crate::options::{Purpose, StartOptions};
 use crate::settings::Settings;
 use crate::state::{self, Lock, Record};
-use crate::step::Phase;
-use crate::{adjustments, admission, autolock, description, disk, host_checks, objects, obstacles, secrets};
+use crate::{
+    adjustments, admission, autolock, container_checks, description, disk, host_checks, images, objects, obstacles,
+    secrets,
+};
 
 /// The plan for the hosts and for the groups that have yet to move.
 #[derive(Debug)]
@@ -61,6 +63,7 @@ impl<'a> Migration<'a> {
             Purpose::Start { .. } => state::lock(&fleet).await?,
         };
         let mut inventory = disk::read_inventory(&fleet).await?;
+        images::add_unlisted(&fleet, &mut inventory).await?;
         let begun = begun_groups(&fleet).await?;
         let groups = groups::groups(&inventory, &begun);
         let pending = pending_groups(&groups, &begun, options.group.as_deref())?;
@@ -70,6 +73,7 @@ impl<'a> Migration<'a> {
         let all_groups: Vec<&Group> = begun.iter().chain(still_in_docker).collect();
         obstacles::warn_of_uncopied_volumes(&inventory, &all_groups, &mut findings);
         let unread_secrets = check_secrets(&fleet, &inventory, options, purpose, &mut findings).await?;
+        container_checks::check(&fleet, &inventory, &pending, &mut findings).await?;
         host_checks::check_access(&fleet.hosts, options, &mut findings).await?;
 
         let (mut setup, settings) = plan_hosts(ssh, options, fleet, &inventory).await?;
@@ -191,7 +195,7 @@ async fn plan_hosts<'a>(
 async fn begun_groups(fleet: &Fleet) -> Result<Vec<Group>, Error> {
     let mut begun = Vec::new();
     for Record { group, phase, .. } in state::begun(fleet).await? {
-        if phase != Phase::Shoal {
+        if phase.may_be_down() {
             let name = &group.name;
             note(&format!(
                 "WARNING: group {name} may be down; if others are in the way, add --group {name}"

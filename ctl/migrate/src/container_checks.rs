@@ -1,0 +1,135 @@
+//! Checks for the plan that each standalone container can be created in Shoal with the same image and files. Docker
+//! keeps a container after its image, its network or the source of a bind mount is gone. Changes nothing.
+
+use shoal_api::types::{ContainerInspect, MountType};
+use shoal_client::ssh::quote;
+use shoal_console::error::Error;
+use shoal_hosts::{Findings, SurveyedHost};
+
+use crate::fleet::Fleet;
+use crate::groups::Group;
+use crate::inventory::{DockerHost, Inventory, is_predefined};
+use crate::layers;
+
+/// Adds the obstacles and warnings for the containers of `groups`.
+pub(crate) async fn check(
+    fleet: &Fleet,
+    inventory: &Inventory,
+    groups: &[&Group],
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    for docker in &inventory.hosts {
+        let host = fleet.host(&docker.name)?;
+        let mut containers = Vec::new();
+        for container in &docker.containers {
+            if groups
+                .iter()
+                .any(|group| group.member_ids().any(|id| *id == container.id))
+            {
+                check_references(inventory, docker, container, findings);
+                check_bind_sources(host, container, findings).await?;
+                containers.push(container);
+            }
+        }
+        let copyable = layers::in_docker(host, &containers).await?;
+        for container in containers {
+            if !copyable.contains_key(&container.id) {
+                let problem = "its files outside of volumes are not copied, which needs an overlay storage driver \
+                               without metacopy, and `ctr` for containerd's image store";
+                let fix = "if `docker diff` shows data that you need, put it in a volume first";
+                findings.warn(&subject(host.name(), container), problem, fix);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn subject(host: &str, container: &ContainerInspect) -> String {
+    format!("container {} on {host}", container.name.trim_start_matches('/'))
+}
+
+fn check_references(inventory: &Inventory, host: &DockerHost, container: &ContainerInspect, findings: &mut Findings) {
+    let subject = subject(&host.name, container);
+    if !host.images.iter().any(|image| image.id == container.image) {
+        let problem = format!(
+            "Docker no longer has the build of {} that it uses",
+            container.config.image
+        );
+        let fix = "remove it, or create it again from the current image or from `docker export NAME | docker import -`";
+        findings.refuse(&subject, problem, fix);
+    }
+    for name in container.network_settings.networks.keys() {
+        let mut networks = host.networks.iter().chain(&inventory.networks);
+        let exists = networks.any(|network| network.name == *name || network.id.starts_with(name.as_str()));
+        if !exists && !is_predefined(name) {
+            let fix = "remove the container, or create the network again";
+            findings.refuse(&subject, format!("its network {name} is gone"), fix);
+        }
+    }
+}
+
+/// Checks the sources of `--mount type=bind`. Both systems create a missing source of `--volume`.
+async fn check_bind_sources(
+    host: &SurveyedHost,
+    container: &ContainerInspect,
+    findings: &mut Findings,
+) -> Result<(), Error> {
+    let mut print_missing = String::new();
+    for mount in &container.host_config.mounts {
+        let is_created = mount
+            .bind_options
+            .as_ref()
+            .is_some_and(|options| options.create_mountpoint);
+        if mount.kind == Some(MountType::Bind) && !is_created {
+            let path = quote(&mount.source);
+            print_missing += &format!("[ -e {path} ] || printf '%s\\n' {path}\n");
+        }
+    }
+    if print_missing.is_empty() {
+        return Ok(());
+    }
+    let missing = host.connection.run("check the bind mounts", &print_missing).await?;
+    for path in missing.lines() {
+        let fix = "remove the container, or create that path again";
+        findings.refuse(
+            &subject(host.name(), container),
+            format!("mounts {path}, which is gone"),
+            fix,
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_container_whose_image_or_network_is_gone_is_refused() {
+        let host = DockerHost {
+            images: from_value(json!([{"Id": "new", "RepoTags": ["app:1"]}])).unwrap(),
+            networks: from_value(json!([{"Id": "1", "Name": "lan"}])).unwrap(),
+            ..DockerHost::default()
+        };
+        let problems = |image: &str, network: &str| -> Vec<String> {
+            let networks = json!({"Networks": {network: {}}});
+            let container = json!({"Image": image, "Config": {"Image": "app:1"}, "NetworkSettings": networks});
+            let mut findings = Findings::default();
+            check_references(
+                &Inventory::default(),
+                &host,
+                &from_value(container).unwrap(),
+                &mut findings,
+            );
+            findings.iter().map(|finding| finding.problem.clone()).collect()
+        };
+        assert!(problems("new", "lan").is_empty());
+        assert_eq!(
+            problems("old", "bridge"),
+            ["Docker no longer has the build of app:1 that it uses"]
+        );
+        assert_eq!(problems("new", "wan"), ["its network wan is gone"]);
+    }
+}
