@@ -1,5 +1,6 @@
 //! API backend for system requests: version, info, registry login, events, host checks and shutdown.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
@@ -104,10 +105,7 @@ impl SystemBackend for System {
         let engine = self.worker.containers().clone();
         let devices = spawn_blocking(move || engine.cdi_devices()).await;
         let devices = devices.map_err(|error| ApiError::system(format!("failed to list CDI devices: {error}")))?;
-        let runtime = RuntimeInfo {
-            path: "shoal-runtime".to_owned(),
-            ..Default::default()
-        };
+        let runtimes = runtimes(&devices);
         Ok(SystemInfo {
             id: self.engine_id.to_string(),
             containers: count(containers.len()),
@@ -152,7 +150,7 @@ impl SystemBackend for System {
                 .collect(),
             server_version: SystemInfo::encode_version(DOCKER_RELEASE, VERSION),
             format_version: shoal_proto::format::FORMAT_VERSION,
-            runtimes: [("shoal".to_owned(), runtime)].into(),
+            runtimes,
             default_runtime: "shoal".to_owned(),
             warnings: Some(self.warnings(&swarm)),
             swarm,
@@ -336,6 +334,19 @@ impl System {
     }
 }
 
+/// Lists the names of Shoal's one runtime. Tools such as Testcontainers ask for a GPU only if `nvidia` is among them.
+fn runtimes(cdi_devices: &[String]) -> BTreeMap<String, RuntimeInfo> {
+    let mut names = vec!["runc", "shoal"];
+    if cdi_devices.iter().any(|device| device.starts_with("nvidia.com/gpu=")) {
+        names.push("nvidia");
+    }
+    let runtime = || RuntimeInfo {
+        path: "shoal-runtime".to_owned(),
+        ..RuntimeInfo::default()
+    };
+    names.into_iter().map(|name| (name.to_owned(), runtime())).collect()
+}
+
 /// Adds what only the managers know. Changes nothing if they do not answer.
 async fn add_manager_info(control: &ControlClient, info: &mut SwarmInfo) -> Result<(), ApiError> {
     let (cluster, roots) = control.cluster_and_roots().await?;
@@ -415,5 +426,17 @@ fn count(number: usize) -> u64 {
     number as u64
 }
 
-/// The first release of Docker with the newest API version that Shoal serves.
-const DOCKER_RELEASE: &str = "28.3.0";
+/// A release of Docker with the newest API version that Shoal serves.
+const DOCKER_RELEASE: &str = "29.7.0";
+
+#[cfg(test)]
+mod tests {
+    use super::runtimes;
+
+    #[test]
+    fn the_nvidia_runtime_is_listed_only_with_its_gpus() {
+        let names = |device: &str| runtimes(&[device.to_owned()]).into_keys().collect::<Vec<_>>();
+        assert_eq!(names("amd.com/gpu=0"), ["runc", "shoal"]);
+        assert_eq!(names("nvidia.com/gpu=0"), ["nvidia", "runc", "shoal"]);
+    }
+}

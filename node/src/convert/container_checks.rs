@@ -1,8 +1,8 @@
-//! Checks the text fields of a container's configuration, and the combinations that its network mode rules out.
+//! Checks the text fields of a container's configuration, and the combinations that its network mode or runtime rules out.
 
 use std::net::IpAddr;
 
-use shoal_api::types::{ContainerConfig, HealthConfig, HostConfig};
+use shoal_api::types::{ContainerConfig, DeviceRequest, HealthConfig, HostConfig};
 
 use super::validation::ValidationError;
 use crate::limits::{HEALTH_DURATION_NANOS_MIN, HOSTNAME_BYTES_MAX};
@@ -88,6 +88,29 @@ pub(super) fn check_names(config: &ContainerConfig, host: &HostConfig) -> Result
         }
     }
     Ok(())
+}
+
+/// Refuses the runtime `nvidia` without a request for a GPU. NVIDIA's runtime would select GPUs by the container's
+/// environment, and here the container would silently get none.
+pub(super) fn check_runtime(host: &HostConfig) -> Result<(), ValidationError> {
+    if host.runtime == "nvidia" && !host.device_requests.iter().flatten().any(may_select_nvidia_gpu) {
+        return Err(ValidationError::text(
+            "unknown or invalid runtime name: nvidia: it needs a request for a GPU, such as --gpus all",
+        ));
+    }
+    Ok(())
+}
+
+fn may_select_nvidia_gpu(request: &DeviceRequest) -> bool {
+    match request.driver.as_str() {
+        "" | "nvidia" | "nvidia.cdi" => request.count != 0 || is_set(request.device_ids.as_deref()),
+        "cdi" => request
+            .device_ids
+            .iter()
+            .flatten()
+            .any(|id| id.starts_with("nvidia.com/")),
+        _ => false,
+    }
 }
 
 /// Refuses the settings that need a network namespace of the container's own.

@@ -13,7 +13,9 @@ use shoal_proto::model::{DnsConfig, LogDriver};
 use shoal_worker::config::ContainerSettings;
 
 use super::container::health_check;
-use super::container_checks::{check_config, check_names, check_network_mode, reject_control_characters};
+use super::container_checks::{
+    check_config, check_names, check_network_mode, check_runtime, reject_control_characters,
+};
 use super::container_isolation::{set_devices, set_namespaces, set_security};
 use super::container_mounts::{clean_path, image_mounts, mounts, private_binds};
 use super::container_ports::{ports, with_protocol};
@@ -49,6 +51,7 @@ pub fn standalone_spec(
     check_config(&config)?;
     check_names(&config, &host)?;
     check_network_mode(&config, &host)?;
+    check_runtime(&host)?;
     fill_defaults(&mut host, context);
     let log = &host.log_config;
     let mut spec = ContainerSpec {

@@ -504,6 +504,19 @@ fn inspect_repeats_the_request() {
 }
 
 #[test]
+fn the_nvidia_runtime_needs_a_request_for_a_gpu() {
+    for (requests, is_accepted) in [
+        (json!([{ "Driver": "nvidia", "Count": 1 }]), true),
+        (json!([{ "Driver": "cdi", "DeviceIDs": ["nvidia.com/gpu=0"] }]), true),
+        (json!([{ "Driver": "cdi", "DeviceIDs": ["example.com/disk=a"] }]), false),
+        (json!([]), false),
+    ] {
+        let request = json!({ "HostConfig": { "Runtime": "nvidia", "DeviceRequests": requests } });
+        assert_eq!(effective_spec(&request).is_ok(), is_accepted, "{request}");
+    }
+}
+
+#[test]
 fn links_are_accepted_as_inspect_shows_them() {
     let spec = effective_spec(&json!({ "HostConfig": { "Links": ["db", "db:store", "/db:/web/store"] } })).unwrap();
     assert_eq!(spec.links, ["db:db", "db:store", "db:store"]);

@@ -138,7 +138,10 @@ const HOST_CONFIG: Schema = &[
     ("KernelMemoryTCP", OBSOLETE),
     ("UsernsMode", RefusedExcept(&["host"])),
     ("Isolation", RefusedExcept(&["default"])),
-    ("Runtime", RefusedExcept(&["shoal", "runc", "io.containerd.runc.v2"])),
+    (
+        "Runtime",
+        RefusedExcept(&["shoal", "runc", "io.containerd.runc.v2", "nvidia"]),
+    ),
     ("VolumeDriver", Applied),
     ("ContainerIDFile", FOR_CLIENT),
     ("Mounts", Object(CONTAINER_MOUNT)),

@@ -95,7 +95,7 @@ pub struct SystemInfo {
 }
 
 impl SystemInfo {
-    /// Returns a `ServerVersion` such as `28.3.0+shoal.0-3-0`. Tools compare it with Docker's releases. Shoal's version
+    /// Returns a `ServerVersion` such as `29.7.0+shoal.0-3-0`. Tools compare it with Docker's releases. Shoal's version
     /// has hyphens, because cAdvisor refuses a text that contains more than one `X.Y.Z`.
     #[must_use]
     pub fn encode_version(docker_release: &str, shoal_version: &str) -> String {
@@ -181,9 +181,9 @@ mod tests {
 
     #[test]
     fn the_server_version_carries_shoals_version() {
-        assert_eq!(SystemInfo::encode_version("28.3.0", "0.3.0"), "28.3.0+shoal.0-3-0");
+        assert_eq!(SystemInfo::encode_version("29.7.0", "0.3.0"), "29.7.0+shoal.0-3-0");
         for own in ["0.3.0", "1.10.2-rc.1"] {
-            let encoded = SystemInfo::encode_version("28.3.0", own);
+            let encoded = SystemInfo::encode_version("29.7.0", own);
             assert_eq!(SystemInfo::decode_version(&encoded), own);
             assert_eq!(SystemInfo::decode_version(own), own);
         }

@@ -182,7 +182,7 @@ fn cdi_devices_are_injected(setup: &Setup<'_>, directory: &Path, disk: &str) {
     let flags = "--device example.com/disk=a --annotation colour=blue --user 1000 --read-only";
     let script = "echo $DISK $(id -G); cat /opt/library /hooked; head -c 4 /dev/mine";
     setup.prints(flags, script, "yes 1000 77\nlibrary\n\"colour\":\"blue\"\ndisk");
-    setup.prints("--gpus all", "stat -c %t:%T /dev/gpu0", "1:5");
+    setup.prints("--runtime nvidia --gpus all", "stat -c %t:%T /dev/gpu0", "1:5");
     setup.fails("--gpus 2", "true", "unresolvable CDI devices nvidia.com/gpu=1");
     let listed = setup
         .host
