@@ -11,7 +11,6 @@ use super::call::Call;
 use super::params::Params;
 use super::request_body::discard;
 use super::response::{self, HandlerResult};
-use super::version_gates;
 use crate::fields;
 use crate::{ApiError, ContainerRemoveQuery, StopQuery, WaitCondition};
 
@@ -78,20 +77,6 @@ pub(super) async fn unpause(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn update(app: &App, call: &Call) -> HandlerResult {
     let update: HostConfig = call.checked_json(fields::CONTAINER_UPDATE)?;
-    // Earlier versions do not promise to apply these limits, and only get a warning.
-    if !call.version.before(55) && version_gates::has_device_limits(&update) {
-        let with_size = false;
-        let current = app
-            .backend
-            .containers
-            .inspect_container(call.object(), with_size)
-            .await?;
-        if let Some(field) = version_gates::changed_device_limit(&current.host_config, &update) {
-            return Err(ApiError::invalid_parameter(format!(
-                "{field} cannot be updated: leave it out, or recreate the container to change it"
-            )));
-        }
-    }
     response::json(&ContainerUpdateResponse {
         warnings: app.backend.lifecycle.update_container(call.object(), update).await?,
     })

@@ -5,9 +5,7 @@
 
 use super::version::ApiVersion;
 use crate::ApiError;
-use crate::types::{
-    ContainerInspect, Driver, HostConfig, ImageInspect, ImageSummary, InitRequest, Service, ServiceSpec,
-};
+use crate::types::{ContainerInspect, Driver, ImageInspect, ImageSummary, InitRequest, Service, ServiceSpec};
 
 /// Moves the deprecated `Networks` field into the task template. If the two differ, the backend refuses the spec.
 pub(super) fn service_spec(spec: &mut ServiceSpec) {
@@ -67,56 +65,6 @@ pub(super) fn container_inspect(version: ApiVersion, container: &mut ContainerIn
             }
         }
     }
-}
-
-/// Returns the first per-device block I/O field that `update` would change. From API 1.55, null keeps the rules, and an
-/// empty list removes them.
-pub(super) fn changed_device_limit(current: &HostConfig, update: &HostConfig) -> Option<&'static str> {
-    fn changes<T: PartialEq>(current: Option<&[T]>, update: Option<&[T]>) -> bool {
-        update.is_some_and(|rules| rules != current.unwrap_or_default())
-    }
-    if changes(
-        current.blkio_weight_device.as_deref(),
-        update.blkio_weight_device.as_deref(),
-    ) {
-        return Some("BlkioWeightDevice");
-    }
-    for (field, current, update) in [
-        (
-            "BlkioDeviceReadBps",
-            &current.blkio_device_read_bps,
-            &update.blkio_device_read_bps,
-        ),
-        (
-            "BlkioDeviceWriteBps",
-            &current.blkio_device_write_bps,
-            &update.blkio_device_write_bps,
-        ),
-        (
-            "BlkioDeviceReadIOps",
-            &current.blkio_device_read_iops,
-            &update.blkio_device_read_iops,
-        ),
-        (
-            "BlkioDeviceWriteIOps",
-            &current.blkio_device_write_iops,
-            &update.blkio_device_write_iops,
-        ),
-    ] {
-        if changes(current.as_deref(), update.as_deref()) {
-            return Some(field);
-        }
-    }
-    None
-}
-
-/// Returns whether an update has any of the fields that [`changed_device_limit`] compares.
-pub(super) fn has_device_limits(update: &HostConfig) -> bool {
-    update.blkio_weight_device.is_some()
-        || update.blkio_device_read_bps.is_some()
-        || update.blkio_device_write_bps.is_some()
-        || update.blkio_device_read_iops.is_some()
-        || update.blkio_device_write_iops.is_some()
 }
 
 /// Adapts an image list entry to the client's API version.
@@ -186,22 +134,6 @@ mod tests {
         };
         assert_eq!(aliases("1.45"), [["db"]]);
         assert_eq!(aliases("1.44"), [["db", "0123456789ab"]]);
-    }
-
-    #[test]
-    fn an_update_may_repeat_the_device_limits() {
-        let limited = r#"{"BlkioDeviceReadBps":[{"Path":"/dev/sda","Rate":1}]}"#;
-        let current: HostConfig = decode(limited.as_bytes()).unwrap();
-        for (json, expected) in [
-            (limited, None),
-            (r#"{"BlkioDeviceReadBps":null,"BlkioDeviceWriteBps":[]}"#, None),
-            (r#"{"BlkioDeviceReadBps":[]}"#, Some("BlkioDeviceReadBps")),
-            (r#"{"BlkioWeightDevice":[{"Weight":10}]}"#, Some("BlkioWeightDevice")),
-        ] {
-            let update: HostConfig = decode(json.as_bytes()).unwrap();
-            assert!(has_device_limits(&update), "{json}");
-            assert_eq!(changed_device_limit(&current, &update), expected, "{json}");
-        }
     }
 
     #[test]
