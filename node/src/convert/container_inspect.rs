@@ -68,7 +68,7 @@ pub fn container_summary(facts: &ContainerFacts<'_>, now: Timestamp) -> Containe
         state: container_status(view).to_owned(),
         status: status_text(view, &facts.health, now),
         host_config: SummaryHostConfig {
-            network_mode: record.network.mode.clone(),
+            network_mode: network_mode(&record.network.mode, facts.spec),
             annotations: facts.spec.map(|spec| spec.annotations.clone()).unwrap_or_default(),
         },
         health: Some(types::HealthSummary {
@@ -139,7 +139,7 @@ pub fn container_inspect(facts: ContainerFacts<'_>) -> ContainerInspect {
         driver: "overlay2".to_owned(),
         platform: "linux".to_owned(),
         app_armor_profile: record.options.apparmor_profile.clone().unwrap_or_default(),
-        host_config: host_config(view),
+        host_config: host_config(view, facts.spec),
         mounts: mounts(record, facts.spec),
         config: config(record),
         network_settings: network_settings(view, api_endpoints(view, facts.spec, facts.network_name)),
@@ -219,7 +219,7 @@ pub fn health_config(check: Healthcheck) -> HealthConfig {
 }
 
 /// Returns the part of `HostConfig` that the record holds, which is all that a task's container has.
-fn host_config(view: &ContainerView) -> HostConfig {
+fn host_config(view: &ContainerView, spec: Option<&ContainerSpec>) -> HostConfig {
     fn non_empty_list<T>(items: impl IntoIterator<Item = T>) -> Option<Vec<T>> {
         Some(Vec::from_iter(items)).filter(|items| !items.is_empty())
     }
@@ -239,7 +239,7 @@ fn host_config(view: &ContainerView) -> HostConfig {
             kind: record.log.driver.clone(),
             config: record.log.options.clone(),
         },
-        network_mode: record.network.mode.clone(),
+        network_mode: network_mode(&record.network.mode, spec),
         restart_policy: types::RestartPolicyConfig {
             name: "no".to_owned(),
             maximum_retry_count: 0,
@@ -275,6 +275,17 @@ fn host_config(view: &ContainerView) -> HostConfig {
     host
 }
 
+/// Shows the mode `default` as `bridge`, as Docker does. It stays `default` for a container that is not on that network,
+/// because a copy that is created from the output would join it.
+fn network_mode(mode: &str, spec: Option<&ContainerSpec>) -> String {
+    let mut endpoints = spec.iter().flat_map(|spec| &spec.networks);
+    if mode == "default" && endpoints.any(|endpoint| endpoint.network == AttachmentNetwork::Bridge) {
+        "bridge".to_owned()
+    } else {
+        mode.to_owned()
+    }
+}
+
 /// Returns `NAME:ADDRESS` for each name in a line of /etc/hosts.
 fn extra_hosts(line: &str) -> impl Iterator<Item = String> {
     let mut words = line.split_whitespace();
@@ -302,7 +313,14 @@ fn mounts(record: &ContainerRecord, spec: Option<&ContainerSpec>) -> Vec<MountPo
             propagation: mount.propagation.clone(),
         }
     };
-    record.mounts.iter().map(convert).collect()
+    let points = record.mounts.iter().map(convert);
+    points.filter(|point| !is_from_tmpfs_option(point, spec)).collect()
+}
+
+/// Returns whether a mount is an entry of `HostConfig.Tmpfs`, which Docker leaves out of `Mounts`.
+fn is_from_tmpfs_option(point: &MountPoint, spec: Option<&ContainerSpec>) -> bool {
+    let mut targets = spec.iter().flat_map(|spec| spec.tmpfs.keys());
+    point.kind == "tmpfs" && targets.any(|target| clean_path(target) == point.destination)
 }
 
 /// Returns the `Mode` of the mount at `target`, which is the options of its entry in `Binds`, such as `ro`. Without
@@ -328,5 +346,22 @@ fn mount_mode(target: &str, is_volume: bool, record: &ContainerRecord, spec: Opt
         "z".to_owned()
     } else {
         String::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::endpoint::standalone_endpoint_spec;
+    use super::*;
+
+    #[test]
+    fn the_default_mode_is_shown_as_bridge_only_on_that_network() {
+        let mut spec = ContainerSpec::default();
+        assert_eq!(network_mode("default", None), "default");
+        assert_eq!(network_mode("default", Some(&spec)), "default");
+        let endpoint = standalone_endpoint_spec(AttachmentNetwork::Bridge, &EndpointSettings::default());
+        spec.networks.push(endpoint.unwrap());
+        assert_eq!(network_mode("default", Some(&spec)), "bridge");
+        assert_eq!(network_mode("front", Some(&spec)), "front");
     }
 }

@@ -60,7 +60,10 @@ pub(super) fn add_standalone_spec(inspect: &mut ContainerInspect, spec: &Contain
         .unwrap_or_default();
     config.shell.clone_from(&spec.shell);
     config.on_build = (!spec.on_build.is_empty()).then(|| spec.on_build.clone());
-    if spec.stop_timeout >= Some(STOP_TIMEOUT_UNLIMITED) {
+    if spec.stop_timeout.is_none() {
+        // Watchtower would prefer the default to its own, longer timeout.
+        config.stop_timeout = None;
+    } else if spec.stop_timeout >= Some(STOP_TIMEOUT_UNLIMITED) {
         // This is Docker's value for a container that is never killed.
         config.stop_timeout = Some(-1);
     }

@@ -145,8 +145,8 @@ fn created_container_is_shown_as_in_docker(swarm: &Swarm, image: &str) {
     swarm.cli_ok("network connect --ip 10.94.0.9 --alias early fields shown");
     let endpoint = json!({ "IPAMConfig": { "IPv4Address": "10.94.0.9" }, "Aliases": ["early"], "IPAddress": "" });
     let expected = json!({
-        "Config": { "WorkingDir": "/tmp", "StopTimeout": 10 },
-        "HostConfig": { "NetworkMode": "default", "ShmSize": 64 << 20, "Dns": [] },
+        "Config": { "WorkingDir": "/tmp", "StopTimeout": null },
+        "HostConfig": { "NetworkMode": "bridge", "Tmpfs": { "/scratch": "" }, "ShmSize": 64 << 20, "Dns": [] },
         "NetworkSettings": { "MacAddress": "02:00:00:00:00:09", "Networks": { "fields": endpoint } },
     });
     let shown = inspect(host, "shown");
@@ -161,11 +161,7 @@ fn created_container_is_shown_as_in_docker(swarm: &Swarm, image: &str) {
         &shown["Mounts"][0],
         &json!({ "Destination": "/data", "Mode": "z" }),
     );
-    assert_contains(
-        "Mounts",
-        &shown["Mounts"][1],
-        &json!({ "Type": "tmpfs", "Destination": "/scratch" }),
-    );
+    assert_eq!(shown["Mounts"][1], Value::Null);
 
     swarm.cli_ok("start shown");
     let listed = swarm.cli_ok("ps --no-trunc --filter expose=50-60/udp --format {{.Command}},{{.Ports}}");

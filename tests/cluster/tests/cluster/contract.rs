@@ -28,7 +28,29 @@ const CORRECTIONS: &[Correction] = &[
         difference: r#"b2113ef: [outside a swarm] POST /swarm/init {"ListenAddr": ""}: status was 400, is 200"#,
         reason: "fc443f3 accepted it, and Go's SDK always sends the field",
     },
+    Correction {
+        difference: "b2113ef: [created container] GET /containers/box/json: json/Config/StopTimeout was number, is missing",
+        reason: DEFAULT_STOP_TIMEOUT,
+    },
+    Correction {
+        difference: "b2113ef: [running container] GET /containers/box/json?size=1: json/Config/StopTimeout was number, is missing",
+        reason: DEFAULT_STOP_TIMEOUT,
+    },
+    Correction {
+        difference: "b2113ef: [running container] GET /v1.24/containers/box/json: json/Config/StopTimeout was number, is missing",
+        reason: DEFAULT_STOP_TIMEOUT,
+    },
+    Correction {
+        difference: "b2113ef: [links and terminals] GET /containers/box/json: json/Config/StopTimeout was number, is missing",
+        reason: DEFAULT_STOP_TIMEOUT,
+    },
+    Correction {
+        difference: "b2113ef: [container commands] shoal inspect shell: json/[]/Config/StopTimeout was number, is missing",
+        reason: DEFAULT_STOP_TIMEOUT,
+    },
 ];
+
+const DEFAULT_STOP_TIMEOUT: &str = "the container sets none, and Watchtower preferred the default to its own timeout";
 
 #[test]
 fn results_of_earlier_releases_still_hold() {
