@@ -349,11 +349,23 @@ pub trait NetworkBackend: Send + Sync + 'static {
     async fn prune_networks(&self, query: PruneQuery) -> Result<NetworkPruneResponse, ApiError>;
 }
 
+/// What a create request gets if this node has the volume with other driver options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OtherOptions {
+    Refuse,
+    /// The existing volume, unchanged.
+    Ignore,
+}
+
 /// Local volumes, those of plugins, and cluster volumes.
 #[boxed_async]
 pub trait VolumeBackend: Send + Sync + 'static {
     /// Returns the existing volume if there is one with this name.
-    async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError>;
+    async fn create_volume(
+        &self,
+        request: VolumeCreateRequest,
+        other_options: OtherOptions,
+    ) -> Result<Volume, ApiError>;
 
     /// Updates a cluster volume. `version` is the object version that the client last read.
     async fn update_volume(&self, name: &str, version: u64, availability: NodeAvailability) -> Result<(), ApiError>;

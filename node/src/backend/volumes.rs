@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_api::types::{Filters, NodeAvailability, Volume, VolumeCreateRequest, VolumeListResponse, VolumeUsage};
-use shoal_api::{ApiError, ErrorKind, VolumeBackend};
+use shoal_api::{ApiError, ErrorKind, OtherOptions, VolumeBackend};
 use shoal_boxed_async::boxed_async;
 use shoal_plugin::{PluginError, short_name};
 use shoal_proto::model::{ControlRequest, Timestamp, Version};
@@ -25,9 +25,13 @@ pub(super) struct Volumes {
 
 #[boxed_async]
 impl VolumeBackend for Volumes {
-    async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
+    async fn create_volume(
+        &self,
+        request: VolumeCreateRequest,
+        other_options: OtherOptions,
+    ) -> Result<Volume, ApiError> {
         if request.cluster_volume_spec.is_none() {
-            return self.create_node_volume(request).await;
+            return self.create_node_volume(request, other_options).await;
         }
         let spec = convert::volume_spec(request).map_err(bad_request)?;
         self.swarm
@@ -142,7 +146,11 @@ impl Volumes {
     }
 
     /// Creates a local volume or a plugin's. Without a driver, it returns a plugin's volume of that name if there is one.
-    async fn create_node_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
+    async fn create_node_volume(
+        &self,
+        request: VolumeCreateRequest,
+        other_options: OtherOptions,
+    ) -> Result<Volume, ApiError> {
         let volumes = self.worker.volumes();
         let name = &request.name;
         let labels = request.labels.into_iter().collect();
@@ -161,7 +169,18 @@ impl Volumes {
                 .and_then(|options| volumes.create(name, &labels, options))
                 .map(api_volume),
         };
-        created.map_err(volume_error)
+        let error = match created {
+            Err(error) if other_options == OtherOptions::Ignore => error,
+            created => return created.map_err(volume_error),
+        };
+        let existing = match error {
+            VolumeError::OtherOptions { .. } => volumes.inspect(name).ok().map(api_volume),
+            VolumeError::OtherPluginOptions(_) => self.inspect_plugin_volume(name).await?,
+            _ => None,
+        };
+        let volume = existing.ok_or_else(|| volume_error(error))?;
+        tracing::warn!(volume = %name, "ignored the options of a create request, because the volume exists with others");
+        Ok(volume)
     }
 
     /// Removes a local volume or a plugin's.

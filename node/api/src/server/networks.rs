@@ -1,6 +1,7 @@
 //! Handlers for networks and volumes.
 
 use axum::http::StatusCode;
+use axum::http::header::USER_AGENT;
 use shoal_syntax::access::Right;
 
 use super::app::App;
@@ -8,7 +9,7 @@ use super::call::Call;
 use super::response::{self, HandlerResult};
 use super::visible;
 use crate::types::{Filters, NetworkCreateRequest, Volume, VolumeCreateRequest, VolumeUpdateRequest};
-use crate::{ApiError, Caller, NetworkInspectQuery};
+use crate::{ApiError, Caller, NetworkInspectQuery, OtherOptions};
 
 pub(super) async fn list(app: &App, call: &Call) -> HandlerResult {
     let filters = call
@@ -67,7 +68,16 @@ pub(super) async fn list_volumes(app: &App, call: &Call) -> HandlerResult {
 
 pub(super) async fn create_volume(app: &App, call: &Call) -> HandlerResult {
     let request: VolumeCreateRequest = call.json()?;
-    response::json_with(StatusCode::CREATED, &app.backend.volumes.create_volume(request).await?)
+    // Docker's clients, such as GitLab Runner, expect the existing volume. Every release of `shoal` expects the error.
+    let agent = call.request.headers().get(USER_AGENT);
+    let is_shoal = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"shoal/"));
+    let other_options = if is_shoal {
+        OtherOptions::Refuse
+    } else {
+        OtherOptions::Ignore
+    };
+    let volume = app.backend.volumes.create_volume(request, other_options).await?;
+    response::json_with(StatusCode::CREATED, &volume)
 }
 
 pub(super) async fn update_volume(app: &App, call: &Call) -> HandlerResult {

@@ -205,6 +205,14 @@ fn docker(host: &Host, line: &str) -> CommandOutput {
     host.docker(&line.split(' ').collect::<Vec<_>>())
 }
 
+/// The refusal also shows that Docker's request has not changed the options.
+fn only_shoal_refuses_other_options(host: &Host, flags: &str, name: &str) {
+    let line = format!("volume create {flags} {name}");
+    assert_eq!(docker(host, &line).ok(), name);
+    let error = host.shoal(&line.split(' ').collect::<Vec<_>>()).expect_failure();
+    assert!(error.contains("different options"), "{error}");
+}
+
 #[track_caller]
 fn assert_fails(host: &Host, line: &str, expected: &str) {
     let error = docker(host, line).expect_failure();
@@ -453,7 +461,10 @@ fn volumes_follow_dockers_rules(host: &Host, mock: &Mock, image: &str) {
         docker(host, "volume inspect --format {{.Labels.a}},{{.Options.size}} gone").ok(),
         "b,1"
     );
-    assert_fails(host, "volume create -d mock -o size=2 gone", "different options");
+    only_shoal_refuses_other_options(host, "-d mock -o size=2", "gone");
+    docker(host, "volume create -d local unchanged").ok();
+    only_shoal_refuses_other_options(host, "-d local -o type=tmpfs -o device=tmpfs", "unchanged");
+    docker(host, "volume rm unchanged").ok();
     fs::remove_dir(mock.data.join("gone")).unwrap();
     docker(host, "volume create -d mock -o size=2 gone").ok();
     assert_eq!(docker(host, "volume inspect --format {{.Options.size}} gone").ok(), "2");

@@ -8,7 +8,8 @@ use shoal_api::types::{
     Reachability, RestoreQuery, Swarm, SwarmSpec, Version, Volume, VolumeCreateRequest, VolumeListResponse,
 };
 use shoal_api::{
-    ApiError, NetworkBackend, NetworkInspectQuery, PruneQuery, SwarmBackend, SwarmUpdateQuery, VolumeBackend,
+    ApiError, NetworkBackend, NetworkInspectQuery, OtherOptions, PruneQuery, SwarmBackend, SwarmUpdateQuery,
+    VolumeBackend,
 };
 use shoal_boxed_async::boxed_async;
 
@@ -216,7 +217,7 @@ impl NetworkBackend for Fake {
 
 #[boxed_async]
 impl VolumeBackend for Fake {
-    async fn create_volume(&self, request: VolumeCreateRequest) -> Result<Volume, ApiError> {
+    async fn create_volume(&self, request: VolumeCreateRequest, _: OtherOptions) -> Result<Volume, ApiError> {
         self.record(format!("create_volume({}, {:?})", request.name, request.labels));
         Ok(Volume {
             name: request.name,
