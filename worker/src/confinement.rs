@@ -70,8 +70,26 @@ pub fn check_container(
 /// Fails if a host path leads through a symlink. A task that once mounted the path's parent may have left one there, to
 /// reach a path that is not allowed. `/etc/localtime` is exempt, because it is normally a symlink.
 pub(crate) fn check_path(path: &str) -> Result<(), String> {
-    let is_forbidden_link = |part: &&Path| part.is_symlink() && *part != Path::new("/etc/localtime");
-    match Path::new(path).ancestors().find(is_forbidden_link) {
+    check_links(path, |link| link == Path::new("/etc/localtime"))
+}
+
+/// Checks the source of a bind mount. `roots` are the daemon's own directories. Only the administrator or the daemon
+/// makes a symlink that leads to a root or is directly in one, but a task can make a deeper one, such as in a volume.
+fn check_bind(source: &str, roots: [&Path; 2]) -> Result<(), String> {
+    if !roots.iter().any(|root| Path::new(source).starts_with(root)) {
+        return check_path(source);
+    }
+    check_links(source, |link| {
+        roots
+            .iter()
+            .any(|root| root.starts_with(link) || link.parent() == Some(*root))
+    })
+}
+
+fn check_links(path: &str, is_trusted: impl Fn(&Path) -> bool) -> Result<(), String> {
+    // This drops a trailing `/` or `/.`, with which the kernel would follow the last symlink instead of reporting it.
+    let path: PathBuf = Path::new(path).components().collect();
+    match path.ancestors().find(|part| part.is_symlink() && !is_trusted(part)) {
         Some(link) => Err(format!(
             "{} is a symlink: a deployer's service must mount the real path",
             link.display()
@@ -80,8 +98,7 @@ pub(crate) fn check_path(path: &str) -> Result<(), String> {
     }
 }
 
-/// Restricts the container of a deployer's task, and checks its mounts. `roots` are the daemon's own directories. Bind
-/// mounts from there, such as cluster volumes, are not checked.
+/// Restricts the container of a deployer's task, and checks its mounts. `roots` are the daemon's own directories.
 pub(crate) fn confine(
     spec: &mut ContainerSpec,
     volumes: &Volumes,
@@ -98,10 +115,12 @@ pub(crate) fn confine(
         spec.capability_drop.push("CAP_NET_RAW".to_owned());
     }
     for mount in &mut spec.mounts {
-        if let MountKind::Bind { source, .. } = &mount.kind
-            && !roots.iter().any(|root| Path::new(source).starts_with(root))
-        {
-            check_path(source)?;
+        if let MountKind::Bind { source, .. } = &mount.kind {
+            // The daemon has chosen these paths, and a plugin may publish a volume as a symlink.
+            let is_cluster_volume = spec.block_devices.contains(&PathBuf::from(source));
+            if !is_cluster_volume {
+                check_bind(source, roots)?;
+            }
         }
         let MountKind::Volume { source, options } = &mut mount.kind else {
             continue;
@@ -132,4 +151,37 @@ pub(crate) fn confine(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::check_bind;
+
+    #[test]
+    fn a_symlink_in_a_volume_is_refused_but_not_those_of_the_data_root() {
+        let directory = tempfile::tempdir().unwrap();
+        let base = directory.path().canonicalize().unwrap();
+        let data_root = base.join("data");
+        let exec_root = base.join("run");
+        fs::create_dir_all(base.join("disk/volumes/site/_data/real")).unwrap();
+        symlink("disk", &data_root).unwrap();
+        symlink("container", data_root.join("containers")).unwrap();
+        symlink("real", data_root.join("volumes/site/_data/link")).unwrap();
+        symlink("disk", base.join("other")).unwrap();
+        for (path, is_allowed) in [
+            ("data/containers", true),
+            ("data/volumes/site/_data/real", true),
+            ("data/volumes/site/_data/link", false),
+            ("data/volumes/site/_data/link/", false),
+            ("data/volumes/site/_data/link/below", false),
+            ("other/.", false),
+        ] {
+            let source = base.join(path).display().to_string();
+            let outcome = check_bind(&source, [data_root.as_path(), exec_root.as_path()]);
+            assert_eq!(outcome.is_ok(), is_allowed, "{path}");
+        }
+    }
 }
