@@ -41,7 +41,20 @@ const SYSTEM_PATHS: &[&str] = &[
 pub(crate) fn is_system_path(path: &Path) -> bool {
     path == Path::new("/")
         || path == Path::new("/dev/shm")
+        || is_docker_directory(path)
         || SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
+}
+
+/// Returns whether the path shows a node's containers or volumes. It need not exist, because the engine redirects it
+/// to Shoal's. The paths below it may be a user's.
+pub(crate) fn is_docker_directory(path: &Path) -> bool {
+    [
+        "/var/lib/docker",
+        "/var/lib/docker/containers",
+        "/var/lib/docker/volumes",
+    ]
+    .into_iter()
+    .any(|directory| path == Path::new(directory))
 }
 
 /// Returns whether the path is a socket or a device. Its name counts too, because it may exist only on the nodes.
@@ -61,4 +74,23 @@ pub(crate) fn may_hold_data(path: &Path, disk: &dyn Disk) -> bool {
     // Desktops mount removable disks under /run/media.
     let is_temporary = is_in_temporary && !path.starts_with("/run/media");
     !is_system_path(path) && !is_socket_or_device(path, disk) && !is_temporary
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dockers_directories_are_system_paths_but_not_what_is_in_them() {
+        for (relative, expected) in [
+            ("", true),
+            ("containers/", true),
+            ("volumes", true),
+            ("volumes/db/_data", false),
+            ("wiki", false),
+        ] {
+            let path = Path::new("/var/lib/docker").join(relative);
+            assert_eq!(is_system_path(&path), expected, "{relative}");
+        }
+    }
 }

@@ -11,7 +11,7 @@ use shoal_syntax::namespaces::{Namespaces, Owner};
 use crate::directory::{normalize, overlap};
 use crate::facts::{Input, SwarmFacts};
 use crate::held_binds::HeldBinds;
-use crate::path_kinds::{is_socket_or_device, is_system_path};
+use crate::path_kinds::{is_docker_directory, is_socket_or_device, is_system_path};
 use crate::ports::bound_ports;
 use crate::spec::{binds, container, has_home, most_tasks, mounts, source_path, volume_device};
 
@@ -21,7 +21,7 @@ pub(super) fn uses_host(spec: &ServiceSpec, input: Input<'_>) -> bool {
     let binds_state = binds(spec).any(|mount| binds_host_state(mount, input));
     // A system path is one that every host has. Any other ties a single task to a host even if it is only read, once it
     // is known which host is meant.
-    let binds_non_system_path = binds(spec).any(|mount| !is_system_path(&source_path(mount)));
+    let binds_non_system_path = binds(spec).any(|mount| !suits_any_host(&source_path(mount)));
     let reads_known_host = binds_non_system_path && is_single && knows_host(spec, input.swarm);
     let binds_through_volume =
         mounts(spec).any(|mount| is_shared_local_volume(mount) && volume_device(mount).is_some());
@@ -33,10 +33,15 @@ pub(super) fn uses_host(spec: &ServiceSpec, input: Input<'_>) -> bool {
     binds_state || reads_known_host || binds_through_volume || has_devices || has_port_on_address || is_single_in_host
 }
 
+/// Every host has Docker's directories too, but a service that backs them up must keep seeing the same node's.
+fn suits_any_host(path: &Path) -> bool {
+    is_system_path(path) && !is_docker_directory(path)
+}
+
 /// Returns whether a bind mount's source is a socket, a device, or a path that some service writes to.
 fn binds_host_state(mount: &Mount, input: Input<'_>) -> bool {
     let path = source_path(mount);
-    if is_system_path(&path) {
+    if suits_any_host(&path) {
         return false;
     }
     !mount.read_only || is_socket_or_device(&path, input.disk) || is_written(&path, input.stack)
