@@ -86,6 +86,10 @@ pub(crate) const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// How long a foreground `compose up` waits for the end of an exited container's log, before it reports the exit.
 pub(crate) const LOG_DRAIN_WAIT: Duration = Duration::from_secs(10);
 
+/// How long `service run` and `compose run` wait for the managers to learn that the task has ended. Its node may be cut
+/// off from them.
+pub(crate) const ONE_OFF_END_WAIT: Duration = Duration::from_secs(10);
+
 /// How long `down --volumes` waits for nodes to remove the containers of ended tasks, and to retire standby copies.
 pub(crate) const VOLUME_RELEASE_WAIT: Duration = Duration::from_secs(20);
 /// The longest tick of the clock from which file systems take their times, with a margin. Linux's is at most 10 ms.

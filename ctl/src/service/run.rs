@@ -11,10 +11,11 @@ use shoal_console::error::{EXIT_INTERRUPTED, Error, START};
 use shoal_console::limits::POLL_INTERVAL;
 use shoal_console::streams::note;
 use tokio::signal::ctrl_c;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::container::{check_terminal, run_one_off};
 use crate::flags::pair::{variable, with_inherited_value};
+use crate::limits::ONE_OFF_END_WAIT;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServiceRunArgs {
@@ -82,35 +83,68 @@ pub(crate) async fn run_task(client: &Client, service: &str, spec: &OneOffSpec) 
     };
     let job = lease.next::<UpperIdResponse>().await?.ok_or_else(closed)?.id;
     // Handle Ctrl-C here, because an earlier wait in this process may have replaced its default action.
-    let container = tokio::select! {
-        container = wait_for_container(client, &job) => Some(container),
+    let ready = tokio::select! {
+        ready = wait_for_container(client, &job) => Some(ready),
         _ = ctrl_c() => None,
     };
-    let outcome = match container {
-        Some(Ok(container)) => run_one_off(client, &job, &container, tty, interactive).await,
+    let mut started_task = None;
+    let outcome = match ready {
+        Some(Ok(ReadyTask { id, container })) => {
+            started_task = Some(id);
+            run_one_off(client, &job, &container, tty, interactive).await
+        }
         Some(Err(error)) => Err(error),
         None => Ok(EXIT_INTERRUPTED),
     };
     // Remove the job now, so that it is gone when the command returns. If this fails, the daemon removes it after this
     // process has exited.
-    drop(client.delete(format!("/services/{job}"), ACTION).done().await);
+    let is_removed = client.delete(format!("/services/{job}"), ACTION).done().await.is_ok();
+    if is_removed
+        && outcome.is_ok()
+        && let Some(task) = started_task
+    {
+        tokio::select! {
+            _ = timeout(ONE_OFF_END_WAIT, wait_for_end(client, &task)) => {}
+            _ = ctrl_c() => {}
+        }
+    }
     outcome
 }
 
-/// Waits until the task is ready to start, and returns its container.
+/// Waits until the managers know that the task has ended, or a request fails. Until then it counts as a user of its
+/// volumes, so a move that follows this command would be refused.
+async fn wait_for_end(client: &Client, id: &str) {
+    loop {
+        let task: Result<Task, Error> = client.get(format!("/tasks/{id}"), ACTION).fetch().await;
+        if !task.is_ok_and(|task| task.status.state <= TaskState::Running) {
+            return;
+        }
+        sleep(POLL_INTERVAL / 4).await;
+    }
+}
+
+struct ReadyTask {
+    id: String,
+    container: String,
+}
+
+/// Waits until the job's task is ready to start.
 ///
 /// `Follow` does not fit, because it is for operations that outlive Ctrl-C and a lost connection. Either one ends a
 /// one-off job, so there is nothing to retry, and no operation to report as continuing.
-async fn wait_for_container(client: &Client, job: &str) -> Result<String, Error> {
+async fn wait_for_container(client: &Client, job: &str) -> Result<ReadyTask, Error> {
     let filters = Filters::from([("service".to_owned(), [(job.to_owned(), true)].into())]);
     let mut reported_error = String::new();
     loop {
         let tasks: Vec<Task> = client.get("/tasks", ACTION).filters(&filters).fetch().await?;
-        if let Some(Task { status, .. }) = tasks.into_iter().max_by_key(|task| task.created_at) {
+        if let Some(Task { id, status, .. }) = tasks.into_iter().max_by_key(|task| task.created_at) {
             if status.state == TaskState::Ready
                 && let Some(container) = status.container_status
             {
-                return Ok(container.container_id);
+                return Ok(ReadyTask {
+                    id,
+                    container: container.container_id,
+                });
             }
             // A task that has ended before its start is reported as a refused start, so that the exit code is that of
             // a `run` whose container cannot start.

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, ok, text};
+use crate::fake::{FakeDaemon, FakeResponse, RecordedRequest, SHOAL, error_response, ok, text};
 
 /// Keeps the connection open until the client closes it.
 fn hold_open(mut stream: UnixStream) {
@@ -24,7 +24,8 @@ fn detach(stream: UnixStream) {
 fn a_detach_warns_that_it_ends_the_job() {
     let fake = FakeDaemon::start(|request: &RecordedRequest| match request.path() {
         "/shoal/services/web/run" => FakeResponse::Bytes(b"{\"ID\":\"job\"}\n".to_vec()),
-        "/tasks" => ok(json!([{"Status": {"State": "ready", "ContainerStatus": {"ContainerID": "c"}}}])),
+        "/tasks" => ok(json!([{"ID": "t", "Status": {"State": "ready", "ContainerStatus": {"ContainerID": "c"}}}])),
+        "/tasks/t" => error_response(404, "task t not found"),
         "/shoal/containers/c/attach" => FakeResponse::Hijacked(Box::new(detach)),
         "/shoal/containers/c/wait" => FakeResponse::Streamed(Box::new(hold_open)),
         "/containers/c/json" => ok(json!({"State": {"Running": true}})),
@@ -36,5 +37,9 @@ fn a_detach_warns_that_it_ends_the_job() {
     let shown = text(&output.stdout);
     assert!(output.status.success(), "{shown}");
     assert!(shown.contains("detaching ends the one-off job"), "{shown}");
-    assert!(fake.take().iter().any(|request| request.is("DELETE", "/services/job")));
+    let requests = fake.take();
+    let mut from_removal = requests
+        .iter()
+        .skip_while(|request| !request.is("DELETE", "/services/job"));
+    assert!(from_removal.any(|request| request.is("GET", "/tasks/t")));
 }
