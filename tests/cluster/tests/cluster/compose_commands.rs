@@ -1,6 +1,8 @@
 //! `shoal compose`, for a project whose tasks and volumes are on another node.
 
-use shoal_cluster_tests::{Client, Swarm};
+use std::time::Duration;
+
+use shoal_cluster_tests::{Client, Swarm, wait_until_eq};
 
 use super::releases::{Project, assert_has};
 
@@ -475,6 +477,10 @@ fn the_files_of_a_test_leave_the_other_services_alone() {
     test("start slow").ok();
     assert_eq!(test("port slow 80").ok(), "0.0.0.0:8080");
     assert_has(test("top slow").ok(), &["echo ready"]);
+    // The shell ignores SIGTERM until it has set its trap.
+    wait_until_eq("the number of starts", Duration::from_secs(60), &2, || {
+        test("logs slow").ok().matches("ready").count()
+    });
     test("restart --timeout 20 slow").ok();
     assert_has(test("logs --index 1 slow").ok(), &["flushed"]);
     test("kill").ok();

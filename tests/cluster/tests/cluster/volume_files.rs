@@ -3,9 +3,10 @@
 #![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
 
 use std::fs;
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use shoal_cluster_tests::{Api, Client, Response, Swarm};
+use shoal_cluster_tests::{Api, Client, Response, Swarm, wait_for};
 
 const VOLUME: &str = "/shoal/stacks/shop/volumes/shop_site";
 /// The SHA-256 digests of `one` and `two`.
@@ -79,6 +80,14 @@ fn a_deployer_reaches_only_the_files_of_its_own_stack() {
     let data = swarm.hosts[1].data_root().join("volumes/shop_site/_data");
     fs::rename(&data, data.with_file_name("away")).unwrap();
     fs::create_dir(&data).unwrap();
+    wait_for("host2 knows the volume's identity", Duration::from_secs(60), || {
+        let response = stat(&mut own, VOLUME, "host2", &[""]);
+        if response.body.contains("has been replaced") {
+            Ok(())
+        } else {
+            Err(response.body)
+        }
+    });
     assert_fails(
         &put(&mut own, &json!({"Path": "new", "New": file(ONE)}), "one"),
         409,
