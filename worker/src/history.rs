@@ -3,8 +3,6 @@
 //!
 //! A reading is the raw counters at one time. A frame is what the recorder makes of it: the usage during one period.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,6 +12,7 @@ use shoal_engine::{ContainerRecord, ContainerUsage, Engine, HostCpu, HostMemory,
 use shoal_fs::disk::space::Disk;
 use shoal_history::limits::SAMPLE_SECONDS;
 use shoal_history::{ContainerReading, Grid, ProxyReading, Reading, Recorder, RouteReading, Sample, Store};
+use shoal_network::FloatingProbes;
 use shoal_proto::model::{AssignmentSet, HealthReport, RestartCondition, ServiceId, TaskState, Timestamp, Workload};
 use shoal_proxy::control::{ProxyRequest, Traffic};
 use shoal_spawn::spawn_blocking;
@@ -104,7 +103,7 @@ pub(crate) struct HistorySampler {
     pub(crate) assignments: watch::Receiver<Arc<AssignmentSet>>,
     pub(crate) disks: watch::Receiver<Vec<Disk>>,
     pub(crate) floating_error: watch::Receiver<Option<String>>,
-    pub(crate) floating_conflicts: watch::Receiver<BTreeMap<IpAddr, String>>,
+    pub(crate) floating_probes: watch::Receiver<FloatingProbes>,
     /// `None` until the previous daemon's report has been read.
     pub(crate) health: watch::Sender<Option<HealthReport>>,
 }
@@ -259,14 +258,14 @@ impl HistorySampler {
     /// Passes each change of the health report to the session, and saves it for the next daemon.
     async fn publish(&self, recorder: &Mutex<Recorder>, changed: &Notify, mut closed_ports: watch::Receiver<Vec<u16>>) {
         let mut floating_error = self.floating_error.clone();
-        let mut floating_conflicts = self.floating_conflicts.clone();
+        let mut floating_probes = self.floating_probes.clone();
         loop {
             let mut report = lock(recorder).report().clone();
             report.closed_route_ports.clone_from(&closed_ports.borrow_and_update());
             report.floating_error.clone_from(&floating_error.borrow_and_update());
-            report
-                .floating_conflicts
-                .clone_from(&floating_conflicts.borrow_and_update());
+            let probes = floating_probes.borrow_and_update().clone();
+            report.floating_conflicts = probes.conflicts;
+            report.floating_free = probes.free;
             if self.health.borrow().as_ref() != Some(&report) {
                 self.health.send_replace(Some(report.clone()));
                 // A failure is ignored here, because writing the next frame will fail too, and warn.
@@ -279,7 +278,7 @@ impl HistorySampler {
                 () = changed.notified() => {}
                 Ok(()) = closed_ports.changed() => {}
                 Ok(()) = floating_error.changed() => {}
-                Ok(()) = floating_conflicts.changed() => {}
+                Ok(()) = floating_probes.changed() => {}
             }
         }
     }

@@ -9,6 +9,7 @@
 
 mod command;
 pub(crate) mod controller;
+mod probes;
 mod reach;
 mod records;
 mod runs;

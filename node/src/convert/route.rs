@@ -38,6 +38,7 @@ pub(crate) fn floating_status(status: FloatingStatus) -> types::FloatingStatus {
         previous: view.previous.map(node),
         fault: view.fault.unwrap_or_default(),
         in_use: view.is_in_use,
+        probing: view.is_probing,
         warning: view.warning.unwrap_or_default(),
     };
     let command = |run: FloatingCommandStatus| types::FloatingCommand {

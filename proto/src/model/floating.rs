@@ -105,6 +105,9 @@ pub struct FloatingAddressView {
     /// The fault is that another machine has the address.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_in_use: bool,
+    /// Whether another machine has the address is not known yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_probing: bool,
     /// Why clients may not reach the address, although it is held.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -1,13 +1,13 @@
 //! The conditions that only a node can observe, from which the leader derives problems. They are never stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
 use super::{ServiceId, Timestamp};
 
-/// The complete current state. It lists only what has crossed a threshold, so a healthy node's report is empty.
+/// The complete current state. Apart from the results of probes, it lists only what has crossed a threshold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthReport {
@@ -30,6 +30,10 @@ pub struct HealthReport {
     /// The node's floating addresses that another machine has too, each with a description of that machine.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub floating_conflicts: BTreeMap<IpAddr, String>,
+    /// The node's floating addresses for which its probe has found no other machine. An address that is in neither list
+    /// has no result yet.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub floating_free: BTreeSet<IpAddr>,
     /// The ports of the node's proxy that its host firewall closes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closed_route_ports: Vec<u16>,

@@ -280,6 +280,44 @@ fn an_address_in_use_is_probed_again_after_the_loss_of_its_holder_and_leader() {
 }
 
 #[test]
+fn a_probe_lasts_until_its_own_result_is_reported() {
+    let (mut lan, holder) = in_use_at_the_leader("true");
+    let is_probing = |lan: &mut Lan| lan.status().addresses[0].is_probing;
+    let add_again = |lan: &mut Lan| {
+        for list in ["", ADDRESS] {
+            lan.label("shoal.floating.addresses", list).unwrap();
+            lan.run_for(1);
+        }
+    };
+    let is_routed = |lan: &Lan| {
+        lan.runs
+            .iter()
+            .any(|run| run.environment["SHOAL_HOLDERS"].contains(ADDRESS))
+    };
+    lan.label(PROXY_NODES, &format!("node.hostname==h{}", holder.0))
+        .unwrap();
+    assert!(!is_probing(&mut lan));
+
+    // The same result again causes no report.
+    add_again(&mut lan);
+    assert!(is_probing(&mut lan));
+    lan.run_for(11);
+    assert!(!is_probing(&mut lan));
+
+    add_again(&mut lan);
+    lan.report(holder, HealthReport::default());
+    lan.run_for(11);
+    assert!(is_probing(&mut lan) && !is_routed(&lan));
+    let report = HealthReport {
+        floating_free: [ADDRESS.parse().unwrap()].into(),
+        ..HealthReport::default()
+    };
+    lan.report(holder, report);
+    lan.run_until(10, is_routed);
+    assert!(!is_probing(&mut lan));
+}
+
+#[test]
 fn a_later_command_ignores_the_gateway_and_a_pause_does_not_lift_the_probe() {
     let (mut lan, holder) = in_use_at_the_leader("");
     assert!(lan.status().addresses[0].is_in_use);

@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use crate::limits::FLOATING_TICK;
 use crate::netlink::RouteChannel;
 use crate::{NetworkError, Tag};
+pub use holder::FloatingProbes;
 use holder::{Holder, Wanted};
 
 /// Maintains the floating addresses of one daemon. They stay in the kernel when it is dropped, until they expire
@@ -33,7 +34,7 @@ pub struct FloatingAddresses {
     exec_root: PathBuf,
     mailbox: Arc<Mutex<Mailbox>>,
     error: watch::Sender<Option<String>>,
-    conflicts: watch::Sender<BTreeMap<IpAddr, String>>,
+    probes: watch::Sender<FloatingProbes>,
 }
 
 /// How changes get to the thread.
@@ -52,7 +53,7 @@ impl FloatingAddresses {
             exec_root,
             mailbox: Arc::default(),
             error: watch::Sender::default(),
-            conflicts: watch::Sender::default(),
+            probes: watch::Sender::default(),
         }
     }
 
@@ -76,10 +77,10 @@ impl FloatingAddresses {
         self.error.subscribe()
     }
 
-    /// Watches the wanted addresses that another machine has, each with a description of that machine.
+    /// Watches which of the wanted addresses are free, and which another machine has.
     #[must_use]
-    pub fn conflicts(&self) -> watch::Receiver<BTreeMap<IpAddr, String>> {
-        self.conflicts.subscribe()
+    pub fn probes(&self) -> watch::Receiver<FloatingProbes> {
+        self.probes.subscribe()
     }
 
     /// Replaces the addresses in the caller's network namespace, without waiting. `announced` has the addresses that
@@ -99,10 +100,10 @@ impl FloatingAddresses {
         let holder = Holder::new(self.exec_root.clone());
         let thread_mailbox = Arc::clone(&self.mailbox);
         let error = self.error.clone();
-        let conflicts = self.conflicts.clone();
+        let probes = self.probes.clone();
         let spawned = std::thread::Builder::new()
             .name("floating".to_owned())
-            .spawn(move || run(holder, &thread_mailbox, &error, &conflicts, &on_rival_announcement));
+            .spawn(move || run(holder, &thread_mailbox, &error, &probes, &on_rival_announcement));
         match spawned {
             Ok(thread) => mailbox.thread = Some(thread.thread().clone()),
             Err(error) => report(
@@ -118,7 +119,7 @@ fn run(
     mut holder: Holder,
     mailbox: &Arc<Mutex<Mailbox>>,
     error: &watch::Sender<Option<String>>,
-    conflicts: &watch::Sender<BTreeMap<IpAddr, String>>,
+    probes: &watch::Sender<FloatingProbes>,
     on_rival_announcement: &dyn Fn(IpAddr),
 ) {
     loop {
@@ -135,12 +136,12 @@ fn run(
         if let Some(outcome) = holder.tick(on_rival_announcement) {
             report(error, outcome);
         }
-        let found = holder.conflicts();
-        if *conflicts.borrow() != found {
-            if !found.is_empty() {
-                tracing::error!(?found, "floating addresses are in use elsewhere");
-            }
-            conflicts.send_replace(found);
+        let found = holder.probes();
+        if !found.conflicts.is_empty() && probes.borrow().conflicts != found.conflicts {
+            tracing::error!(found = ?found.conflicts, "floating addresses are in use elsewhere");
+        }
+        if *probes.borrow() != found {
+            probes.send_replace(found);
         }
         std::thread::park_timeout(FLOATING_TICK);
     }

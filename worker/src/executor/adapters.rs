@@ -10,9 +10,9 @@ use std::time::Duration;
 use shoal_boxed_async::boxed_async;
 use shoal_network::probe::Prober;
 use shoal_network::{
-    Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, FloatingAddresses, HostPort,
-    InterfaceOptions, NetworkError, Peer, PortReadiness, SwarmNetworks, TunnelEnd, await_listeners, bound_addresses,
-    count_traffic,
+    Attachment, AttachmentNetwork, ContainerInterface, Endpoint, EndpointRequest, FloatingAddresses, FloatingProbes,
+    HostPort, InterfaceOptions, NetworkError, Peer, PortReadiness, SwarmNetworks, TunnelEnd, await_listeners,
+    bound_addresses, count_traffic,
 };
 use shoal_proto::model::{
     AssignmentSet, EndpointOptions, FloatingRole, HostBinding, NetworkAssignment, NetworkId, NodeId, Peers, PortConfig,
@@ -53,8 +53,8 @@ impl SwarmEndpoints {
         self.floating.error()
     }
 
-    pub(crate) fn floating_conflicts(&self) -> watch::Receiver<BTreeMap<IpAddr, String>> {
-        self.floating.conflicts()
+    pub(crate) fn floating_probes(&self) -> watch::Receiver<FloatingProbes> {
+        self.floating.probes()
     }
 
     /// Changes this node's data path address.

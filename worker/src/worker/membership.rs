@@ -287,7 +287,7 @@ impl Membership {
             assignments: self.parts.assignments.subscribe(),
             disks: disks.subscribe(),
             floating_error: endpoints.floating_error(),
-            floating_conflicts: endpoints.floating_conflicts(),
+            floating_probes: endpoints.floating_probes(),
             health,
         };
         tasks.spawn(boxed(sampler.run(self.parts.events.subscribe().live)));

@@ -18,10 +18,11 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{FLOATING_ROUTED, PUBLIC_ADDRESS};
 
+use super::probes::Probes;
 use super::reach::{can_probe, hold_terms, is_answer_a_fault, is_on_link, routing_warning};
 use super::runs::Runs;
 use super::{advertised_address, command, published_hosts, records, settings};
-use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER, PROBE_REPORT_TIME, SILENT_HOLDER_PATIENCE};
+use crate::limits::{FAILED_HOLDER_PAUSE, HANDOVER, SILENT_HOLDER_PATIENCE};
 use crate::names::{display_name, node_name};
 use crate::plan::Step;
 use crate::predicates::is_in_maintenance;
@@ -56,15 +57,14 @@ pub(crate) struct Controller {
     firewalled: BTreeSet<NodeId>,
     /// Why each of these nodes cannot hold an address.
     errors: BTreeMap<NodeId, String>,
-    /// For each node that has reported to this leader, the other machines that it has found on its addresses.
-    conflicts: BTreeMap<NodeId, BTreeMap<IpAddr, String>>,
+    probes: Probes,
     /// When each node last reported an error, for `FAILED_HOLDER_PAUSE`.
     failed_at: BTreeMap<NodeId, Timestamp>,
     /// When this leader first saw each of these holders of an expiring address without its daemon.
     disconnected_at: BTreeMap<NodeId, Timestamp>,
-    /// When the holder of each of these addresses may have begun to probe it. For `PROBE_REPORT_TIME`, a report
-    /// without a conflict proves nothing.
-    probed_at: BTreeMap<IpAddr, Timestamp>,
+    /// The addresses whose first result this leader awaits from a holder that it has chosen. Any other address may be in
+    /// service although its holder has no result, as after an election or a restart of its daemon.
+    awaited: BTreeSet<IpAddr>,
     /// The runs of the administrator's command.
     pub(crate) command: Runs<FloatingCommand>,
     /// The runs that update the address records in DNS.
@@ -81,17 +81,17 @@ impl Controller {
             without_proxy: BTreeSet::new(),
             firewalled: BTreeSet::new(),
             errors: BTreeMap::new(),
-            conflicts: BTreeMap::new(),
+            probes: Probes::default(),
             failed_at: BTreeMap::new(),
             disconnected_at: BTreeMap::new(),
-            probed_at: BTreeMap::new(),
+            awaited: BTreeSet::new(),
             command: Runs::new(now),
             records: Runs::new(now),
         }
     }
 
     pub(crate) fn tick(&mut self) {
-        self.is_due |= self.is_waiting || !self.probed_at.is_empty();
+        self.is_due |= self.is_waiting || self.probes.has_outdated();
     }
 
     pub(crate) fn on_change(&mut self, change: &Change) {
@@ -107,7 +107,7 @@ impl Controller {
             self.without_proxy.remove(&removed.id);
             self.firewalled.remove(&removed.id);
             self.errors.remove(&removed.id);
-            self.conflicts.remove(&removed.id);
+            self.probes.forget(removed.id);
         }
     }
 
@@ -128,35 +128,34 @@ impl Controller {
             self.errors.insert(node, error.clone());
             self.failed_at.insert(node, now);
         }
-        let last_conflicts = self.conflicts.insert(node, report.floating_conflicts.clone());
-        self.is_due |= last_conflicts.as_ref() != Some(&report.floating_conflicts);
-        // A restarted daemon reports no conflict until it has probed again.
-        for address in last_conflicts.unwrap_or_default().into_keys() {
-            if !report.floating_conflicts.contains_key(&address) {
-                self.probed_at.insert(address, now);
-            }
-        }
+        self.is_due |= self.probes.on_report(node, report);
     }
 
     /// Describes the other machine that the holder has found on its address.
     fn conflict(&self, record: &FloatingAddress) -> Option<&String> {
-        self.conflicts.get(&record.holder)?.get(&record.address)
+        self.probes.conflict(record.holder, record.address)
+    }
+
+    /// Returns whether the holder must probe the address, and has not reported the result.
+    fn lacks_result(&self, tables: &Tables, record: &FloatingAddress) -> bool {
+        // A removed holder's result stays unknown.
+        let is_too_old = tables.node(record.holder).is_some() && !supports_probes(tables, record.holder);
+        record.terms.probes_first && !is_too_old && !self.probes.is_finished(record.holder, record.address)
     }
 
     /// Returns whether no node has taken the address yet. Only then does the next holder probe for another machine that
     /// uses it, because a former holder would answer that probe too.
-    fn is_untaken(&self, record: Option<&FloatingAddress>) -> bool {
+    fn is_untaken(&self, tables: &Tables, record: Option<&FloatingAddress>) -> bool {
         let Some(record) = record else { return true };
-        let is_result_known =
-            self.conflicts.contains_key(&record.holder) && !self.probed_at.contains_key(&record.address);
+        let is_result_known = !self.lacks_result(tables, record);
         let has_other_owner = self.conflict(record).is_some() || (!is_result_known && record.has_other_owner);
         record.terms.probes_first && has_other_owner
     }
 
     /// Returns whether a node has had the address: its probe, if it needed one, has found no other machine.
-    fn is_taken(&self, record: &FloatingAddress) -> bool {
-        let awaits_probe = record.terms.probes_first && self.probed_at.contains_key(&record.address);
-        !awaits_probe && !self.is_untaken(Some(record))
+    fn is_taken(&self, tables: &Tables, record: &FloatingAddress) -> bool {
+        let awaits_probe = self.awaited.contains(&record.address) && self.lacks_result(tables, record);
+        !awaits_probe && !self.is_untaken(tables, Some(record))
     }
 
     /// Returns the step for a record whose holder must not have the address. With a command, the record of a taken
@@ -169,7 +168,7 @@ impl Controller {
             return None;
         }
         let outlasts_pause = is_listed && settings.is_paused && settings.command.is_some();
-        if outlasts_pause && self.is_taken(record) && can_store(tables, FormatVersion::V17) {
+        if outlasts_pause && self.is_taken(tables, record) && can_store(tables, FormatVersion::V17) {
             return Some(Step::SetFloatingAddress(Box::new(FloatingAddress {
                 previous: None,
                 terms: HoldTerms::NONE,
@@ -190,14 +189,13 @@ impl Controller {
             settings.addresses.clear();
         }
         self.failed_at.retain(|_, at| now.since(*at) < FAILED_HOLDER_PAUSE);
-        // A holder's first report to this leader may be from before its probe.
-        for record in tables.floating_addresses() {
-            if record.has_other_owner && !self.conflicts.contains_key(&record.holder) {
-                self.probed_at.insert(record.address, now);
-            }
-        }
+        self.probes.expire(now);
+        self.awaited = tables
+            .floating_addresses()
+            .filter(|record| self.awaited.contains(&record.address) && self.lacks_result(tables, record))
+            .map(|record| record.address)
+            .collect();
         self.leaving.clear();
-        self.probed_at.retain(|_, at| now.since(*at) < PROBE_REPORT_TIME);
         self.is_waiting = false;
         let is_valid = |record: &FloatingAddress| {
             !record.is_released && settings.addresses.contains(&record.address) && tables.node(record.holder).is_some()
@@ -221,7 +219,7 @@ impl Controller {
             let id = floating_id(address);
             let stored: Option<&FloatingAddress> = tables.floating_address(id).map(AsRef::as_ref);
             let mut successors = self.successors(&candidates, holder);
-            if self.is_untaken(stored) && can_probe(tables, address) {
+            if self.is_untaken(tables, stored) && can_probe(tables, address) {
                 // An earlier node takes the address without a probe. It may do so only if no other node can take the
                 // address, and no probe has found it in use.
                 let is_in_use = stored.is_some();
@@ -239,12 +237,13 @@ impl Controller {
             let is_routed = settings.routed.contains(&address);
             if let Some(next) = next {
                 // The record of a removed holder counts too, because its host may still have the address.
-                let is_untaken = self.is_untaken(stored);
+                let is_untaken = self.is_untaken(tables, stored);
                 let mut terms = hold_terms(tables, address, next, &candidates, is_untaken);
                 let has_other_owner = stored.is_some() && is_untaken && !is_routed;
                 terms.probes_first |= has_other_owner;
                 if terms.probes_first {
-                    self.probed_at.insert(address, now);
+                    self.awaited.insert(address);
+                    self.probes.begin(next, address, now);
                 }
                 holders.insert(address, next);
                 // A holder that never took the address has no connections, so it gets no handover.
@@ -271,7 +270,7 @@ impl Controller {
                 let mut terms = hold_terms(tables, address, record.holder, &candidates, record.terms.probes_first);
                 // Only the user's statement lifts the probe, whose result may not have been reported yet.
                 terms.probes_first = record.terms.probes_first && !is_routed;
-                let has_other_owner = self.is_untaken(stored) && !is_routed;
+                let has_other_owner = self.is_untaken(tables, stored) && !is_routed;
                 let updated = FloatingAddress {
                     terms,
                     has_other_owner,
@@ -341,7 +340,7 @@ impl Controller {
     fn successors(&self, candidates: &[&Node], holder: Option<NodeId>) -> Vec<NodeId> {
         let mut candidate_ids: Vec<NodeId> = candidates.iter().map(|node| node.id).collect();
         // A node that has not yet reported to this leader may have the same firewall.
-        let is_known_open = |node: &NodeId| self.conflicts.contains_key(node) && !self.firewalled.contains(node);
+        let is_known_open = |node: &NodeId| self.probes.has_reported(*node) && !self.firewalled.contains(node);
         if candidate_ids.iter().any(is_known_open) {
             candidate_ids.retain(|node| !self.firewalled.contains(node));
         }
@@ -427,7 +426,7 @@ impl Controller {
         let mut taken = status.clone();
         taken.addresses.retain(|view| {
             let record = tables.floating_address(floating_id(view.address));
-            record.is_some_and(|record| !record.is_released && self.is_taken(record))
+            record.is_some_and(|record| !record.is_released && self.is_taken(tables, record))
         });
         taken
     }
@@ -443,6 +442,10 @@ impl Controller {
                 Some(record) => self.fault(tables, contact, record),
                 None => Some("no node holds it".to_owned()),
             };
+            let is_probing = match record {
+                Some(record) => self.lacks_result(tables, record) && !self.errors.contains_key(&record.holder),
+                None => !settings.is_paused && can_store(tables, FormatVersion::V17),
+            };
             let holder = record.and_then(|record| describe(tables.node(record.holder)?));
             let previous = record.and_then(|record| describe(tables.node(record.previous?)?));
             FloatingAddressView {
@@ -451,6 +454,7 @@ impl Controller {
                 previous,
                 fault,
                 is_in_use: record.is_some_and(|record| self.other_owner(tables, contact, record).is_some()),
+                is_probing,
                 warning: routing_warning(tables, *address).or_else(|| self.doubtful_conflict(tables, record?)),
             }
         };

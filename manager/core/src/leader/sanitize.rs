@@ -10,8 +10,9 @@ use shoal_proto::model::{
 };
 
 use crate::limits::{
-    ADDRESSES_PER_PORT, ATTACHMENT_BYTES_PER_NODE, ATTACHMENT_NAMES_MAX, ATTACHMENTS_PER_NODE, HEALTH_ENTRIES_MAX,
-    NODE_MEMORY_MAX, NODE_NANO_CPUS_MAX, ROUTED_PORTS_MAX, ROUTES_PER_NODE, STATUS_TEXT_BYTES, TAKEN_PORTS_PER_NODE,
+    ADDRESSES_PER_PORT, ATTACHMENT_BYTES_PER_NODE, ATTACHMENT_NAMES_MAX, ATTACHMENTS_PER_NODE, FLOATING_ADDRESSES_MAX,
+    HEALTH_ENTRIES_MAX, NODE_MEMORY_MAX, NODE_NANO_CPUS_MAX, ROUTED_PORTS_MAX, ROUTES_PER_NODE, STATUS_TEXT_BYTES,
+    TAKEN_PORTS_PER_NODE,
 };
 use crate::store::Tables;
 
@@ -115,6 +116,7 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
         truncate_text(error);
     }
     report.floating_conflicts = report.floating_conflicts.into_iter().take(HEALTH_ENTRIES_MAX).collect();
+    report.floating_free = report.floating_free.into_iter().take(FLOATING_ADDRESSES_MAX).collect();
     for owner in report.floating_conflicts.values_mut() {
         truncate_text(owner);
     }

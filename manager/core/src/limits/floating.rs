@@ -33,6 +33,6 @@ pub(crate) const FLOATING_COMMAND_BACKOFF: Backoff = Backoff {
     longest: Duration::from_mins(1),
 };
 
-/// How long a new holder has to report that another machine uses its address. It probes for half a second, and reports
-/// at most once a second.
-pub(crate) const PROBE_REPORT_TIME: Duration = Duration::from_secs(2);
+/// How long a new holder's earlier result for the same address is distrusted. A node reports only changes, so a new
+/// probe with the same result may cause no report.
+pub(crate) const EARLIER_PROBE_DISTRUST: Duration = Duration::from_secs(10);

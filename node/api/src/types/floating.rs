@@ -32,6 +32,9 @@ pub struct FloatingAddress {
     /// The fault is that another machine has the address.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_use: bool,
+    /// Whether another machine has the address is not known yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub probing: bool,
     /// Why clients may not reach the address, although it is held.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub warning: String,

@@ -70,6 +70,14 @@ impl Wanted {
     }
 }
 
+/// What is known about other users of the wanted addresses. An address that is in neither list has no result yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FloatingProbes {
+    /// The addresses that another machine has, each with a description of that machine.
+    pub conflicts: BTreeMap<IpAddr, String>,
+    pub free: BTreeSet<IpAddr>,
+}
+
 #[derive(Debug)]
 pub(super) struct Holder {
     exec_root: PathBuf,
@@ -129,8 +137,24 @@ impl Holder {
         self.wanted.roles.is_empty()
     }
 
+    pub(super) fn probes(&self) -> FloatingProbes {
+        let conflicts = self.conflicts();
+        let mut free = BTreeSet::new();
+        for address in self.wanted.roles.keys() {
+            let is_free = match self.checks.get(address) {
+                Some(check) => check.usage == Usage::Free,
+                // Its interface cannot be probed, or it is in a handover.
+                None => self.held.contains_key(address),
+            };
+            if is_free && !conflicts.contains_key(address) {
+                free.insert(*address);
+            }
+        }
+        FloatingProbes { conflicts, free }
+    }
+
     /// Describes, by address, who else has it.
-    pub(super) fn conflicts(&self) -> BTreeMap<IpAddr, String> {
+    fn conflicts(&self) -> BTreeMap<IpAddr, String> {
         let mut conflicts = BTreeMap::new();
         for (address, check) in &self.checks {
             if let Usage::Taken(mac) = check.usage {

@@ -249,19 +249,19 @@ fn an_address_of_another_machine_is_left_alone_until_it_is_free() {
     };
     let probing = FloatingRole::Hold { previous: None, terms };
     node.set(&ADDRESSES, probing);
-    let conflicts = node.floating.conflicts();
-    until(|| conflicts.borrow().len() == 2);
+    let probes = node.floating.probes();
+    until(|| probes.borrow().conflicts.len() == 2);
     let link = owner.ip("-br link show up0");
     let mac = link.split_whitespace().nth(2).unwrap();
-    assert!(conflicts.borrow().values().all(|owner| owner.ends_with(mac)));
+    assert!(probes.borrow().conflicts.values().all(|owner| owner.ends_with(mac)));
     assert!(within(&node.host.namespace, floating_addresses).is_empty());
 
     // A failover does not wait for a probe, but reports the second holder.
     node.set(&[], HOLD);
-    until(|| conflicts.borrow().is_empty());
+    until(|| probes.borrow().conflicts.is_empty());
     node.set(&ADDRESSES, HOLD);
     node.await_addresses(&ADDRESSES);
-    until(|| conflicts.borrow().len() == 2);
+    until(|| probes.borrow().conflicts.len() == 2);
 
     node.set(&[], HOLD);
     node.await_addresses(&[]);
@@ -269,7 +269,8 @@ fn an_address_of_another_machine_is_left_alone_until_it_is_free() {
     owner.ip("addr del fd77::100/64 dev up0");
     node.set(&ADDRESSES, probing);
     node.await_addresses(&ADDRESSES);
-    assert!(conflicts.borrow().is_empty());
+    until(|| probes.borrow().free.len() == 2);
+    assert!(probes.borrow().conflicts.is_empty());
 }
 
 #[test]
@@ -288,8 +289,8 @@ fn a_clouds_gateway_may_answer_for_any_address_but_its_own() {
     };
     node.set(&[ADDRESSES[0], gateway], FloatingRole::Hold { previous: None, terms });
     node.await_addresses(&ADDRESSES[..1]);
-    let conflicts = node.floating.conflicts();
-    until(|| conflicts.borrow().keys().eq([&gateway]));
+    let probes = node.floating.probes();
+    until(|| probes.borrow().conflicts.keys().eq([&gateway]));
 }
 
 #[test]
@@ -303,8 +304,8 @@ fn a_router_that_answers_for_the_whole_subnet_is_no_owner_and_hides_none() {
         ..HoldTerms::NONE
     };
     node.set(&[ADDRESSES[0], owned], FloatingRole::Hold { previous: None, terms });
-    let conflicts = node.floating.conflicts();
-    until(|| conflicts.borrow().keys().eq([&owned]));
+    let probes = node.floating.probes();
+    until(|| probes.borrow().conflicts.keys().eq([&owned]));
     node.await_addresses(&ADDRESSES[..1]);
 }
 
