@@ -4,6 +4,7 @@
 //! the network for another machine that uses the address.
 
 use std::net::IpAddr;
+use std::time::Instant;
 
 use shoal_api::types::{FloatingAddress, FloatingStatus, Node, SwarmSpec};
 use shoal_console::error::{Error, Operation};
@@ -13,7 +14,7 @@ use shoal_console::streams::note;
 use shoal_syntax::label::{self, FLOATING_ADDRESSES, FLOATING_ROUTED};
 
 use crate::Client;
-use crate::limits::FLOATING_PROBE_TIME;
+use crate::limits::{FLOATING_PROBE_TIME, FLOATING_PROBE_TIMEOUT};
 use crate::nodes::list_nodes;
 use crate::swarm::fetch_swarm;
 
@@ -41,9 +42,7 @@ pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) 
         return Ok(());
     }
     let mut follow = Follow::new(Operation::FloatingProbe, Screen::Quiet)?;
-    // Until the probe is over, the status may still show the conflict of an earlier attempt to add the address.
-    follow.pause_for(FLOATING_PROBE_TIME).await?;
-    let status = follow.fetch(|| fetch_floating(client)).await?;
+    let status = wait_for_probes(client, &mut follow, added).await?;
     let mut failures = Vec::new();
     for entry in &status.addresses {
         let Some(&address) = added.iter().find(|address| entry.address.parse() == Ok(**address)) else {
@@ -68,7 +67,33 @@ pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) 
     Error::all(failures)
 }
 
+/// Returns the status once none of the `added` addresses is being probed, or the time is up.
+async fn wait_for_probes(client: &Client, follow: &mut Follow, added: &[IpAddr]) -> Result<FloatingStatus, Error> {
+    let started = Instant::now();
+    // An address that is taken without a probe is never shown as probing, but its holder may still report a fault.
+    follow.pause_for(FLOATING_PROBE_TIME).await?;
+    let is_awaited = |entry: &FloatingAddress| {
+        entry.probing
+            && entry
+                .address
+                .parse::<IpAddr>()
+                .is_ok_and(|address| added.contains(&address))
+    };
+    loop {
+        let status = follow.fetch(|| fetch_floating(client)).await?;
+        if !status.addresses.iter().any(is_awaited) || started.elapsed() >= FLOATING_PROBE_TIMEOUT {
+            return Ok(status);
+        }
+        follow.pause().await?;
+    }
+}
+
 fn print_warnings(address: IpAddr, entry: &FloatingAddress) {
+    if entry.probing {
+        note(&format!(
+            "WARNING: {address} has not been probed yet; check with `shoal swarm addresses` that no other machine has it"
+        ));
+    }
     if !entry.fault.is_empty() {
         note(&format!("WARNING: {address} is not served yet: {}", entry.fault));
     }

@@ -57,6 +57,7 @@ pub const UPLOAD_CHUNK_BYTES: usize = 128 << 10;
 pub(crate) const LOGIN_TEXT_BYTES_MAX: usize = 64 << 10;
 /// The managers that a context remembers. Each that is down costs a timeout, and few swarms have more.
 pub(crate) const LEARNED_MANAGERS_MAX: usize = 9;
-/// How long a command waits for a conflict of a new floating address. The holder probes for half a second, and reports
-/// at most once a second.
+/// How long a command waits at most for the probe of a new floating address. There may be no node that can hold it.
+pub(crate) const FLOATING_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long it waits at least. The holder probes for half a second, and reports at most once a second.
 pub(crate) const FLOATING_PROBE_TIME: Duration = Duration::from_millis(2500);

@@ -1,5 +1,7 @@
 //! Tests of `swarm addresses`, and of the flags for floating addresses and DNS providers.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use serde_json::json;
 
 use crate::fake::{FakeDaemon, error_response, ok};
@@ -58,7 +60,11 @@ fn the_flags_edit_the_list_of_addresses() {
 
 #[test]
 fn an_address_in_use_is_removed_only_by_the_command_that_added_it() {
-    let fake = FakeDaemon::start(|request| match request.path() {
+    let reads = AtomicUsize::new(0);
+    let fake = FakeDaemon::start(move |request| match request.path() {
+        "/shoal/swarm/addresses" if reads.fetch_add(1, Ordering::Relaxed) < 2 => {
+            ok(json!({"Addresses": [{"Address": "192.0.2.8", "Probing": true}]}))
+        }
         "/shoal/swarm/addresses" => ok(json!({"Addresses": [
             {"Address": "192.0.2.8", "Fault": "a printer has it", "InUse": true},
             {"Address": "192.0.2.9", "Fault": "a laptop has it", "InUse": true}
