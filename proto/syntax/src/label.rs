@@ -13,5 +13,9 @@ pub use route_option::*;
 pub use row::*;
 pub use table::*;
 
+/// On a local bridge network that `shoal migrate` has created with Docker's subnets. Like the migration's labels on
+/// Docker's objects, it is not in the table, because no manager of Shoal sees it.
+pub const MIGRATED_BRIDGE: &str = "shoal-migration.bridge";
+
 /// Labels with this prefix are reserved for Shoal.
 pub const PREFIX: &str = "shoal.";

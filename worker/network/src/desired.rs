@@ -279,6 +279,10 @@ pub struct LocalNetwork {
     pub mtu: Option<u32>,
     /// The bridge's name. If `None`, one is generated.
     pub bridge_name: Option<String>,
+    /// A migration has copied this bridge network, and Docker may still have a bridge with the same subnets. So the
+    /// subnets get their routes and firewall rules only while a container is attached.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_migrated: bool,
 }
 
 /// A subnet of a local network.

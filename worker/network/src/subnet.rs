@@ -81,6 +81,17 @@ pub(super) fn next_in_range(
     (start..end).chain(first..start).find_map(address_if_free)
 }
 
+/// Returns the lower and the upper half of a subnet, or `None` for a single address.
+pub(super) fn halves(subnet: Cidr) -> Option<[Cidr; 2]> {
+    let (lowest, highest) = subnet.bounds();
+    if lowest == highest {
+        return None;
+    }
+    let prefix = subnet.prefix + 1;
+    let ends = [subnet.address_from_bits(lowest)?, subnet.address_from_bits(highest)?];
+    Some(ends.map(|address| Cidr { address, prefix }.network()))
+}
+
 /// Returns an address as a number, like the bounds of a subnet.
 fn number_of(address: IpAddr) -> u128 {
     let (number, _) = Cidr::host(address).bounds();
@@ -163,6 +174,19 @@ mod tests {
         assert_eq!(next_in_range(subnet, None, &taken, last), None);
         taken.remove(&address(2));
         assert_eq!(next_in_range(subnet, None, &taken, last), Some(address(2)));
+    }
+
+    #[test]
+    fn a_subnet_has_two_halves() {
+        assert_eq!(
+            halves(cidr("172.20.0.0/16")),
+            Some(["172.20.0.0/17", "172.20.128.0/17"].map(cidr))
+        );
+        assert_eq!(
+            halves(cidr("fd00::/64")),
+            Some(["fd00::/65", "fd00::8000:0:0:0/65"].map(cidr))
+        );
+        assert_eq!(halves(cidr("172.20.0.1/32")), None);
     }
 
     #[test]

@@ -111,6 +111,7 @@ impl Actor {
 
     fn set_up_endpoint(&mut self, record: &EndpointRecord, plan: &NetworkPlan) -> Result<(), NetworkError> {
         let container = record.container_id();
+        self.update_networks_of(&record.layout.interfaces)?;
         self.executor.perform(plan)?;
         if !record.endpoint.host_ports.is_empty() || self.has_link_rules(container) {
             self.data_path(record.scope)?.update_rules()?;
@@ -150,7 +151,16 @@ impl Actor {
             self.data_path(record.scope)?.update_rules()?;
         }
         self.if_in_swarm(|path| path.remove_from_fast_path(&record.layout.interfaces))?;
-        self.executor.perform(&endpoint_removal(&record.layout))
+        self.executor.perform(&endpoint_removal(&record.layout))?;
+        self.update_networks_of(&record.layout.interfaces)
+    }
+
+    /// Updates the networks that may have gained their first container with these interfaces, or lost their last.
+    fn update_networks_of(&mut self, interfaces: &[Interface]) -> Result<(), NetworkError> {
+        for id in interfaces.iter().filter_map(|interface| interface.network.id()) {
+            self.update_migrated(id)?;
+        }
+        Ok(())
     }
 
     pub(super) fn connect(&mut self, container: &str, attachment: Attachment) -> Result<Endpoint, NetworkError> {
@@ -174,14 +184,20 @@ impl Actor {
         let endpoint = record.endpoint.clone();
         let plan = interface_plan(&record.layout, &interface);
         self.endpoints.put(record);
-        if let Err(error) = self.set_up_interface(scope, &plan) {
+        if let Err(error) = self.set_up_interface(scope, &interface, &plan) {
             self.disconnect(container, network)?;
             return Err(error);
         }
         Ok(endpoint)
     }
 
-    fn set_up_interface(&mut self, scope: NetworkScope, plan: &NetworkPlan) -> Result<(), NetworkError> {
+    fn set_up_interface(
+        &mut self,
+        scope: NetworkScope,
+        interface: &Interface,
+        plan: &NetworkPlan,
+    ) -> Result<(), NetworkError> {
+        self.update_networks_of(std::slice::from_ref(interface))?;
         self.executor.perform(plan)?;
         self.data_path(scope)?.update_rules()?;
         self.update_swarm_fast_path()
@@ -197,6 +213,7 @@ impl Actor {
         let scope = record.scope;
         let endpoint = record.endpoint.clone();
         self.endpoints.put(record);
+        self.update_networks_of(std::slice::from_ref(&interface))?;
         self.update_swarm_fast_path()?;
         let mut path = self.data_path(scope)?;
         path.update_rules()?;

@@ -21,7 +21,7 @@ use crate::error::kernel;
 use crate::executor::{Executor, ipv6_available};
 use crate::limits::{ATTACHMENTS_MAX, IPV6_MTU, LOCAL_NETWORKS_MAX};
 use crate::plan::{Interface, InterfaceRole, LocalRecord, local_removal};
-use crate::subnet::next_in_range;
+use crate::subnet::{halves, next_in_range};
 use crate::{Attachment, LocalMedium, LocalNetwork, LocalSubnet, NetworkError, NetworkScope};
 
 /// The kernel's limit on the name of an interface, in bytes.
@@ -261,6 +261,12 @@ impl LocalNetworks {
                     network: spec.id,
                     is_ipv4,
                 };
+                // Migrated containers keep the low addresses that Docker gave them, and need them again after a stop.
+                if spec.is_migrated
+                    && let Some([_, upper]) = halves(part.range.unwrap_or(part.subnet))
+                {
+                    self.last_allocated.entry(family).or_insert(upper.address);
+                }
                 assigned.push(self.allocate(family, &part, &taken)?);
             }
         }

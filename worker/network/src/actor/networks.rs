@@ -17,7 +17,9 @@ use super::host_links::{link_names, plain_underlay};
 use super::local_networks::{NetworkFamily, check_parent};
 use super::overlays::SortedPeers;
 use super::validate::check_overlay;
-use crate::plan::{LocalRecord, NetworkPlan, OverlayRecord, PeerTable, Step, Underlay, local_plan, network_plan};
+use crate::plan::{
+    LocalRecord, NetworkPlan, OverlayRecord, PeerTable, Step, Underlay, local_plan, migrated_routes, network_plan,
+};
 use crate::{
     AttachmentNetwork, Fallbacks, LocalMedium, LocalNetwork, NetworkError, NetworkKind, NetworkPlanInput, NetworkScope,
     Peer,
@@ -247,6 +249,7 @@ impl Actor {
         };
         let previous = self.locals.insert(record.clone());
         if previous.as_ref() == Some(&record) && present.contains(&record.bridge) {
+            self.update_migrated(record.spec.id)?;
             return Ok(record.bridge);
         }
         if let Err(error) = self.create_local(&record, &present) {
@@ -265,6 +268,7 @@ impl Actor {
     fn create_local(&mut self, record: &LocalRecord, present: &BTreeSet<String>) -> Result<(), NetworkError> {
         self.save_networks()?;
         self.executor.perform(&local_plan(record, present))?;
+        self.update_migrated(record.spec.id)?;
         // A network that has containers is known to work.
         if self.endpoints.user_of_local(record.spec.id).is_none() {
             check_parent(record, &mut self.executor)?;
@@ -272,6 +276,18 @@ impl Actor {
         let mut path = self.data_path(record.scope)?;
         path.update_rules()?;
         path.update_links()
+    }
+
+    /// Gives a migrated network its routes and rules if it has containers, and removes them otherwise. Does nothing for
+    /// any other network.
+    pub(super) fn update_migrated(&mut self, id: NetworkId) -> Result<(), NetworkError> {
+        let Some(local) = self.locals.get(id).filter(|local| local.spec.is_migrated) else {
+            return Ok(());
+        };
+        let scope = local.scope;
+        let routes = migrated_routes(local, self.endpoints.user_of_local(id).is_some());
+        self.data_path(scope)?.update_rules()?;
+        self.executor.perform(&routes)
     }
 
     pub(super) fn remove_local(&mut self, id: NetworkId) -> Result<(), NetworkError> {

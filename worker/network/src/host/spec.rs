@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{AddressFamilies, Cidr, IpamConfig, Labels, LocalDriver, NetworkId, Timestamp};
+use shoal_syntax::label::MIGRATED_BRIDGE;
 
 use super::driver_options::DriverOptions;
 use super::error::HostNetworkError;
@@ -243,6 +244,7 @@ impl LocalNetworkRecord {
             interface_prefix: options.interface_prefix,
             mtu: options.mtu,
             bridge_name: options.bridge_name,
+            is_migrated: options.medium == LocalMedium::Bridge && self.spec.labels.contains_key(MIGRATED_BRIDGE),
             medium: options.medium,
         })
     }

@@ -265,6 +265,7 @@ fn local_networks() {
         masquerade: true,
         source_addresses: Vec::new(),
         interface_prefix: None,
+        is_migrated: false,
         mtu: Some(1400),
         bridge_name: None,
     };

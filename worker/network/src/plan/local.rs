@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::model::Cidr;
 
 use super::network::detached_bridge_plan;
-use super::{NetworkPlan, Step, bridge_plan};
+use super::{NetworkPlan, Route, Step, bridge_plan};
+use crate::subnet::halves;
 use crate::{LocalMedium, LocalNetwork, LocalSubnet, NetworkScope};
 
 /// A local network with its device name and MTU resolved.
@@ -34,6 +35,11 @@ pub(crate) fn local_plan(local: &LocalRecord, present: &BTreeSet<String>) -> Net
         prefix: part.subnet.prefix,
     };
     match &local.spec.medium {
+        // An address with the subnet's prefix length would bring a route with it. See `migrated_routes`.
+        LocalMedium::Bridge if local.spec.is_migrated => {
+            let ipv6 = local.spec.extra_subnets.first().map(|part| Cidr::host(part.gateway));
+            bridge_plan(&local.bridge, Cidr::host(local.spec.gateway), ipv6, local.mtu, present)
+        }
         LocalMedium::Bridge => {
             // Only a dual-stack network has a second gateway. On an IPv6-only network, the first one is IPv6.
             let ipv6 = if local.spec.subnet.address.is_ipv4() {
@@ -64,6 +70,23 @@ pub(crate) fn local_plan(local: &LocalRecord, present: &BTreeSet<String>) -> Net
             plan
         }
     }
+}
+
+/// Routes a migrated network's subnets to its bridge while it has containers, and otherwise leaves them to Docker's.
+///
+/// Each half of a subnet has its own route. These take precedence over Docker's route without replacing it, whichever
+/// daemon has started first.
+pub(crate) fn migrated_routes(local: &LocalRecord, has_containers: bool) -> NetworkPlan {
+    let mut plan = NetworkPlan::default();
+    for half in local.spec.subnets().filter_map(|part| halves(part.subnet)).flatten() {
+        let route = Route::on_link(half, &local.bridge);
+        if has_containers {
+            plan.host(Step::Route(route));
+        } else {
+            plan.host(Step::RouteRemoved(route));
+        }
+    }
+    plan
 }
 
 /// Deletes the network's device along with its addresses and routes. A pre-existing host interface is kept.

@@ -20,7 +20,7 @@ pub(super) use endpoint::{
     return_path_plan,
 };
 pub(super) use gc::{Orphans, orphan_removal};
-pub(super) use local::{LocalRecord, local_plan, local_removal};
+pub(super) use local::{LocalRecord, local_plan, local_removal, migrated_routes};
 pub(super) use network::{OverlayRecord, Underlay, bridge_plan, network_plan, network_removal};
 pub(super) use peers::{PeerTable, peer_plan};
 pub(super) use step::{NetworkPlan, Port, Route, Step, StepScope};

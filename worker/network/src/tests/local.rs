@@ -35,6 +35,7 @@ pub(super) fn local(number: u8) -> LocalNetwork {
         masquerade: true,
         source_addresses: Vec::new(),
         interface_prefix: None,
+        is_migrated: false,
         mtu: None,
         bridge_name: None,
     }

@@ -110,6 +110,10 @@ impl DataPath<'_> {
             if matches!(local.spec.medium, LocalMedium::Shared(_)) {
                 continue;
             }
+            // The rules would drop the traffic of Docker's containers in the same subnet.
+            if local.spec.is_migrated && self.endpoints.user_of_local(local.spec.id).is_none() {
+                continue;
+            }
             for part in local.spec.subnets() {
                 let mut sources = local.spec.source_addresses.iter().copied();
                 ranges.push(LocalRange {
