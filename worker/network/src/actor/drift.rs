@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use super::Actor;
 use crate::error::kernel;
 use crate::executor::setting_is_absent_or_equals;
-use crate::plan::{NetworkPlan, OverlayRecord, PeerTable, Step, Underlay, migrated_routes, network_plan, peer_plan};
+use crate::plan::{NetworkPlan, OverlayRecord, PeerTable, Step, Underlay, network_plan, peer_plan};
 use crate::{AttachmentNetwork, LocalMedium, MacAddress, NetworkError};
 
 impl Actor {
@@ -60,15 +60,6 @@ impl Actor {
         let mut plan = self.bridge_mac_plan(present);
         for bridge in self.scopes.bridges() {
             plan.steps.extend(bridge.plan(present).steps);
-        }
-        for local in self.locals.all().filter(|local| local.spec.is_migrated) {
-            let has_containers = self.endpoints.user_of_local(local.spec.id).is_some();
-            if has_containers && present.contains(&local.bridge) {
-                plan.host(Step::LinkUp {
-                    name: local.bridge.clone(),
-                });
-                plan.steps.extend(migrated_routes(local, has_containers).steps);
-            }
         }
         match self.tunnel.device_plan(present) {
             Some(device_plan) => plan.steps.extend(device_plan.steps),

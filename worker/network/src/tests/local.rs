@@ -143,6 +143,49 @@ async fn bridges_are_isolated_except_for_published_ports() {
 }
 
 #[tokio::test]
+async fn a_migrated_bridge_has_its_subnet_only_while_it_has_containers() {
+    let fabric = Fabric::new(2);
+    let host = &fabric.hosts[0];
+    // The other host stands for a container of Docker in the same subnet.
+    let other = &fabric.hosts[1];
+    other.ip("address add 10.93.1.2/32 dev lo");
+    other.ip("route add 10.93.1.1/32 via 192.168.77.1");
+    host.ip("route add 10.93.1.0/24 via 192.168.77.2");
+    let networks = start(host);
+    networks
+        .ensure_local(LocalNetwork {
+            is_migrated: true,
+            ..local(1)
+        })
+        .await
+        .unwrap();
+    let _on_host = within(&host.namespace, || std::net::TcpListener::bind("10.93.1.1:99").unwrap());
+    let _in_docker = within(&other.namespace, || {
+        std::net::TcpListener::bind("10.93.1.2:99").unwrap()
+    });
+    let assert_docker_has_the_subnet = || {
+        within(&host.namespace, || std::net::TcpStream::connect("10.93.1.2:99")).unwrap();
+        within(&other.namespace, || std::net::TcpStream::connect("10.93.1.1:99")).unwrap();
+    };
+    assert_docker_has_the_subnet();
+
+    let endpoint = networks
+        .create_endpoint(request("a", vec![on(1)], vec![]))
+        .await
+        .unwrap();
+    serve(&endpoint, "a");
+    assert_eq!(own_address(&endpoint).to_string(), "10.93.1.129:80");
+    assert_eq!(
+        greeting(&host.namespace, own_address(&endpoint)),
+        Ok("a 10.93.1.1".to_owned())
+    );
+
+    networks.remove_endpoint("a").await.unwrap();
+    assert_docker_has_the_subnet();
+    networks.teardown().await.unwrap();
+}
+
+#[tokio::test]
 async fn default_drop_firewall_does_not_block_local_networks() {
     let fabric = Fabric::new(2);
     let host = &fabric.hosts[0];

@@ -111,7 +111,7 @@ impl DataPath<'_> {
                 continue;
             }
             // The rules would drop the traffic of Docker's containers in the same subnet.
-            if local.spec.is_migrated && self.endpoints.user_of_local(local.spec.id).is_none() {
+            if local.spec.is_migrated && self.all_endpoints.user_of_local(local.spec.id).is_none() {
                 continue;
             }
             for part in local.spec.subnets() {
