@@ -102,3 +102,6 @@ pub(crate) const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(15);
 /// The size of a Compose file or of Git's configuration, by which a project directory is recognized. A larger one is
 /// unlikely to be either.
 pub(crate) const MARKED_FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// How long a node may look for a service's files beside edited ones. It hashes them, which is slow for a large database.
+pub(crate) const SERVICE_FILES_TIMEOUT: Duration = Duration::from_secs(2);

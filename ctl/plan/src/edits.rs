@@ -105,6 +105,17 @@ impl<'a> Comparison<'a> {
         self.directory.relative(&self.update.volume.local_path(path))
     }
 
+    /// Like [`Self::display`], but quoted if a shell would not read it as one literal word.
+    #[must_use]
+    pub fn argument(&self, path: &str) -> String {
+        let text = self.display(path).display().to_string();
+        let is_plain = |character: char| character.is_alphanumeric() || "./_-".contains(character);
+        if text.chars().all(is_plain) {
+            return text;
+        }
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+
     /// Lists some of the paths for a message.
     #[must_use]
     pub fn list(&self, paths: &[impl AsRef<str>]) -> String {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use shoal_api::types::{ReleaseRequest, SecretSpec, StringMap};
+use shoal_api::types::{FileEdit, ReleaseRequest, SecretSpec, StringMap};
 use shoal_client::Client;
 use shoal_compose::STACK_LABEL;
 use shoal_console::error::Error;
@@ -25,6 +25,7 @@ use super::disk::LocalDisk;
 use super::facts::earlier_records;
 use super::tree::{Archive, Owner, Times, Tree, append_directory, append_file, send_image};
 use super::warnings::warn_once;
+use crate::limits::SERVICE_FILES_TIMEOUT;
 
 /// Sends one project's files.
 pub(super) struct Sender<'a> {
@@ -96,7 +97,7 @@ impl<'a> Sender<'a> {
         }
         if !self.is_dry_run {
             self.note_fetched_paths(&comparison, &outcome);
-            self.warn_of_new_files(&comparison, &outcome);
+            self.warn_of_mixed_data(remote, &comparison, &outcome.edits).await;
         }
         warn_of_unsent_owners(&comparison, &in_copy);
         warn_of_kept(&comparison, &outcome.kept);
@@ -137,9 +138,8 @@ impl<'a> Sender<'a> {
             {
                 continue;
             }
-            if self.are_writers_stopped(comparison.update, &mount) {
-                let path = comparison.display(&mount);
-                let path = path.display();
+            if self.is_any_writer_stopped(comparison, &mount) {
+                let path = comparison.argument(&mount);
                 note(&format!(
                     "The services use the swarm's copy of {path}; only `shoal compose replace {path}` restores it from here"
                 ));
@@ -147,24 +147,25 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Warns that new files join the data of stopped services. They may be a backup that the user has unpacked.
-    fn warn_of_new_files(&self, comparison: &Comparison<'_>, outcome: &Outcome) {
-        for mount in comparison.written_mounts_with_new_files(&outcome.edits) {
-            if self.are_writers_stopped(comparison.update, &mount) {
-                let path = comparison.display(&mount);
-                let path = path.display();
+    /// Warns that edited files join the data of a stopped service. They may be a backup that the user has unpacked.
+    async fn warn_of_mixed_data(&self, remote: RemoteCopy<'_>, comparison: &Comparison<'_>, edits: &[FileEdit]) {
+        for (mount, directories) in comparison.edited_data_directories(edits) {
+            if self.is_any_writer_stopped(comparison, &mount)
+                && may_leave_service_files(remote, comparison, &directories, edits).await
+            {
+                let path = comparison.argument(&mount);
                 note(&format!(
-                    "WARNING: the new files in {path} are added to what services have written there; a restore needs \
-                     `shoal compose replace {path}`, which deletes the rest"
+                    "WARNING: the edits in {path} are added to what services have written there; to restore it, run \
+                     `shoal compose stop` and then `shoal compose replace {path}`, which deletes the rest"
                 ));
             }
         }
     }
 
-    fn are_writers_stopped(&self, update: &CopyUpdate, mount: &str) -> bool {
-        let mut part = update.clone();
-        part.paths.retain(|path, _| update.volume.key(path) == mount);
-        part.running_writers(self.swarm).is_empty()
+    /// Returns whether the user has stopped one of the path's writers, or none of them runs, as after `down`.
+    fn is_any_writer_stopped(&self, comparison: &Comparison<'_>, mount: &str) -> bool {
+        let part = narrow(comparison.update, [mount]);
+        comparison.has_stopped_writer(self.swarm, mount) || part.running_writers(self.swarm).is_empty()
     }
 
     pub(super) async fn send_edits(&self, pending: Vec<PendingEdits<'_>>, quiet: bool) -> Result<(), Error> {
@@ -286,6 +287,31 @@ impl<'a> Sender<'a> {
     }
 }
 
+/// Returns an update of the same volume for only these of its paths.
+fn narrow<'p>(update: &CopyUpdate, paths: impl IntoIterator<Item = &'p str>) -> CopyUpdate {
+    let mut part = update.clone();
+    part.paths.clear();
+    for path in paths {
+        part.paths.entry(update.volume.local_path(path)).or_default();
+    }
+    part
+}
+
+/// Returns whether the edits leave files that a service has created in or below the directories. The answer only
+/// decides on a warning, so it is true if the node cannot tell quickly.
+pub(super) async fn may_leave_service_files(
+    remote: RemoteCopy<'_>,
+    comparison: &Comparison<'_>,
+    directories: &BTreeSet<String>,
+    edits: &[FileEdit],
+) -> bool {
+    let part = narrow(comparison.update, directories.iter().map(String::as_str));
+    match tokio::time::timeout(SERVICE_FILES_TIMEOUT, remote.examine_all(&part)).await {
+        Ok(Ok(found)) => comparison.leaves_service_files(&found, edits),
+        Ok(Err(_)) | Err(_) => true,
+    }
+}
+
 /// Adds the directories above a path that have not been `added` yet, the outermost first. An image's archive must have
 /// each directory before its entries.
 fn append_parents<'p>(archive: &mut Archive<'_>, path: &'p Path, added: &mut BTreeSet<&'p Path>) -> Result<(), Error> {
@@ -329,7 +355,7 @@ fn warn_of_kept(comparison: &Comparison<'_>, kept: &[String]) {
     if let Some(path) = kept.iter().find(|path| !comparison.is_named(path)) {
         warning += &format!(
             "; `shoal compose fetch` brings such files, and `shoal compose replace {}` would delete that one",
-            comparison.display(path).display()
+            comparison.argument(path)
         );
     }
     warn_once(&warning);
@@ -341,7 +367,7 @@ fn warn_of_overridden(comparison: &Comparison<'_>, overridden: &[String]) {
     warn_once(&format!(
         "WARNING: the swarm keeps later changes of {}; `shoal compose replace {}` would send this checkout's version",
         comparison.list(overridden),
-        comparison.display(first).display()
+        comparison.argument(first)
     ));
 }
 

@@ -89,7 +89,7 @@ impl Comparison<'_> {
         for (path, found) in remote {
             if self.loses_unfetched(path, found) && !named.contains(&self.update.volume.local_path(path)) {
                 lost.push(path);
-                mounts.insert(self.display(&self.mount_of(path)).display().to_string());
+                mounts.insert(self.argument(&self.mount_of(path)));
             }
         }
         if lost.is_empty() {
@@ -100,8 +100,8 @@ impl Comparison<'_> {
         Err(Refusal::new(
             format!("this checkout has not fetched what services wrote to {files}, so it would be lost"),
             format!(
-                "to save it first, move your version aside, run `shoal compose fetch {mounts}`, and exchange the result \
-                 for your version; to lose it, add --discard-unfetched"
+                "to save it first, move your version aside, run `shoal compose fetch {mounts}`, exchange the result \
+                 for your version, and run `replace` again; to lose it, add --discard-unfetched"
             ),
         ))
     }

@@ -10,15 +10,18 @@
 //! of them, their mounted path counts as *restored*. A release is then refused if the copy would still differ from the
 //! checkout there afterwards.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use shoal_api::types::{FileEdit, FileKind};
+use shoal_syntax::label;
+use shoal_syntax::project_files::SENT_RECORD_PATH;
 use shoal_values::refusal::Refusal;
 
 use super::changes::Change;
 use super::conflicts::is_same_content;
 use super::{Comparison, RemoteFiles};
+use crate::{SwarmFacts, spec};
 
 impl<'a> Comparison<'a> {
     /// Returns the mounted paths in which the checkout has files that it has fetched.
@@ -28,17 +31,46 @@ impl<'a> Comparison<'a> {
         mounts.into_iter().collect()
     }
 
-    /// Returns the mounted paths that services have written to, and in which the edits create files.
+    /// Returns the directories in which the edits write files, for each mounted directory that services could write to.
     #[must_use]
-    pub fn written_mounts_with_new_files(&self, edits: &[FileEdit]) -> BTreeSet<String> {
-        let mut mounts = BTreeSet::new();
+    pub fn edited_data_directories(&self, edits: &[FileEdit]) -> BTreeMap<String, BTreeSet<String>> {
+        let mut by_mount: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for edit in edits {
             let is_file = edit.new.as_ref().is_some_and(|new| new.kind == FileKind::File);
-            if is_file && edit.old.is_none() && self.written_mount(&edit.path).is_some() {
-                mounts.insert(self.mount_of(&edit.path));
+            let directory = edit.path.rsplit_once('/').map_or("", |(parent, _)| parent);
+            if is_file && let Some(mount) = self.written_mount(directory) {
+                by_mount
+                    .entry(mount.to_owned())
+                    .or_default()
+                    .insert(directory.to_owned());
             }
         }
-        mounts
+        by_mount
+    }
+
+    /// Returns whether `remote` has a file that a service has created, and that the edits leave as it is.
+    #[must_use]
+    pub fn leaves_service_files(&self, remote: &RemoteFiles, edits: &[FileEdit]) -> bool {
+        let edited: BTreeSet<&String> = edits.iter().map(|edit| &edit.path).collect();
+        remote.iter().any(|(path, found)| {
+            let is_data = found.kind == FileKind::File && path != SENT_RECORD_PATH;
+            is_data && self.sent(path).is_none() && !edited.contains(path)
+        })
+    }
+
+    /// Returns whether the user has stopped a service that can write to the path. A finished job does not count.
+    #[must_use]
+    pub fn has_stopped_writer(&self, swarm: &SwarmFacts, path: &str) -> bool {
+        let volume = &self.update.volume;
+        let local = volume.local_path(path);
+        swarm
+            .services
+            .iter()
+            .filter(|service| label::boolean(&service.spec.labels, label::STOPPED) == Ok(Some(true)))
+            .flat_map(|service| spec::mounts(&service.spec))
+            .filter(|mount| mount.source == volume.name && !mount.read_only)
+            .map(|mount| volume.mounted_path(mount))
+            .any(|mounted| local.starts_with(&mounted) || mounted.starts_with(&local))
     }
 
     /// Fails if the checkout seems to have a backup, and sending its edits would not make the copy equal to it.
@@ -48,8 +80,7 @@ impl<'a> Comparison<'a> {
             return Ok(());
         };
         // The advice names the whole mounted path, so that two states of a database are not mixed.
-        let mount = self.display(&self.mount_of(first));
-        let mount = mount.display();
+        let mount = self.argument(&self.mount_of(first));
         let mut fix = format!(
             "to restore the directory, stop its services and run `shoal compose replace {mount}`; to keep the swarm's \
              data and set your changes aside, run `shoal compose fetch {mount}`"

@@ -832,8 +832,8 @@ fn a_sent_file_that_is_written_again_conflicts_with_a_change_by_a_service() {
 }
 
 #[test]
-fn only_a_new_file_in_a_written_mount_may_be_an_unpacked_backup() {
-    for (checkout, is_written, expected) in [("a=1 b=1", true, 1), ("a=2", true, 0), ("a=1 b=1", false, 0)] {
+fn only_an_edit_in_a_written_mount_may_be_an_unpacked_backup() {
+    for (checkout, is_written, expected) in [("a=1 b=1", true, 1), ("a=2", true, 1), ("a=1 b=1", false, 0)] {
         let mut copy = Copy::filled_with("a=1");
         copy.record
             .paths
@@ -842,11 +842,7 @@ fn only_a_new_file_in_a_written_mount_may_be_an_unpacked_backup() {
         let local = local(&files(checkout));
         let comparison = copy.compare(&local);
         let edits = comparison.send(&states(&copy.files)).unwrap().edits;
-        assert_eq!(
-            comparison.written_mounts_with_new_files(&edits).len(),
-            expected,
-            "{checkout}"
-        );
+        assert_eq!(comparison.edited_data_directories(&edits).len(), expected, "{checkout}");
     }
 }
 

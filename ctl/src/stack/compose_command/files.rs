@@ -12,7 +12,7 @@ mod checkout;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use shoal_api::types::FileKind;
+use shoal_api::types::{FileEdit, FileKind};
 use shoal_client::Client;
 use shoal_compose::{DeclaredBind, Stack};
 use shoal_console::error::{EXIT_SUCCESS, Error};
@@ -26,7 +26,8 @@ use crate::stack::copy::RemoteCopy;
 use crate::stack::disk::LocalDisk;
 use crate::stack::members::stack_services;
 use crate::stack::project::ProjectFlags;
-use crate::stack::transfer::warn_of_unsent_owners;
+use crate::stack::transfer::{may_leave_service_files, warn_of_unsent_owners};
+use crate::stack::warnings::warn_once;
 use crate::stack::{edits, facts};
 use checkout::{apply_to_checkout, download, keep_owners, set_aside};
 
@@ -84,6 +85,19 @@ pub(super) async fn replace(args: ReplaceArgs, project: &ProjectFlags, client: &
         }
     }
     Ok(EXIT_SUCCESS)
+}
+
+/// Warns if a file that is replaced by itself lies among files that a service has created.
+async fn warn_of_partial_restore(remote: RemoteCopy<'_>, comparison: &Comparison<'_>, edits: &[FileEdit]) {
+    for (mount, directories) in comparison.edited_data_directories(edits) {
+        if may_leave_service_files(remote, comparison, &directories, edits).await {
+            warn_once(&format!(
+                "WARNING: the other files that services have written in {} stay; never restore a database file by \
+                 file, but replace its whole directory",
+                comparison.display(&mount).display()
+            ));
+        }
+    }
 }
 
 /// What the swarm has at and below one local path.
@@ -225,6 +239,9 @@ impl<'a> Copies<'a> {
         }
         warn_of_unsent_owners(&comparison, &found);
         let mut outcome = comparison.replace(&found);
+        if writers.is_empty() && !names_directory(update, &found) {
+            warn_of_partial_restore(remote, &comparison, &outcome.edits).await;
+        }
         comparison.record_replaced_directories(&self.disk, &mut outcome.record);
         let deleted = outcome.edits.iter().filter(|edit| edit.new.is_none()).count();
         let sent = outcome.edits.len() - deleted;

@@ -44,3 +44,20 @@ fn a_mounted_file_is_exempt_only_if_the_command_names_it() {
     check(&copy, "a=2", "data/a").unwrap();
     check(&copy, "a=2", "data").unwrap_err();
 }
+
+#[test]
+fn only_files_that_were_never_sent_count_as_a_services() {
+    let copy = Copy::filled_with("base=1");
+    let checkout = local(&files("base=2"));
+    let comparison = copy.compare(&checkout);
+    assert!(!comparison.leaves_service_files(&states(&files("base=1")), &[]));
+    assert!(comparison.leaves_service_files(&states(&files("base=1 wal=9")), &[]));
+}
+
+#[test]
+fn a_path_in_a_hint_is_quoted_for_the_shell() {
+    let copy = Copy::filled_with("base=1");
+    let checkout = local(&files("base=1"));
+    let path = copy.update.volume.key(Path::new("/p/shop/data/it's mine"));
+    assert_eq!(copy.compare(&checkout).argument(&path), r"'./data/it'\''s mine'");
+}
