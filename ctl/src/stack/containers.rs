@@ -14,6 +14,7 @@ use super::select;
 use crate::service::slot_or_node;
 
 const SERVICE_LABEL: &str = "com.docker.compose.service";
+const EXIT_NOT_STARTED: i64 = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -262,7 +263,19 @@ pub(super) fn container_id(task: &Task) -> &str {
         .map_or("", |status| &status.container_id)
 }
 
+/// Returns the exit code to display. As in Docker, a container that could not start has 126 if its command cannot be
+/// executed, 127 if it is not found, and otherwise 128.
 pub(super) fn exit_code(task: &Task) -> i64 {
+    let code = reported_exit_code(task);
+    let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    if code == 0 && has_failed && !has_started(task) {
+        return daemon_text::command_code(&task.status.err).map_or(EXIT_NOT_STARTED, i64::from);
+    }
+    code
+}
+
+/// Returns 0 if no process has exited.
+fn reported_exit_code(task: &Task) -> i64 {
     task.status
         .container_status
         .as_ref()
@@ -276,7 +289,7 @@ pub(super) fn exit_status(task: &Task) -> u8 {
         task.status.state,
         TaskState::Failed | TaskState::Rejected | TaskState::Orphaned
     );
-    let code = u8::try_from(exit_code(task)).unwrap_or(u8::MAX);
+    let code = u8::try_from(reported_exit_code(task)).unwrap_or(u8::MAX);
     if code == 0 && has_failed { 1 } else { code }
 }
 
@@ -330,5 +343,25 @@ pub(super) async fn stays_ended(client: &Client, service: &Service, task: &Task)
         Ok(explanation) => Ok(explanation.is_final),
         Err(Error::Api { status: 404, .. }) => Ok(false),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Task, TaskState, exit_code, exit_status};
+
+    #[test]
+    fn a_container_that_could_not_start_shows_dockers_exit_code() {
+        for (error, code) in [
+            ("permission denied", 126),
+            ("executable file not found", 127),
+            ("no such user", 128),
+        ] {
+            let mut task = Task::default();
+            task.status.state = TaskState::Failed;
+            error.clone_into(&mut task.status.err);
+            assert_eq!(exit_code(&task), code);
+            assert_eq!(exit_status(&task), 1);
+        }
     }
 }

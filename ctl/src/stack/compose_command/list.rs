@@ -15,7 +15,7 @@ use super::deployed::Deployed;
 use super::port::{address, published};
 use crate::output::reference::familiar;
 use crate::output::{Listing, Row, Style, port};
-use crate::stack::containers::{Container, Health, Snapshot, State, container_id, exit_code, service_key};
+use crate::stack::containers::{Container, Health, Snapshot, State, container_id, exit_code, has_started, service_key};
 use crate::stack::edits;
 use crate::stack::project::ProjectFlags;
 
@@ -194,6 +194,7 @@ fn status(container: &Container<'_>) -> String {
     let word = human::capitalised(container.state.name());
     match container.state {
         State::Running => match container.health() {
+            Some(Health::Starting) if !has_started(&container.task) => "Starting".to_owned(),
             Some(Health::Starting) => format!("Up {age} (health: starting)"),
             Some(Health::Healthy) => format!("Up {age} (healthy)"),
             Some(Health::Unhealthy) => format!("Up {age} (unhealthy)"),
