@@ -21,6 +21,8 @@ pub(crate) struct LocalRange {
     pub(crate) masquerade: bool,
     /// The source address for masquerading. `None` means the address of the outgoing interface.
     pub(crate) source: Option<IpAddr>,
+    /// A gateway address that is reachable like any other address of the host, as it was in Docker.
+    pub(crate) open_gateway: Option<IpAddr>,
 }
 
 const LOOPBACK: Cidr = Cidr {
@@ -49,6 +51,8 @@ pub(super) fn local_rules(ranges: &[LocalRange]) -> Vec<Change> {
 
 /// Returns the rules that keep other interfaces' packets out of each subnet, and an internal network's packets in.
 fn guard_rules(ranges: &[LocalRange]) -> Vec<Change> {
+    // An open gateway must not be a way out of an internal network.
+    let mut after_internal = Vec::new();
     let mut changes = Vec::new();
     for range in ranges {
         let from_bridge = || Match::InLink(range.link.clone());
@@ -62,11 +66,14 @@ fn guard_rules(ranges: &[LocalRange]) -> Vec<Change> {
                 Action::Drop,
             ));
         }
-        changes.push(rule(
-            "guard",
-            vec![Match::InLinkNot(range.link.clone()), family_match(), to_subnet()],
-            Action::Drop,
-        ));
+        let from_outside = vec![Match::InLinkNot(range.link.clone()), family_match(), to_subnet()];
+        if let Some(gateway) = range.open_gateway {
+            let to_gateway = vec![family_match(), Match::DestinationIn(Cidr::host(gateway))];
+            after_internal.push(rule("guard", to_gateway, Action::Accept));
+            after_internal.push(rule("guard", from_outside, Action::Drop));
+        } else {
+            changes.push(rule("guard", from_outside, Action::Drop));
+        }
         if range.internal {
             changes.push(rule(
                 "guard",
@@ -87,10 +94,11 @@ fn guard_rules(ranges: &[LocalRange]) -> Vec<Change> {
         .filter(|range| range.internal)
         .map(|range| range.link.as_str())
         .collect();
-    // Drop whatever the rules above did not accept. This comes last, because a bridge can have several subnets.
+    // Drop whatever the rules above did not accept. This follows them all, because a bridge can have several subnets.
     for link in internal_links {
         changes.push(rule("guard", vec![Match::InLink(link.to_owned())], Action::Drop));
     }
+    changes.extend(after_internal);
     changes
 }
 

@@ -172,6 +172,7 @@ fn host_rules() -> impl Strategy<Value = HostRules> {
         internal,
         masquerade: true,
         source: None,
+        open_gateway: None,
     };
     let locals = proptest::collection::vec(any::<bool>().prop_map(local), 0..2);
     let inputs = (

@@ -336,6 +336,7 @@ fn local_rules() {
         internal: number == 1,
         masquerade: number == 2,
         source: None,
+        open_gateway: None,
     };
     let ipv6_range = |number| LocalRange {
         subnet: cidr("fd93::/64"),

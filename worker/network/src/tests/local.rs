@@ -175,6 +175,7 @@ async fn a_migrated_bridge_has_its_subnet_only_while_it_has_containers() {
         .unwrap();
     serve(&endpoint, "a");
     assert_eq!(own_address(&endpoint).to_string(), "10.93.1.129:80");
+    within(&host.namespace, || std::net::TcpStream::connect("10.93.1.1:99")).unwrap();
     assert_eq!(
         greeting(&host.namespace, own_address(&endpoint)),
         Ok("a 10.93.1.1".to_owned())

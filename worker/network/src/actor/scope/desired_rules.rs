@@ -103,6 +103,7 @@ impl DataPath<'_> {
                     internal: false,
                     masquerade: true,
                     source: None,
+                    open_gateway: None,
                 });
             }
         }
@@ -122,6 +123,7 @@ impl DataPath<'_> {
                     internal: local.spec.internal,
                     masquerade: local.spec.masquerade,
                     source: sources.find(|source| source.is_ipv4() == part.gateway.is_ipv4()),
+                    open_gateway: local.spec.is_migrated.then_some(part.gateway),
                 });
             }
         }
