@@ -13,4 +13,12 @@ for tables in iptables ip6tables; do
         # shellcheck disable=SC2086 # The rule is a list of arguments.
         $tables -w -C $rule 2>/dev/null || $tables -w -A $rule
     done
+    # dockerd would masquerade the traffic between Shoal's containers in a subnet that both have. It puts its rules
+    # first at each start.
+    rule='POSTROUTING -m devgroup --dst-group 0x5c000000 -m conntrack ! --ctstate DNAT -j ACCEPT'
+    # shellcheck disable=SC2086 # The rule is a list of arguments.
+    if $tables -w -t nat -S DOCKER >/dev/null 2>&1; then
+        $tables -w -t nat -D $rule 2>/dev/null || true
+        $tables -w -t nat -I $rule
+    fi
 done

@@ -29,7 +29,8 @@ pub(crate) fn describe(inventory: &Inventory, groups: &[&Group]) -> String {
         ]);
     }
     let remark = "A pause also lasts as long as the programs take to start. Change nothing in Docker during the move.\n\
-                  Where dockerd manages iptables, the FORWARD chain gets a rule that accepts Shoal's bridges.";
+                  Services get new addresses, and the default bridge a new subnet. Its IPv4 gateway stays, on lo.\n\
+                  Where dockerd manages iptables, FORWARD and POSTROUTING get rules that accept Shoal's bridges.";
     format!("\n{}{remark}\n", aligned(&rows))
 }
 

@@ -11,6 +11,7 @@ use shoal_console::error::{Error, Operation};
 use shoal_console::streams::note;
 use shoal_hosts::{Findings, SurveyedHost, runner, script};
 
+use crate::addresses::KEEP_GATEWAYS;
 use crate::dependents::Dependents;
 use crate::docker_paths::DEFAULT_DOCKER_ROOT;
 use crate::fleet::Fleet;
@@ -257,7 +258,8 @@ async fn replace_docker(host: &SurveyedHost, end: HostEnd) -> Result<LeftVolumes
         ("DOCKER_ROOT", &end.docker_root),
         ("ROOT_FILE", DOCKER_ROOT_FILE),
     ];
-    let command = script::render(REPLACE_DOCKER, &inputs);
+    // `start` has kept the gateways, unless it was an earlier release.
+    let command = script::render(KEEP_GATEWAYS, &[]) + &script::render(REPLACE_DOCKER, &inputs);
     let failed_units = host.connection.run("replace dockerd", &command).await?;
     for unit in failed_units.lines() {
         note(&format!(

@@ -9,12 +9,14 @@
 //! - `disk` resolves the hosts' links, so that `docker_paths` and `adjustments` can follow binds into volumes.
 //!   `dependents` finds the units, cron jobs and links that name Docker.
 //! - `container_checks` finds what standalone containers have lost, and `layers` finds their writable layers.
+//! - `addresses` decides which subnets and addresses move.
 //! - Applying the plan writes the hosts' `settings` and forms Shoal's swarm, which `objects`, `secrets` and `images` fill.
 //! - `cutover` then moves the groups by the decisions of `step`, and `state` stores where each one is.
 //! - [`Finish`] ends Docker.
 //!
 //! The shell scripts that run on the hosts are in the folder `scripts`.
 
+mod addresses;
 mod adjustments;
 mod admission;
 mod autolock;

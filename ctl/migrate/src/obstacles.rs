@@ -7,8 +7,7 @@
 use std::path::Path;
 
 use shoal_api::types::{
-    ContainerInspect, ContainerSpec, EndpointSettings, LocalNodeState, MountPoint, MountType, NodeState, TaskState,
-    UpdateState,
+    ContainerInspect, ContainerSpec, LocalNodeState, MountPoint, MountType, NodeState, TaskState, UpdateState,
 };
 use shoal_hosts::Findings;
 use shoal_syntax::human::byte_size;
@@ -268,23 +267,7 @@ fn check_container(host: &DockerHost, container: &ContainerInspect, subject: &st
         let problem = "paused; it resumes in order to stop, and is paused again right after its start in Shoal";
         findings.warn(subject, problem, "if it must not run at all, end it with `docker kill`");
     }
-    for (name, endpoint) in &container.network_settings.networks {
-        let is_bridge = host
-            .networks
-            .iter()
-            .any(|network| network.name == *name && network.driver == "bridge");
-        if is_bridge && has_fixed_address(endpoint) {
-            let problem = format!("a fixed address on bridge {name}, whose subnet Docker keeps during the move");
-            let fix = "create it again without the address, and use its name instead";
-            findings.refuse(subject, problem, fix);
-        }
-    }
     check_binds(host, &container.mounts, subject, findings);
-}
-
-fn has_fixed_address(endpoint: &EndpointSettings) -> bool {
-    let config = endpoint.ipam_config.as_ref();
-    config.is_some_and(|config| !config.ipv4_address.is_empty() || !config.ipv6_address.is_empty())
 }
 
 /// Returns whether the path is at or below the directory of one of Docker's volumes. Their common parent,

@@ -22,8 +22,8 @@ use crate::options::{Purpose, StartOptions};
 use crate::settings::Settings;
 use crate::state::{self, Lock, Record};
 use crate::{
-    adjustments, admission, autolock, container_checks, description, disk, host_checks, images, objects, obstacles,
-    secrets,
+    addresses, adjustments, admission, autolock, container_checks, description, disk, host_checks, images, objects,
+    obstacles, secrets,
 };
 
 /// The plan for the hosts and for the groups that have yet to move.
@@ -74,6 +74,7 @@ impl<'a> Migration<'a> {
         obstacles::warn_of_uncopied_volumes(&inventory, &all_groups, &mut findings);
         let unread_secrets = check_secrets(&fleet, &inventory, options, purpose, &mut findings).await?;
         container_checks::check(&fleet, &inventory, &pending, &mut findings).await?;
+        addresses::plan(&fleet.hosts, &mut inventory, &pending, &mut findings).await?;
         host_checks::check_access(&fleet.hosts, options, &mut findings).await?;
 
         let (mut setup, settings) = plan_hosts(ssh, options, fleet, &inventory).await?;

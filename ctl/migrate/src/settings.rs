@@ -13,6 +13,7 @@ use shoal_api::types::SystemInfo;
 use shoal_console::error::Error;
 use shoal_hosts::{SurveyedHost, script, subnets};
 
+use crate::addresses::{self, KEEP_GATEWAYS};
 use crate::data_root::{self, DEFAULT_DATA_ROOT};
 use crate::inventory::DockerHost;
 
@@ -73,6 +74,11 @@ impl Settings {
             && let Some(root) = data_root::on_dockers_disk(host, docker).await?
         {
             settings.set("data-root", json!(root));
+        }
+        // A server on the host may listen only on the address that `host-gateway` has in Docker.
+        let has_host_gateway = settings.values.keys().any(|key| key.starts_with("host-gateway-ip"));
+        if !has_host_gateway && let Some(gateway) = addresses::default_gateway(docker) {
+            settings.set("host-gateway-ip", json!(gateway));
         }
         Ok(settings)
     }
@@ -167,7 +173,7 @@ impl Settings {
     pub(crate) async fn write(&self, host: &SurveyedHost) -> Result<(), Error> {
         let accept_bridges = script::render(ACCEPT_BRIDGES, &[]);
         let inputs = [("SOCKET_MARKER", SOCKET_MARKER), ("ACCEPT_BRIDGES", &accept_bridges)];
-        let mut commands = String::new();
+        let mut commands = script::render(KEEP_GATEWAYS, &[]);
         if self.data_root() != DEFAULT_DATA_ROOT {
             commands += &script::render(REQUIRE_DATA_DISK, &[("DATA_ROOT", self.data_root())]);
         }

@@ -137,7 +137,6 @@ fn all_obstacles_are_found_at_once() {
     let groups = groups(&inventory, &[]);
     let expected = [
         "Warning container dns on h1: uses Docker's socket, and will get Shoal's at the same path",
-        "Obstacle container dns on h1: a fixed address on bridge lan, whose subnet Docker keeps during the move",
         "Obstacle service shop_web: a mount is named after .Node.ID, which changes",
         "Obstacle service edge_traefik: an update is in progress",
         "Obstacle h1: dockerd uses userns-remap, which shifts the owners of all files",
@@ -218,7 +217,7 @@ fn a_container_keeps_its_anonymous_volumes_and_refers_to_others_by_name() {
 }
 
 #[test]
-fn an_overlay_keeps_its_subnet_and_a_bridge_gets_another() {
+fn an_overlay_keeps_its_subnet_and_an_unlabelled_bridge_gets_another() {
     let request = |driver: &str| {
         let options = json!({"com.docker.network.driver.overlay.vxlanid_list": "4097", "encrypted": ""});
         let network = json!({"Driver": driver, "Options": options, "IPAM": {"Config": [{"Subnet": "10.0.1.0/24"}]}});

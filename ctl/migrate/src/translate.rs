@@ -13,7 +13,7 @@ use shoal_api::types::{
 use shoal_client::images::with_tag;
 use shoal_client::registry_auth::registry_of;
 use shoal_console::human::short_id;
-use shoal_syntax::label::{COMPLETED, STOPPED};
+use shoal_syntax::label::{COMPLETED, MIGRATED_BRIDGE, STOPPED};
 
 use crate::inventory::{DockerHost, Inventory, is_anonymous, is_predefined};
 
@@ -393,8 +393,8 @@ pub(crate) fn network(network: &NetworkResource) -> Option<NetworkCreateRequest>
     request
         .options
         .retain(|key, _| !DROPPED_OPTIONS.contains(&key.as_str()));
-    // A bridge gets another subnet, because the host routes the old one to Docker's interface.
-    let config = if network.driver == "bridge" {
+    // `addresses` has labelled each bridge whose subnets can move.
+    let config = if network.driver == "bridge" && !network.labels.contains_key(MIGRATED_BRIDGE) {
         Vec::new()
     } else {
         subnets.clone()
