@@ -81,6 +81,9 @@ pub(crate) struct StartArgs {
     /// Move only this group, even if it was reverted
     #[arg(long, value_name = "string")]
     group: Option<String>,
+    /// How many groups move at once, from 1 to 32; each takes one SSH login on every host
+    #[arg(long, value_name = "int", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=32))]
+    parallel: u8,
     /// Do not ask for confirmation on a terminal
     #[arg(short, long)]
     yes: bool,
@@ -108,6 +111,7 @@ impl From<StartArgs> for StartOptions {
             stores_credentials: args.with_registry_auth,
             ignores_docker_firewall: args.ignore_docker_firewall,
             group: args.group,
+            parallel: args.parallel.into(),
             timeout: args.ready.timeout(),
         }
     }

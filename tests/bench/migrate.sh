@@ -45,7 +45,7 @@ time_services() {
     form_docker_swarm
     on host1 "seq -f service%g $1 | xargs -I NAME docker service create --detach --no-resolve-image --name NAME --init app:1 sleep 1d" >/dev/null
     eventually runs_in docker service "$1"
-    laptop /usr/bin/time -o "$home/time" -f '%e %M' "$home/.local/bin/shoal" migrate "${start[@]}" </dev/null >&2
+    laptop /usr/bin/time -o "$home/time" -f '%e %M' "$home/.local/bin/shoal" migrate "${start[@]}" --parallel 10 </dev/null >&2
     runs_in shoal service "$1"
     cat "$home/time"
     "$hosts" down >&2
@@ -55,7 +55,7 @@ measure_services() {
     local few many
     few=$(time_services 10)
     many=$(time_services 100)
-    awk '{ printf "| Time for 10 and 100 services | %.1f s and %.1f s |\n", $1, $3
+    awk '{ printf "| Time for 10 and 100 services, 10 at once | %.1f s and %.1f s |\n", $1, $3
            printf "| Peak memory of the client | %.0f MB and %.0f MB |\n", $2 / 1000, $4 / 1000 }' <<<"$few $many"
 }
 

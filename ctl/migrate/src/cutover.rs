@@ -1,4 +1,4 @@
-//! Moves workloads between Docker and Shoal for `shoal migrate start` and `shoal migrate revert`, one group at a time.
+//! Moves workloads between Docker and Shoal for `shoal migrate start` and `shoal migrate revert`, group by group.
 //!
 //! A *group* is a set of services and standalone containers, its *members*, that must move together. Its stored
 //! [`Record`] has its phase. A group is *settled* while it serves in one of the two systems, and *interrupted* if an
@@ -13,6 +13,7 @@
 
 mod containers;
 mod driver;
+mod lanes;
 mod layer_pairs;
 mod losses;
 mod members;
@@ -26,15 +27,17 @@ mod start_block;
 mod status;
 mod volumes;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use shoal_console::error::{Error, Operation};
 use shoal_console::streams::{note, print_line};
-use shoal_hosts::runner;
+use shoal_hosts::{Ssh, runner};
 
 use crate::fleet::Fleet;
 use crate::groups::Group;
 use crate::inventory::Inventory;
+use crate::options::StartOptions;
 use crate::state::{self, Record};
 use crate::step::{Phase, System};
 use crate::translate::Translator;
@@ -53,53 +56,84 @@ pub(crate) struct Originals<'a> {
     pub(crate) translator: &'a Translator,
 }
 
-/// Moves groups to Shoal: the one that `only` names, or else all that the user has not reverted. Stops at the first
-/// group that fails.
+/// Moves groups to Shoal: the one that the options name, or else all that the user has not reverted. After a failure, no
+/// further group begins, but those under way go on.
 pub(crate) async fn start(
+    ssh: &Ssh,
     fleet: &Fleet,
     originals: Originals<'_>,
     groups: &[Group],
-    only: Option<&str>,
-    timeout: Duration,
+    options: &StartOptions,
 ) -> Result<(), Error> {
+    let only = options.group.as_deref();
     let stored = state::load(fleet).await?;
     check_finish_not_begun(&stored)?;
     let Refreshed { records, conflicts } = records::refresh(&stored, groups, originals.inventory);
     store_changes(fleet, &stored, &records).await?;
-    let selected = select(records, only)?.into_iter();
-    let (settled, interrupted): (Vec<_>, Vec<_>) = selected.partition(|record| record.phase.is_settled());
-    let is_group_named = only.is_some();
+    let selected = select(records, only)?;
+    let unmoved = selected.iter().filter(|record| record.phase != Phase::Shoal).count();
+    let more_fleets = lanes::connect_more(ssh, options, unmoved).await;
+    let fleets: Vec<&Fleet> = std::iter::once(fleet).chain(&more_fleets).collect();
+    let (settled, interrupted): (Vec<_>, Vec<_>) = selected.into_iter().partition(|record| record.phase.is_settled());
+    let run = Run {
+        originals,
+        timeout: options.timeout,
+        is_group_named: only.is_some(),
+        has_failed: Cell::new(false),
+    };
 
     // An interrupted group may be down, so it comes first.
-    for record in interrupted {
+    lanes::run(&fleets, interrupted, |fleet, record| run.resume(fleet, record)).await?;
+
+    // Fail if a moved group has gained a member in Docker. Checking earlier would leave the interrupted groups down.
+    Error::all(conflicts)?;
+
+    lanes::run(&fleets, settled, |fleet, record| run.begin(fleet, record)).await
+}
+
+/// What the groups of one `start` share.
+struct Run<'a> {
+    originals: Originals<'a>,
+    timeout: Duration,
+    is_group_named: bool,
+    has_failed: Cell<bool>,
+}
+
+impl Run<'_> {
+    /// Continues the move of an interrupted group, even if another has failed.
+    async fn resume(&self, fleet: &Fleet, record: Record) -> Result<(), Error> {
         let goal = interrupted_goal(&record);
-        Driver::new(fleet, Some(originals), record, timeout).run(goal).await?;
+        self.drive(fleet, record, goal).await?;
         // The user asked for this group in Shoal, so its return to Docker is not a success.
-        if goal == System::Docker && is_group_named {
+        if goal == System::Docker && self.is_group_named {
             return Err(Error::Task {
                 message: "the group's interrupted revert had to be completed first".to_owned(),
                 hint: "run the command again".to_owned(),
             });
         }
+        Ok(())
     }
 
-    // Fail if a moved group has gained a member in Docker. Checking earlier would leave the interrupted groups down.
-    Error::all(conflicts)?;
-
-    for record in settled {
+    /// Moves a settled group, unless another has failed.
+    async fn begin(&self, fleet: &Fleet, record: Record) -> Result<(), Error> {
+        if self.has_failed.get() {
+            return Ok(());
+        }
         let is_reverted = record.phase == Phase::Docker && record.is_reverted;
-        if is_reverted && !is_group_named {
+        if is_reverted && !self.is_group_named {
             let name = &record.group.name;
             note(&format!(
                 "{name}: stays in Docker, because it was reverted; --group {name} moves it again"
             ));
-        } else {
-            Driver::new(fleet, Some(originals), record, timeout)
-                .run(System::Shoal)
-                .await?;
+            return Ok(());
         }
+        self.drive(fleet, record, System::Shoal).await
     }
-    Ok(())
+
+    async fn drive(&self, fleet: &Fleet, record: Record, goal: System) -> Result<(), Error> {
+        let driver = Driver::new(fleet, Some(self.originals), record, self.timeout);
+        driver.run(goal, &|| self.has_failed.set(true)).await
+    }
 }
 
 /// Stores the `current` records that differ from the `stored` ones, and removes those of the groups that are gone.
@@ -160,7 +194,10 @@ async fn revert_groups(fleet: &Fleet, only: Option<&str>, timeout: Duration) -> 
         record.is_reverted = true;
         record.failure.clear();
         record.store(fleet).await?;
-        if let Err(error) = Driver::new(fleet, None, record, timeout).run(System::Docker).await {
+        if let Err(error) = Driver::new(fleet, None, record, timeout)
+            .run(System::Docker, &|| {})
+            .await
+        {
             failures.push(error);
         }
     }

@@ -30,6 +30,8 @@ pub struct StartOptions {
     pub ignores_docker_firewall: bool,
     /// Move only this group, even if it was reverted.
     pub group: Option<String>,
+    /// How many groups may move at once.
+    pub parallel: usize,
     /// How long a group may take to become ready.
     pub timeout: Duration,
 }

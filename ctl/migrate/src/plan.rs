@@ -29,6 +29,7 @@ use crate::{
 /// The plan for the hosts and for the groups that have yet to move.
 #[derive(Debug)]
 pub struct Migration<'a> {
+    ssh: &'a Ssh,
     options: &'a StartOptions,
     /// The plan that installs Shoal on the hosts and forms its swarm. It owns the SSH connections.
     setup: Setup<'a>,
@@ -105,6 +106,7 @@ impl<'a> Migration<'a> {
         setup.problems.extend(problems);
         let pending = pending.into_iter().cloned().collect();
         Ok(Self {
+            ssh,
             options,
             setup,
             settings,
@@ -141,12 +143,13 @@ impl<'a> Migration<'a> {
         self.unread_secrets
     }
 
-    /// Installs Shoal beside Docker, forms its swarm, copies what the groups need, and moves them one at a time.
+    /// Installs Shoal beside Docker, forms its swarm, copies what the groups need, and moves them.
     ///
     /// # Errors
     /// Fails at the first step or group that fails. The same command then continues.
     pub async fn apply(self) -> Result<(), Error> {
         let Self {
+            ssh,
             options,
             mut setup,
             settings,
@@ -166,7 +169,7 @@ impl<'a> Migration<'a> {
                 inventory: &inventory,
                 translator: &translator,
             };
-            let moving = cutover::start(&fleet, originals, &groups, options.group.as_deref(), options.timeout);
+            let moving = cutover::start(ssh, &fleet, originals, &groups, options);
             lock.hold(Box::pin(moving)).await
         };
         runner::apply(Operation::Migration, steps).await

@@ -119,10 +119,14 @@ impl<'a> Driver<'a> {
     }
 
     /// Takes the group to `goal`. Fails if it does not arrive, even if it serves in the other system again.
-    pub(super) async fn run(mut self, goal: System) -> Result<(), Error> {
+    /// `on_failure` is called before the group turns around.
+    pub(super) async fn run(mut self, goal: System, on_failure: &dyn Fn()) -> Result<(), Error> {
         let outcome = match self.reach(goal).await {
             Ok(()) => Ok(()),
-            Err(error) => Err(self.turn_around(goal, error).await),
+            Err(error) => {
+                on_failure();
+                Err(self.turn_around(goal, error).await)
+            }
         };
         let Record {
             group, phase, failure, ..

@@ -10,6 +10,7 @@ use shoal_client::{Client, registry_auth};
 use shoal_console::error::Error;
 use shoal_console::streams::note;
 use shoal_syntax::label::{SLOTS_ON, STOPPED};
+use tokio::sync::Mutex;
 
 use super::members::{Members, ServiceMember};
 use super::specs::{self, REPLICAS_LABEL, edit_service, edit_unchanged_service, remove_label, set_label};
@@ -18,6 +19,9 @@ use crate::fleet::Fleet;
 use crate::groups::{Group, GroupService};
 use crate::step::System;
 use crate::translate;
+
+/// Held while a group pauses Docker's nodes. If another group resumed them, a task could start away from its data.
+static PLACING_IN_DOCKER: Mutex<()> = Mutex::const_new(());
 
 /// Warns, before a revert, of the services whose updates in Shoal will be lost.
 pub(super) fn warn_of_updates(in_shoal: &Members) {
@@ -112,6 +116,7 @@ pub(super) async fn start_in_docker(fleet: &Fleet, members: &Members, group: &Gr
         return Ok(());
     }
     let docker = fleet.docker()?;
+    let _placing = PLACING_IN_DOCKER.lock().await;
     let mut stopped = Vec::new();
     for recorded in &group.services {
         if let Some(ServiceMember { service, .. }) = members.service(&recorded.name)
