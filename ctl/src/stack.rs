@@ -1,6 +1,7 @@
 //! `shoal stack`: deploys and removes the services, networks, secrets and configs of stack files as a unit. Membership
 //! is recorded in Docker's label, so both clients can manage the same stack.
 
+mod adoption;
 mod allow;
 mod builds;
 mod command;

@@ -26,7 +26,7 @@ use super::kept_images::{KeptImages, TaskBuild};
 use super::members::StackObjects;
 use super::transfer::Sender;
 use super::warnings::warn_once;
-use super::{builds, facts, manager_tags, networks, request, secrets, select};
+use super::{adoption, builds, facts, manager_tags, networks, request, secrets, select};
 
 /// A release that is ready to be sent, apart from its options.
 #[derive(Default)]
@@ -65,6 +65,9 @@ impl Preparation<'_> {
         let mut stack = stack.clone();
         intent.apply_scale(&mut stack)?;
         let known = StackObjects::fetch(client, &stack.name).await?;
+        if stack.dialect == Dialect::Project && known.services.is_empty() {
+            adoption::check(client, &stack).await?;
+        }
         let mut part = match &intent.selected {
             Some(names) => select::part(&stack, names),
             None => stack.clone(),

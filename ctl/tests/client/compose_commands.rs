@@ -61,7 +61,9 @@ fn run(arguments: &str, special: impl Fn(&RecordedRequest) -> Option<FakeRespons
                 "/services" => json!([service("web"), service("db")]),
                 "/services/shop_web" => service("web"),
                 "/services/shop_db" => service("db"),
-                "/tasks" | "/secrets" | "/configs" | "/networks" | "/shoal/volume-records" => json!([]),
+                "/containers/json" | "/tasks" | "/secrets" | "/configs" | "/networks" | "/shoal/volume-records" => {
+                    json!([])
+                }
                 path if path.ends_with("/homes") || path.ends_with("/directories") => json!([]),
                 path if path.starts_with("/distribution") => json!({"Descriptor": {"digest": "sha256:new"}}),
                 _ => json!({}),

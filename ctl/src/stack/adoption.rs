@@ -1,0 +1,144 @@
+//! Refuses a project's first release while Docker Compose's containers or bridge networks are in its way, as after a
+//! migration, and lists the commands that replace them. Only the node that the client talks to can be asked.
+
+use std::collections::BTreeMap;
+
+use shoal_api::types::{ContainerSummary, NetworkResource};
+use shoal_client::{Client, Filters};
+use shoal_compose::Stack;
+use shoal_console::error::Error;
+
+const PROJECT_LABEL: &str = "com.docker.compose.project";
+const TASK_LABEL: &str = "com.docker.swarm.task.id";
+/// An anonymous volume's name has this many hexadecimal digits.
+const ANONYMOUS_NAME_LENGTH: usize = 64;
+
+/// Fails with the steps that the user must take first. A stopped container counts too, because it could start again.
+pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
+    let project = &stack.name;
+    let containers = standalone_containers(client, "label", format!("{PROJECT_LABEL}={project}")).await?;
+    let mut steps = container_steps(project, &containers);
+    let networks: Vec<NetworkResource> = client.get("/networks", "list the networks").fetch().await?;
+    for network in &networks {
+        let name = &network.name;
+        let is_user_bridge = network.scope == "local" && network.driver == "bridge" && name != "bridge";
+        let is_in_swarm_too = networks
+            .iter()
+            .any(|other| other.name == *name && other.scope == "swarm");
+        let is_external = stack.external_networks.contains(name);
+        let is_needed = is_external || stack.networks.iter().any(|wanted| wanted.name == *name);
+        if is_user_bridge && is_needed && !is_in_swarm_too {
+            let mut others = standalone_containers(client, "network", name.clone()).await?;
+            others.retain(|other| other.labels.get(PROJECT_LABEL) != Some(project));
+            steps.extend(network_steps(name, is_external, &others));
+        }
+    }
+    if steps.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Task {
+        message: format!(
+            "project {project} has standalone containers or bridge networks, which services cannot take over"
+        ),
+        hint: format!(
+            "go on using `docker compose`, or adopt the project with its named volumes: finish any migration, run \
+             these commands, and then this one again\n  {}",
+            steps.join("\n  ")
+        ),
+    })
+}
+
+async fn standalone_containers(client: &Client, key: &str, value: String) -> Result<Vec<ContainerSummary>, Error> {
+    let filters = Filters::from([(key.to_owned(), BTreeMap::from([(value, true)]))]);
+    let call = client.get("/containers/json", "list the containers").query("all", "1");
+    let mut containers: Vec<ContainerSummary> = match call.filters(&filters).fetch().await {
+        // A user who may not see the host's containers can still deploy.
+        Err(Error::Api { status: 403 | 404, .. }) => Vec::new(),
+        outcome => outcome?,
+    };
+    containers.retain(|container| !container.labels.contains_key(TASK_LABEL));
+    Ok(containers)
+}
+
+/// The names that links give a container have a second slash.
+fn own_name(container: &ContainerSummary) -> &str {
+    let mut names = container.names.iter().map(|name| name.trim_start_matches('/'));
+    names.find(|name| !name.contains('/')).unwrap_or(&container.id)
+}
+
+/// Returns the commands that remove the containers, and first save what the services would not get.
+fn container_steps(project: &str, containers: &[ContainerSummary]) -> Vec<String> {
+    if containers.is_empty() {
+        return Vec::new();
+    }
+    let names = containers.iter().map(own_name).collect::<Vec<_>>().join(" ");
+    let mut steps = vec![format!("shoal container stop {names}")];
+    for container in containers {
+        let name = own_name(container);
+        steps.push(format!(
+            "shoal container commit {name} before-adoption:{name}  # saves its files outside volumes"
+        ));
+        let anonymous = container.mounts.iter().filter(|mount| {
+            mount.name.len() == ANONYMOUS_NAME_LENGTH && mount.name.bytes().all(|digit| digit.is_ascii_hexdigit())
+        });
+        for mount in anonymous {
+            let volume = &mount.name;
+            let key = format!("data-{volume:.8}");
+            steps.push(format!(
+                "# In the file, declare the volume {key}, and mount it at {:?} for {name}.",
+                mount.destination
+            ));
+            steps.push(format!(
+                "shoal run --rm -v {volume}:/from:ro -v {project}_{key}:/to busybox cp -a /from/. /to"
+            ));
+        }
+    }
+    steps.push(format!("shoal container rm {names}"));
+    steps
+}
+
+/// Returns the commands that make way for an overlay network. `others` are its containers outside the project.
+fn network_steps(network: &str, is_external: bool, others: &[ContainerSummary]) -> Vec<String> {
+    let mut steps = Vec::new();
+    for name in others.iter().map(own_name) {
+        steps.push(format!("shoal network disconnect {network} {name}"));
+    }
+    steps.push(format!("shoal network rm {network}"));
+    if is_external || !others.is_empty() {
+        steps.push(format!(
+            "shoal network create --driver overlay --attachable {network}  # add --subnet for fixed addresses"
+        ));
+    }
+    for name in others.iter().map(own_name) {
+        steps.push(format!(
+            "shoal network connect {network} {name}  # add the --alias and --ip that it needs"
+        ));
+    }
+    if !is_external && !others.is_empty() {
+        steps.push(format!(
+            "# In the file, give that network `name: {network}` and `external: true`."
+        ));
+    }
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn data_is_saved_before_a_container_is_removed() {
+        let mounts = json!([{"Name": "shop_db"}, {"Name": "a".repeat(64), "Destination": "/data"}]);
+        let containers: Vec<ContainerSummary> = from_value(json!([{"Names": ["/db"], "Mounts": mounts}])).unwrap();
+        let steps = container_steps("shop", &containers);
+        assert_eq!(steps[0], "shoal container stop db");
+        assert!(steps[1].starts_with("shoal container commit db "));
+        assert!(steps[3].contains(" -v shop_data-aaaaaaaa:/to "));
+        assert_eq!(steps[4], "shoal container rm db");
+
+        assert_eq!(network_steps("own", false, &[]), ["shoal network rm own"]);
+        assert!(network_steps("proxy", true, &containers)[3].starts_with("shoal network connect proxy db "));
+    }
+}
