@@ -42,7 +42,7 @@ pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
         ),
         hint: format!(
             "go on using `docker compose`, or adopt the project with its named volumes: finish any migration, run \
-             these commands, and then this one again\n  {}",
+             these commands on its host, and then this one again\n  {}",
             steps.join("\n  ")
         ),
     })
@@ -76,7 +76,7 @@ fn container_steps(project: &str, containers: &[ContainerSummary]) -> Vec<String
     for container in containers {
         let name = own_name(container);
         steps.push(format!(
-            "shoal container commit {name} before-adoption:{name}  # saves its files outside volumes"
+            "docker -H unix:///var/run/shoal.sock commit {name} before-adoption:{name}  # saves its files outside volumes"
         ));
         let anonymous = container.mounts.iter().filter(|mount| {
             mount.name.len() == ANONYMOUS_NAME_LENGTH && mount.name.bytes().all(|digit| digit.is_ascii_hexdigit())
@@ -134,7 +134,7 @@ mod tests {
         let containers: Vec<ContainerSummary> = from_value(json!([{"Names": ["/db"], "Mounts": mounts}])).unwrap();
         let steps = container_steps("shop", &containers);
         assert_eq!(steps[0], "shoal container stop db");
-        assert!(steps[1].starts_with("shoal container commit db "));
+        assert!(steps[1].contains(" commit db "));
         assert!(steps[3].contains(" -v shop_data-aaaaaaaa:/to "));
         assert_eq!(steps[4], "shoal container rm db");
 
