@@ -177,7 +177,7 @@ impl Swarm {
                 self.changes.push(format!("delete {name}"));
                 json!({})
             }
-            ("GET", [.., "directories"]) => json!([]),
+            ("GET", [.., "directories"] | ["containers", "json"]) => json!([]),
             _ => json!({}),
         })
     }
