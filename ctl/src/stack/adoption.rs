@@ -9,6 +9,7 @@ use shoal_compose::Stack;
 use shoal_console::error::Error;
 
 const PROJECT_LABEL: &str = "com.docker.compose.project";
+const CONFIG_LABEL: &str = "com.docker.compose.config-hash";
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 /// An anonymous volume's name has this many hexadecimal digits.
 const ANONYMOUS_NAME_LENGTH: usize = 64;
@@ -16,7 +17,8 @@ const ANONYMOUS_NAME_LENGTH: usize = 64;
 /// Fails with the steps that the user must take first. A stopped container counts too, because it could start again.
 pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
     let project = &stack.name;
-    let containers = standalone_containers(client, "label", format!("{PROJECT_LABEL}={project}")).await?;
+    let mut containers = standalone_containers(client, "label", format!("{PROJECT_LABEL}={project}")).await?;
+    containers.retain(|container| is_of_project(container, project));
     let mut steps = container_steps(project, &containers);
     let networks: Vec<NetworkResource> = client.get("/networks", "list the networks").fetch().await?;
     for network in &networks {
@@ -29,7 +31,7 @@ pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
         let is_needed = is_external || stack.networks.iter().any(|wanted| wanted.name == *name);
         if is_user_bridge && is_needed && !is_in_swarm_too {
             let mut others = standalone_containers(client, "network", name.clone()).await?;
-            others.retain(|other| other.labels.get(PROJECT_LABEL) != Some(project));
+            others.retain(|other| !is_of_project(other, project));
             steps.extend(network_steps(name, is_external, &others));
         }
     }
@@ -58,6 +60,12 @@ async fn standalone_containers(client: &Client, key: &str, value: String) -> Res
     };
     containers.retain(|container| !container.labels.contains_key(TASK_LABEL));
     Ok(containers)
+}
+
+/// The project's label is not enough, because any container inherits it from an image that Compose has built.
+fn is_of_project(container: &ContainerSummary, project: &str) -> bool {
+    let labels = &container.labels;
+    labels.contains_key(CONFIG_LABEL) && labels.get(PROJECT_LABEL).is_some_and(|name| name == project)
 }
 
 /// The names that links give a container have a second slash.
@@ -127,6 +135,14 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn a_container_that_only_uses_the_projects_image_is_left_alone() {
+        let mut container: ContainerSummary = from_value(json!({"Labels": {PROJECT_LABEL: "shop"}})).unwrap();
+        assert!(!is_of_project(&container, "shop"));
+        container.labels.insert(CONFIG_LABEL.to_owned(), "1".to_owned());
+        assert!(is_of_project(&container, "shop"));
+    }
 
     #[test]
     fn data_is_saved_before_a_container_is_removed() {
