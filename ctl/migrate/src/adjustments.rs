@@ -1,13 +1,15 @@
 //! Changes the inventory's containers and services where Shoal needs another spec for the same effect, and names each
 //! change in the plan. Does no I/O, and Docker's own objects stay as they are.
 //!
+//! - `--volumes-from` a container that is gone becomes the same mounts, which needs no warning.
 //! - A bind of a volume's data gets the same path in Shoal's copy of that volume.
 //! - An SELinux label is dropped if Docker does not apply it either.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use shoal_api::types::{ContainerSpec, HostConfig, Mount, SeLinuxContext};
+use shoal_api::types::{ContainerInspect, ContainerSpec, HostConfig, Mount, SeLinuxContext};
+use shoal_console::human::short_id;
 use shoal_hosts::Findings;
 
 use crate::docker_paths::{self, DockerPath};
@@ -25,7 +27,15 @@ pub(crate) fn apply(inventory: &mut Inventory, data_roots: &[&str], findings: &m
     for (host, data_root) in inventory.hosts.iter_mut().zip(data_roots) {
         let sources = new_sources(host, data_root);
         let applies_labels = uses_selinux(host);
-        for container in &mut host.containers {
+        let have_sources: Vec<bool> = host
+            .containers
+            .iter()
+            .map(|container| has_volume_sources(host, container))
+            .collect();
+        for (container, is_intact) in host.containers.iter_mut().zip(have_sources) {
+            if !is_intact {
+                replace_volumes_from(container);
+            }
             let subject = format!("container {} on {}", container.name.trim_start_matches('/'), host.name);
             let mut adjuster = Adjuster {
                 subject,
@@ -77,6 +87,52 @@ fn new_sources(host: &DockerHost, data_root: &str) -> NewSources {
         }
     }
     sources
+}
+
+/// Returns whether all containers that `--volumes-from` named still exist. A newer one has only taken over the name.
+fn has_volume_sources(host: &DockerHost, container: &ContainerInspect) -> bool {
+    container.host_config.volumes_from.iter().flatten().all(|entry| {
+        let source = entry.split(':').next().unwrap_or_default();
+        let mut older = host
+            .containers
+            .iter()
+            .filter(|other| other.created <= container.created);
+        older.any(|other| {
+            [
+                other.name.trim_start_matches('/'),
+                other.id.as_str(),
+                short_id(&other.id),
+            ]
+            .contains(&source)
+        })
+    })
+}
+
+/// Replaces `--volumes-from` with the mounts that the container has got from it.
+fn replace_volumes_from(container: &mut ContainerInspect) {
+    let config = &mut container.host_config;
+    config.volumes_from = None;
+    for point in &container.mounts {
+        let source = match point.kind.as_str() {
+            "volume" => &point.name,
+            "bind" => &point.source,
+            _ => continue,
+        };
+        let of_binds = config.binds.iter().flatten().filter_map(|bind| bind.split(':').nth(1));
+        let of_mounts = config.mounts.iter().map(|mount| mount.target.as_str());
+        let is_own = of_binds
+            .chain(of_mounts)
+            .any(|target| target.trim_end_matches('/') == point.destination);
+        if is_own {
+            continue;
+        }
+        let access = if point.read_write { "rw" } else { "ro" };
+        let mut bind = format!("{source}:{}:{access}", point.destination);
+        if point.kind == "bind" && !point.propagation.is_empty() {
+            bind += &format!(",{}", point.propagation);
+        }
+        config.binds.get_or_insert_default().push(bind);
+    }
 }
 
 /// Adjusts one container or service.
@@ -212,6 +268,29 @@ mod tests {
         assert_eq!(
             adjusted(inventory).binds.unwrap(),
             ["/big/shoal/volumes/wiki/_data/pages:/pages:ro"]
+        );
+    }
+
+    #[test]
+    fn a_container_keeps_the_mounts_from_one_that_is_gone() {
+        let mounts = json!([
+            {"Type": "volume", "Name": "own", "Destination": "/own"},
+            {"Type": "volume", "Name": "data", "Destination": "/data"},
+            {"Type": "bind", "Source": "/srv/pages", "Destination": "/pages"},
+        ]);
+        let config = json!({"VolumesFrom": ["gone:ro"], "Binds": ["own:/own"]});
+        let mut inventory = inventory();
+        inventory.hosts[0].containers =
+            from_value(json!([{"Id": "c", "HostConfig": config, "Mounts": mounts}])).unwrap();
+        let in_shoal = adjusted(inventory);
+        assert_eq!(in_shoal.volumes_from, None);
+        assert_eq!(
+            in_shoal.binds.unwrap(),
+            [
+                "own:/own",
+                "data:/data:ro",
+                "/big/shoal/volumes/wiki/_data/pages:/pages:ro"
+            ]
         );
     }
 

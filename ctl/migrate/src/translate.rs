@@ -3,7 +3,7 @@
 //! A service's task spec becomes exactly what `docker stack deploy` will send to Shoal for the same file, so that such
 //! a deploy restarts nothing. Only placement and published ports may differ, because they do not replace tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use shoal_api::types::{
     ContainerConfig, ContainerCreateRequest, ContainerInspect, HostConfig, Ipam, Mount, MountType,
@@ -15,7 +15,7 @@ use shoal_client::registry_auth::registry_of;
 use shoal_console::human::short_id;
 use shoal_syntax::label::{COMPLETED, MIGRATED_BRIDGE, STOPPED};
 
-use crate::inventory::{DockerHost, Inventory, is_anonymous, is_predefined};
+use crate::inventory::{Inventory, is_anonymous, is_predefined};
 
 /// The network option that names a bridge's interface.
 pub(crate) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
@@ -44,8 +44,6 @@ pub(crate) struct Translator {
     pub(crate) container_images: BTreeMap<String, ContainerImage>,
     /// The value of `X-Registry-Auth` for each registry.
     pub(crate) credentials: BTreeMap<String, String>,
-    /// Docker's IDs of the containers whose `--volumes-from` names a container that is gone.
-    without_volume_source: BTreeSet<String>,
 }
 
 /// The image in Shoal to which a service is pinned.
@@ -76,19 +74,7 @@ impl Translator {
                 ids.insert(id.to_owned(), container.name.trim_start_matches('/').to_owned());
             }
         }
-        let mut without_volume_source = BTreeSet::new();
-        for host in &inventory.hosts {
-            for container in &host.containers {
-                if !has_volume_sources(host, container) {
-                    without_volume_source.insert(container.id.clone());
-                }
-            }
-        }
-        Self {
-            ids,
-            without_volume_source,
-            ..Self::default()
-        }
+        Self { ids, ..Self::default() }
     }
 
     /// Returns what replaces one of Docker's IDs. Any other text stays as it is.
@@ -161,9 +147,6 @@ impl Translator {
         let mut host_config = container.host_config.clone();
         self.replace_references(&mut host_config);
         keep_anonymous_volumes(container, &mut host_config);
-        if self.without_volume_source.contains(&container.id) {
-            replace_volumes_from(container, &mut host_config);
-        }
         let networking_config = self.networking_config(container);
         correct_network_mode(&mut host_config, &networking_config);
         ContainerCreateRequest {
@@ -284,51 +267,6 @@ fn keep_anonymous_volumes(container: &ContainerInspect, config: &mut HostConfig)
     }
 }
 
-/// Returns whether all containers that `--volumes-from` named still exist. A newer one has only taken over the name.
-fn has_volume_sources(host: &DockerHost, container: &ContainerInspect) -> bool {
-    container.host_config.volumes_from.iter().flatten().all(|entry| {
-        let source = entry.split(':').next().unwrap_or_default();
-        let mut older = host
-            .containers
-            .iter()
-            .filter(|other| other.created <= container.created);
-        older.any(|other| {
-            [
-                other.name.trim_start_matches('/'),
-                other.id.as_str(),
-                short_id(&other.id),
-            ]
-            .contains(&source)
-        })
-    })
-}
-
-/// Replaces `--volumes-from` with the mounts that the container has got from it.
-fn replace_volumes_from(container: &ContainerInspect, config: &mut HostConfig) {
-    config.volumes_from = None;
-    for point in &container.mounts {
-        let source = match point.kind.as_str() {
-            "volume" => &point.name,
-            "bind" => &point.source,
-            _ => continue,
-        };
-        let of_binds = config.binds.iter().flatten().filter_map(|bind| bind.split(':').nth(1));
-        let of_mounts = config.mounts.iter().map(|mount| mount.target.as_str());
-        let is_own = of_binds
-            .chain(of_mounts)
-            .any(|target| target.trim_end_matches('/') == point.destination);
-        if is_own {
-            continue;
-        }
-        let access = if point.read_write { "rw" } else { "ro" };
-        let mut bind = format!("{source}:{}:{access}", point.destination);
-        if point.kind == "bind" && !point.propagation.is_empty() {
-            bind += &format!(",{}", point.propagation);
-        }
-        config.binds.get_or_insert_default().push(bind);
-    }
-}
-
 /// Makes the network mode name a network that the container is on. `docker network disconnect` leaves the mode as it
 /// was.
 fn correct_network_mode(config: &mut HostConfig, networking: &NetworkingConfig) {
@@ -436,25 +374,5 @@ mod tests {
         translator.container_images.insert("c".to_owned(), image);
         let config = translator.container_config(&from_value(container).unwrap());
         assert_eq!(config.labels[COMPOSE_IMAGE], "config");
-    }
-
-    #[test]
-    fn a_container_keeps_the_volumes_from_one_that_is_gone() {
-        let mounts = json!([
-            {"Type": "volume", "Name": "own", "Destination": "/own"},
-            {"Type": "volume", "Name": "data", "Destination": "/data"},
-        ]);
-        let config = json!({"VolumesFrom": ["gone:ro"], "Binds": ["own:/own"]});
-        let host = DockerHost {
-            containers: from_value(json!([{"Id": "c", "HostConfig": config, "Mounts": mounts}])).unwrap(),
-            ..DockerHost::default()
-        };
-        let inventory = Inventory {
-            hosts: vec![host],
-            ..Inventory::default()
-        };
-        let request = Translator::new(&inventory).container(&inventory.hosts[0].containers[0]);
-        assert_eq!(request.host_config.volumes_from, None);
-        assert_eq!(request.host_config.binds.unwrap(), ["own:/own", "data:/data:ro"]);
     }
 }
