@@ -225,6 +225,7 @@ pub(crate) async fn check_moved(fleet: &Fleet, begun: &[Record]) -> Result<(), E
             });
         }
         volumes::check_unwritten(fleet, record).await?;
+        layer_pairs::check_unwritten(fleet, &docker, record).await?;
     }
     Ok(())
 }

@@ -70,6 +70,18 @@ async fn stop_one(fleet: &Fleet, system: System, member: &ContainerMember) -> Re
     change_state(daemon, &member.container.id, "stop", "stop a container").await
 }
 
+/// Saves one of Shoal's containers as an image on its host.
+pub(super) async fn commit(fleet: &Fleet, member: &ContainerMember, repository: &str, tag: &str) -> Result<(), Error> {
+    let shoal = fleet.host(&member.host)?.shoal()?;
+    let call = shoal.post("/commit", "save a container's files as an image");
+    call.query("container", &member.container.id)
+        .query("repo", repository)
+        .query("tag", tag)
+        .json(&json!({}))
+        .done()
+        .await
+}
+
 /// Creates the containers that Shoal lacks. They are created in their original order, because one can refer to an older
 /// one. They get their restart policies only from [`start`], so that a reboot does not start them beside Docker's.
 pub(super) async fn create(

@@ -260,7 +260,7 @@ impl<'a> Driver<'a> {
     /// Stores the new phase. The driver's own record changes only once that has succeeded.
     async fn enter(&mut self, phase: Phase, view: &View) -> Result<(), Error> {
         if phase == Phase::Returning {
-            volumes::check_unwritten(self.fleet, &self.record).await?;
+            self.check_unwritten(view).await?;
         }
         let mut record = Record {
             phase,
@@ -313,7 +313,7 @@ impl<'a> Driver<'a> {
             }
         }
         placement::locate(self.fleet, source, &mut self.record.group).await?;
-        self.copy(from, Pass::Live).await
+        self.copy(from, Pass::Live, view).await
     }
 
     async fn prepare(&mut self, view: &View) -> Result<(), Error> {
@@ -322,7 +322,7 @@ impl<'a> Driver<'a> {
         if self.record.group.volumes.iter().any(|volume| volume.bytes == 0) {
             self.copier = Copier::default();
         }
-        self.copy(System::Docker, Pass::Live).await
+        self.copy(System::Docker, Pass::Live, view).await
     }
 
     async fn copy_final(&mut self, from: System, view: &View) -> Result<(), Error> {
@@ -332,7 +332,16 @@ impl<'a> Driver<'a> {
             start_block::add(self.fleet, &view.docker.members, &self.record.group).await?;
         }
         self.pair_layers(from, view).await?;
-        self.copy(from, Pass::Final).await
+        // If this fails, the group can still go back to Shoal.
+        if from == System::Shoal && self.record.is_reverted {
+            let layers = self.layers.as_deref().unwrap_or_default();
+            for member in &view.shoal.members.containers {
+                if let Some(tag) = losses::saved_tag(&member.container, layers) {
+                    containers::commit(self.fleet, member, losses::SAVED_REPOSITORY, tag).await?;
+                }
+            }
+        }
+        self.copy(from, Pass::Final, view).await
     }
 
     /// Looks up the layers to copy, once for each direction. Towards Shoal, it first creates the containers there.
@@ -351,7 +360,7 @@ impl<'a> Driver<'a> {
 
     /// Makes one pass of copying the group's volumes and layers out of the system `from`. A copy back to Docker
     /// overwrites Docker's volumes, so it first checks that nothing else has written to them.
-    async fn copy(&mut self, from: System, pass: Pass) -> Result<(), Error> {
+    async fn copy(&mut self, from: System, pass: Pass, view: &View) -> Result<(), Error> {
         let layers = self.layers.as_deref().unwrap_or_default();
         if from == System::Docker {
             return self
@@ -359,7 +368,7 @@ impl<'a> Driver<'a> {
                 .copy(self.fleet, from, &self.record.group, layers, pass)
                 .await;
         }
-        volumes::check_unwritten(self.fleet, &self.record).await?;
+        self.check_unwritten(view).await?;
         // That check compares the times of Docker's files with `copied_at`, and the copy itself changes those times. So
         // `copied_at` is cleared until the copy ends, or a retry would mistake the copy for another writer.
         self.record.copied_at.clear();
@@ -369,6 +378,11 @@ impl<'a> Driver<'a> {
             .await?;
         self.record.copied_at = self.copier.copied_at();
         self.record.store(self.fleet).await
+    }
+
+    async fn check_unwritten(&self, view: &View) -> Result<(), Error> {
+        volumes::check_unwritten(self.fleet, &self.record).await?;
+        layer_pairs::check_unwritten(self.fleet, &view.docker.members, &self.record).await
     }
 
     async fn stop(&mut self, members: &Members) -> Result<(), Error> {

@@ -1,5 +1,7 @@
 //! Pairs the writable layer of each container in Docker with that of its counterpart in Shoal, for `volumes` to copy.
+//! Also checks that Docker's layer may be overwritten.
 
+use shoal_client::ssh::quote;
 use shoal_console::error::Error;
 
 use super::members::{ContainerMember, Members};
@@ -63,4 +65,39 @@ pub(super) async fn find(
         }
     }
     Ok(pairs)
+}
+
+/// Fails if a file was written to one of Docker's layers since it was copied. `docker cp` works on a blocked container.
+pub(super) async fn check_unwritten(fleet: &Fleet, in_docker: &Members, record: &Record) -> Result<(), Error> {
+    for host in &fleet.hosts {
+        let Some(time) = record.copied_at.get(host.name()) else {
+            continue;
+        };
+        let mut copied = in_docker.originals_on(host.name(), &record.group);
+        copied.retain(|container| record.layer_copies.contains_key(&container.id));
+        let directories = layers::in_docker(host, &copied).await?;
+        for container in copied {
+            let Some(directory) = directories.get(&container.id) else {
+                continue;
+            };
+            let path = quote(directory);
+            // Directories and empty files do not count, because Docker creates them as mount points even for a read.
+            let command = format!("find {path} -newerct @{time} '(' -type l -o -type f -size +0 ')' -print");
+            let found = host.connection.run("examine Docker's container", &command).await?;
+            if !found.is_empty() {
+                let name = container.name.trim_start_matches('/');
+                return Err(Error::Task {
+                    message: format!(
+                        "Docker's container {name} on {} was written after it had moved to Shoal",
+                        host.name()
+                    ),
+                    hint: format!(
+                        "move these files elsewhere, and copy those that you need into Shoal's container\n  {}",
+                        found.trim_end().replace('\n', "\n  ")
+                    ),
+                });
+            }
+        }
+    }
+    Ok(())
 }

@@ -1,11 +1,21 @@
 //! Describes what a revert does not carry back from Shoal's standalone containers. Does no I/O.
 
 use shoal_api::types::ContainerInspect;
+use shoal_console::human::short_id;
 
 use super::layer_pairs::LayerPair;
 use super::members::{ContainerMember, Members};
 use crate::inventory::volume_names;
 use crate::state::Record;
+
+/// The repository of the images that keep the layers that a revert does not copy back.
+pub(super) const SAVED_REPOSITORY: &str = "before-revert";
+
+/// Returns the tag under which Shoal's container is saved, or `None` if its layer is among those copied back.
+pub(super) fn saved_tag<'a>(container: &'a ContainerInspect, layers: &[LayerPair]) -> Option<&'a str> {
+    let is_copied = layers.iter().any(|pair| pair.shoal_id == container.id);
+    (!is_copied).then_some(short_id(&container.id))
+}
 
 /// Returns the warnings. `layers` are those that are copied back.
 pub(super) fn of_revert(in_docker: &Members, in_shoal: &Members, record: &Record, layers: &[LayerPair]) -> Vec<String> {
@@ -15,9 +25,10 @@ pub(super) fn of_revert(in_docker: &Members, in_shoal: &Members, record: &Record
         if let Some(original) = in_docker.container(&member.host, name) {
             warnings.extend(changes(&original.container, member, record));
         }
-        if !layers.iter().any(|pair| pair.shoal_id == member.container.id) {
+        if let Some(tag) = saved_tag(&member.container, layers) {
             warnings.push(format!(
-                "container {name} loses the files that it wrote in Shoal outside of volumes"
+                "the files that container {name} wrote outside of volumes stay in Shoal, in the image \
+                 {SAVED_REPOSITORY}:{tag}"
             ));
         }
     }
