@@ -16,11 +16,12 @@ fail() {
 
 usage() {
     cat >&2 <<USAGE
-Usage: $0 up [--sudo-password] [--docker|--minimal] [--vm] COUNT    start host1 to hostCOUNT, at most 99
-       $0 exec HOST|laptop COMMAND...                               run a command as root
+Usage: $0 up [OPTION...] COUNT           start host1 to hostCOUNT, at most 99
+       $0 exec HOST|laptop COMMAND...    run a command as root
        $0 power-off HOST
        $0 power-on HOST
-       $0 down                                                      stop and delete everything
+       $0 down                           stop and delete everything
+Options: --sudo-password --docker --minimal --data-disk --vm
 USAGE
     exit 2
 }
@@ -83,14 +84,44 @@ configure() {
         >"$etc/ssh/sshd_config.d/test.conf"
 }
 
+# Where Debian has Docker's programs.
+docker_programs=(/usr/sbin/{dockerd,docker-proxy,runc} /usr/bin/{docker,docker-init,containerd,containerd-shim-runc-v2,ctr})
+
+# Gives the minimal root this machine's Docker and iptables, which is much cheaper than installing their packages.
+borrow_docker() {
+    local upper=$state/$1/upper program
+    for program in "${docker_programs[@]}" /usr/sbin/xtables-nft-multi; do
+        install -D "$(PATH=/usr/sbin:/usr/bin command -v "${program##*/}")" "$upper$program"
+    done
+    for program in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi "$upper/usr/sbin/$program"; done
+    cp -a --parents /usr/lib/*/xtables /usr/lib/systemd/system/docker.{service,socket} "$upper"
+    mkdir -p "$upper/etc/systemd/system/multi-user.target.wants"
+    ln -s /lib/systemd/system/docker.service "$upper/etc/systemd/system/multi-user.target.wants"
+}
+
+# Replaces Debian's programs with SHOAL_DOCKERD and those beside it.
+replace_docker() {
+    local program replacement
+    for program in "${docker_programs[@]}"; do
+        replacement=$(dirname "$SHOAL_DOCKERD")/${program##*/}
+        if [ "${program##*/}" = dockerd ]; then replacement=$SHOAL_DOCKERD; fi
+        if [ -e "$replacement" ]; then install -D "$replacement" "$state/$1/upper$program"; fi
+    done
+}
+
 create_namespace_host() {
     local upper=$state/$1/upper hierarchy group
     install -D "$state/debian/usr/bin/systemctl" "$upper/usr/lib/systemd/systemctl"
     install -D "$here/systemctl" "$upper/usr/bin/systemctl"
     install -D "$here/init" "$upper/init"
     # The volumes and layers of containers cannot be on an overlay.
-    mkdir -p "$state/$1/data/shoal"
-    if [ -e "$state/debian/usr/sbin/dockerd" ]; then mkdir "$state/$1/data/docker"; fi
+    if $has_data_disk; then
+        mkdir -p "$state/$1/data/disk/docker" "$upper/var/lib"
+        ln -s /var/lib/disk/docker "$upper/var/lib/docker"
+    else
+        mkdir -p "$state/$1/data/shoal"
+        if $has_docker; then mkdir "$state/$1/data/docker"; fi
+    fi
     for hierarchy in $(hierarchies); do
         for group in "$name" "$name/$1" "$name/$1/init"; do
             group=$hierarchy/$group
@@ -196,16 +227,22 @@ wait_for_ssh() {
 
 up() {
     local sudo_tag=NOPASSWD: create=create_namespace_host root_options=() hosts host
+    local has_docker=false is_minimal=false has_data_disk=false
     while [ $# -gt 1 ]; do
         case $1 in
         --sudo-password) sudo_tag= ;;
-        --docker | --minimal) root_options=("$1") ;;
+        --docker) has_docker=true ;;
+        --minimal) is_minimal=true ;;
+        --data-disk) has_data_disk=true ;;
         --vm) create=create_vm ;;
         *) usage ;;
         esac
         shift
     done
     [[ ${1:-} =~ ^[1-9][0-9]?$ ]] || usage
+    if $has_docker; then root_options=(--docker); fi
+    if $is_minimal; then root_options=(--minimal); fi
+    [[ -z ${SHOAL_DOCKERD:-} || $SHOAL_DOCKERD == /* && -f $SHOAL_DOCKERD ]] || fail "SHOAL_DOCKERD must be a dockerd's absolute path"
     mapfile -t hosts < <(seq -f host%g "$1")
     if [ $create = create_vm ] && ! command -v qemu-system-x86_64 >/dev/null; then fail "install qemu-system-x86"; fi
     mkdir -m 700 "$state" 2>/dev/null || fail "$state exists; remove it with: SHOAL_HOSTS=$name $0 down"
@@ -220,6 +257,8 @@ up() {
     create_laptop "${hosts[@]}"
     for host in "${hosts[@]}"; do
         configure "$host" "$sudo_tag"
+        if $has_docker && $is_minimal; then borrow_docker "$host"; fi
+        if $has_docker && [ -n "${SHOAL_DOCKERD:-}" ]; then replace_docker "$host"; fi
         $create "$host"
         power_on "$host"
     done
@@ -247,6 +286,8 @@ down() {
     for _ in $(seq 100); do
         mapfile -t pids < <(for space in $spaces; do ip netns pids "$space"; done)
         [ ${#pids[@]} = 0 ] || kill -KILL "${pids[@]}"
+        # With cgroup v1, SIGKILL does not end a paused container.
+        find "/sys/fs/cgroup/freezer/$name" -name freezer.state -exec tee {} + <<<THAWED
         find /sys/fs/cgroup/{,*/}"$name" -depth -type d -exec rmdir {} +
         [ ${#pids[@]} -gt 0 ] || compgen -G "/sys/fs/cgroup/$name" || compgen -G "/sys/fs/cgroup/*/$name" || break
         sleep 0.1

@@ -25,8 +25,12 @@ pub enum Client {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Engine {
     Shoal,
-    /// Debian's dockerd, the reference for benchmarks and conformance tests.
+    /// Debian's dockerd or `SHOAL_DOCKERD`, the reference for benchmarks and conformance tests.
     Docker,
+}
+
+fn dockerd() -> PathBuf {
+    std::env::var_os("SHOAL_DOCKERD").map_or_else(|| PathBuf::from("/usr/sbin/dockerd"), PathBuf::from)
 }
 
 /// A host with its daemon.
@@ -182,7 +186,7 @@ impl Host {
             .arg(format!("host{}", self.number))
             .arg(match self.engine {
                 Engine::Shoal => self.program("shoald"),
-                Engine::Docker => PathBuf::from("/usr/sbin/dockerd"),
+                Engine::Docker => dockerd(),
             })
             .arg(format!("--data-root={}", self.directory.join("data").display()))
             .arg(format!("--exec-root={}", self.directory.join("exec").display()))
@@ -194,6 +198,13 @@ impl Host {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("failed to duplicate the log descriptor"))
             .stderr(log);
+        // dockerd looks for containerd and runc in its PATH.
+        if self.engine == Engine::Docker
+            && let Some(directory) = dockerd().parent()
+        {
+            let inherited = std::env::var("PATH").unwrap_or_default();
+            command.env("PATH", format!("{}:{inherited}", directory.display()));
+        }
         // Images must not be collected because this machine's disk is nearly full. Earlier releases lack the flag.
         let is_workspace_build = self.engine == Engine::Shoal && self.program("shoald") == binary("shoald");
         if is_workspace_build && !self.flags.iter().any(|flag| flag.starts_with("--image-gc-threshold")) {
