@@ -11,7 +11,7 @@ on_each() { for host in "${members[@]}"; do on "$host" "$@" </dev/null; done; }
 migrate() { shoal migrate "$@" </dev/null; }
 start=(start --yes --copy-secrets admin@host1)
 
-# Usage: start_docker_hosts [--vm] COUNT. Each host builds the image itself.
+# Usage: start_docker_hosts [OPTION...] COUNT. Each host builds the image itself.
 start_docker_hosts() {
     local host
     mapfile -t members < <(seq -f host%g "${*: -1}")
@@ -22,6 +22,7 @@ start_docker_hosts() {
         eventually on "$host" docker version
         on "$host" docker build --quiet --tag app:1 files/image >/dev/null
     done
+    step "the peer is dockerd $(docker version --format '{{.Server.Version}}')"
 }
 
 # host1 is the manager, and the last host has the database's label.

@@ -28,7 +28,7 @@ shellcheck deploy/examples/floating/*.sh
 shellcheck ctl/{client,hosts,migrate}/scripts/*.sh
 shellcheck tests/proxy/run.sh
 shellcheck deploy/link-order/workload.sh
-shellcheck tests/migrate/files/image/{count,database}
+shellcheck tests/migrate/files/image/{count,database} tests/migrate/parts/*.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c \
     tests/cluster/src/flaky.c deploy/demo/keep/api.c tests/hosts/log-commands.c
 
