@@ -9,7 +9,7 @@ use shoal_hosts::{Findings, SurveyedHost};
 use crate::fleet::Fleet;
 use crate::groups::Group;
 use crate::inventory::{DockerHost, Inventory, is_predefined};
-use crate::layers;
+use crate::{layers, translate};
 
 /// Adds the obstacles and warnings for the containers of `groups`.
 pub(crate) async fn check(
@@ -27,6 +27,7 @@ pub(crate) async fn check(
                 .any(|group| group.member_ids().any(|id| *id == container.id))
             {
                 check_references(inventory, docker, container, findings);
+                warn_of_changes(&docker.name, container, findings);
                 check_bind_sources(host, container, findings).await?;
                 containers.push(container);
             }
@@ -46,6 +47,19 @@ pub(crate) async fn check(
 
 fn subject(host: &str, container: &ContainerInspect) -> String {
     format!("container {} on {host}", container.name.trim_start_matches('/'))
+}
+
+fn warn_of_changes(host: &str, container: &ContainerInspect, findings: &mut Findings) {
+    let subject = subject(host, container);
+    if translate::gets_new_hostname(container) {
+        let problem = "gets its new ID as its host name, because it may look itself up through Docker's socket";
+        let fix = "if it names its data after its host name, create it again with that name as --hostname";
+        findings.warn(&subject, problem, fix);
+    }
+    if translate::is_disconnected(container) {
+        let problem = "is on no network, so it gets the network mode none, and cannot be connected later";
+        findings.warn(&subject, problem, "if it needs a network, connect it before the move");
+    }
 }
 
 fn check_references(inventory: &Inventory, host: &DockerHost, container: &ContainerInspect, findings: &mut Findings) {
@@ -131,5 +145,16 @@ mod tests {
             ["Docker no longer has the build of app:1 that it uses"]
         );
         assert_eq!(problems("new", "wan"), ["its network wan is gone"]);
+    }
+
+    #[test]
+    fn the_plan_names_a_new_host_name_and_network_mode() {
+        let container = json!({"Id": "a".repeat(64), "Config": {"Hostname": "a".repeat(12)},
+            "HostConfig": {"NetworkMode": "lan"}, "Mounts": [{"Type": "bind", "Source": "/var/run"}]});
+        let mut findings = Findings::default();
+        warn_of_changes("h1", &from_value(container).unwrap(), &mut findings);
+        for text in ["host name", "network mode none"] {
+            assert!(findings.iter().any(|finding| finding.problem.contains(text)));
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! a deploy restarts nothing. Only placement and published ports may differ, because they do not replace tasks.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use shoal_api::types::{
     ContainerConfig, ContainerCreateRequest, ContainerInspect, HostConfig, Ipam, Mount, MountType,
@@ -149,6 +150,9 @@ impl Translator {
         keep_anonymous_volumes(container, &mut host_config);
         let networking_config = self.networking_config(container);
         correct_network_mode(&mut host_config, &networking_config);
+        if is_disconnected(container) {
+            "none".clone_into(&mut host_config.network_mode);
+        }
         ContainerCreateRequest {
             config: self.container_config(container),
             host_config,
@@ -169,13 +173,16 @@ impl Translator {
         // In these three cases Docker has filled in the host name by itself, so it is cleared for Shoal to do the same.
         let shares_network = container.host_config.network_mode.starts_with("container:");
         let has_hosts_name = container.host_config.uts_mode == "host";
-        let has_default_name = config.hostname == short_id(&container.id);
-        if shares_network || has_hosts_name || has_default_name {
+        if shares_network || has_hosts_name || gets_new_hostname(container) {
             config.hostname.clear();
         }
         // In these two, the domain name is the other container's or the host's. Otherwise the user has chosen it.
         if shares_network || has_hosts_name {
             config.domainname.clear();
+        }
+        // The network mode none takes no MAC address.
+        if is_disconnected(container) {
+            config.mac_address.clear();
         }
         if shares_network {
             config.exposed_ports.clear();
@@ -214,14 +221,42 @@ impl Translator {
             }
             let mut endpoint = endpoint.clone();
             endpoint.network_id.clear();
+            // Newer API versions list the short ID only among the DNS names. The default bridge takes no aliases.
+            let old_id = short_id(&container.id);
+            let had_alias = endpoint
+                .aliases
+                .iter()
+                .chain(&endpoint.dns_names)
+                .flatten()
+                .any(|alias| alias == old_id);
             if let Some(aliases) = &mut endpoint.aliases {
-                // Docker adds the container's short ID as an alias, and the new container has another ID.
-                aliases.retain(|alias| alias != short_id(&container.id));
+                aliases.retain(|alias| alias != old_id);
+            }
+            if had_alias && name != "bridge" && !gets_new_hostname(container) {
+                endpoint.aliases.get_or_insert_default().push(old_id.to_owned());
             }
             config.endpoints_config.insert(self.in_shoal(name), endpoint);
         }
         config
     }
+}
+
+/// Returns whether the container's default host name, its short ID, becomes its ID in Shoal. A program with Docker's
+/// socket may inspect itself by that name. Any other keeps the name, because it may have named its data after it.
+pub(crate) fn gets_new_hostname(container: &ContainerInspect) -> bool {
+    let has_socket = container.mounts.iter().any(|mount| {
+        let source = Path::new(&mount.source);
+        let is_socket_directory = source == Path::new("/run") || source == Path::new("/var/run");
+        mount.kind == "bind" && (source.ends_with("docker.sock") || is_socket_directory)
+    });
+    has_socket && container.config.hostname == short_id(&container.id)
+}
+
+/// Returns whether the container is on no network, although its network mode names one.
+pub(crate) fn is_disconnected(container: &ContainerInspect) -> bool {
+    let mode = container.host_config.network_mode.as_str();
+    let names_network = !matches!(mode, "" | "host" | "none") && !mode.starts_with("container:");
+    names_network && container.network_settings.networks.is_empty()
 }
 
 /// Writes the ingress port numbers that Docker has chosen into the spec's `ports`, so that clients still reach the
@@ -359,7 +394,7 @@ mod tests {
         container.config.hostname = short_id(&container.id).to_owned();
         container.config.domainname = "example.com".to_owned();
         let config = Translator::default().container_config(&container);
-        assert_eq!(config.hostname, "");
+        assert_eq!(config.hostname, "aaaaaaaaaaaa");
         assert_eq!(config.domainname, "example.com");
     }
 
@@ -374,5 +409,43 @@ mod tests {
         translator.container_images.insert("c".to_owned(), image);
         let config = translator.container_config(&from_value(container).unwrap());
         assert_eq!(config.labels[COMPOSE_IMAGE], "config");
+    }
+
+    #[test]
+    fn the_old_id_stays_a_name_unless_the_container_has_dockers_socket() {
+        let id = "a".repeat(12);
+        for field in ["Aliases", "DNSNames"] {
+            let networks = json!({"Networks": {"lan": {field: [id]}}});
+            let container = json!({"Id": "a".repeat(64), "Config": {"Hostname": id}, "NetworkSettings": networks});
+            let mut container: ContainerInspect = from_value(container).unwrap();
+            let request = Translator::default().container(&container);
+            assert_eq!(request.config.hostname, id);
+            assert_eq!(
+                request.networking_config.endpoints_config["lan"].aliases,
+                Some(vec![id.clone()])
+            );
+
+            container.mounts = from_value(json!([{"Type": "bind", "Source": "/run/docker.sock"}])).unwrap();
+            let request = Translator::default().container(&container);
+            assert_eq!(request.config.hostname, "");
+            let aliases = &request.networking_config.endpoints_config["lan"].aliases;
+            assert!(aliases.as_ref().is_none_or(Vec::is_empty));
+        }
+    }
+
+    #[test]
+    fn a_disconnected_container_joins_no_network() {
+        for (mode, expected) in [
+            ("lan", "none"),
+            ("default", "none"),
+            ("host", "host"),
+            ("container:db", "container:db"),
+        ] {
+            let container: ContainerInspect = from_value(json!({"HostConfig": {"NetworkMode": mode}})).unwrap();
+            assert_eq!(
+                Translator::default().container(&container).host_config.network_mode,
+                expected
+            );
+        }
     }
 }
