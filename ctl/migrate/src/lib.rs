@@ -35,6 +35,7 @@ mod images;
 mod inventory;
 mod layers;
 mod limits;
+mod live_settings;
 mod objects;
 mod obstacles;
 mod options;

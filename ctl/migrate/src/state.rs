@@ -17,6 +17,7 @@ use shoal_hosts::{Session, SurveyedHost, script};
 use crate::fleet::Fleet;
 use crate::groups::Group;
 use crate::inventory::Inventory;
+use crate::live_settings::{self, LiveSettings};
 use crate::requests::{filter, optional};
 use crate::step::Phase;
 
@@ -39,6 +40,9 @@ pub(crate) struct Record {
     pub(crate) ready: BTreeMap<String, usize>,
     /// The restart policy that each container had before the move, by its ID in Docker.
     pub(crate) policies: BTreeMap<String, RestartPolicyConfig>,
+    /// The limits and networks that the plan saw of each container, by its ID in Docker. Empty in an older record.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) settings: BTreeMap<String, LiveSettings>,
     /// Shoal's ID of each container that got a copy of its original's writable layer, by Docker's ID.
     pub(crate) layer_copies: BTreeMap<String, String>,
     /// Docker's IDs of the containers that were paused when the group last served.
@@ -70,6 +74,8 @@ impl Record {
                 let is_healthy = state.health.as_ref().is_none_or(|health| health.status != "unhealthy");
                 let is_ready = state.running && !state.restarting && is_healthy;
                 record.ready.insert(container.id.clone(), usize::from(is_ready));
+                let settings = live_settings::of(container, &container.id);
+                record.settings.insert(container.id.clone(), settings);
                 record
                     .policies
                     .insert(container.id.clone(), container.host_config.restart_policy.clone());
@@ -223,6 +229,7 @@ mod tests {
                 "policies": {"c": {"Name": "on-failure", "MaximumRetryCount": 3}},
                 "layer_copies": {"c": "d"},
                 "paused": ["c"],
+                "settings": {"c": {"--memory": "9"}},
                 "copied_at": {"a": 1.5},
                 "failure": "not ready",
                 "is_reverted": true,

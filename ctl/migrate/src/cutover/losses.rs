@@ -6,7 +6,9 @@ use shoal_console::human::short_id;
 use super::layer_pairs::LayerPair;
 use super::members::{ContainerMember, Members};
 use crate::inventory::volume_names;
+use crate::live_settings;
 use crate::state::Record;
+use crate::step::Phase;
 
 /// The repository of the images that keep the layers that a revert does not copy back.
 pub(super) const SAVED_REPOSITORY: &str = "before-revert";
@@ -50,6 +52,13 @@ fn changes(original: &ContainerInspect, in_shoal: &ContainerMember, record: &Rec
             "container {name} was created again in Shoal, but Docker runs its earlier settings and image ({image}) on \
              the newer data"
         ));
+    } else {
+        let updated = updated_settings(original, in_shoal, record).join(", ");
+        if !updated.is_empty() {
+            warnings.push(format!(
+                "container {name} was changed in Shoal, but Docker keeps its earlier settings for {updated}"
+            ));
+        }
     }
     for volume in volume_names(&current.mounts) {
         if !record.group.has_volume(&in_shoal.host, volume) {
@@ -57,6 +66,25 @@ fn changes(original: &ContainerInspect, in_shoal: &ContainerMember, record: &Rec
         }
     }
     warnings
+}
+
+/// Names the settings in which Shoal's container differs from the one that Docker will start.
+fn updated_settings(original: &ContainerInspect, in_shoal: &ContainerMember, record: &Record) -> Vec<String> {
+    let before = live_settings::of(original, &original.id);
+    let after = live_settings::of(&in_shoal.container, &original.id);
+    let mut names = live_settings::differences(&before, &after);
+    if let Some(policy) = record.policies.get(&original.id) {
+        let is_updated = if in_shoal.has_restart_policy() {
+            *policy != in_shoal.container.host_config.restart_policy
+        } else {
+            // In any other phase, the migration itself may have removed the policy.
+            record.phase == Phase::Shoal && !matches!(policy.name.as_str(), "" | "no")
+        };
+        if is_updated {
+            names.push("--restart".to_owned());
+        }
+    }
+    names
 }
 
 #[cfg(test)]
@@ -83,5 +111,21 @@ mod tests {
         let warnings = changes(&original, &member, &record);
         assert!(warnings[0].starts_with("container db was created again in Shoal"));
         assert_eq!(warnings[1], "the new volume wal of container db stays in Shoal");
+    }
+
+    #[test]
+    fn updates_and_new_networks_are_reported() {
+        let original = ContainerInspect::default();
+        let record = Record {
+            policies: [(String::new(), original.host_config.restart_policy.clone())].into(),
+            ..Record::default()
+        };
+        let config = json!({"CpuShares": 2, "PidsLimit": -1, "RestartPolicy": {"Name": "always"}});
+        let container = json!({"HostConfig": config, "NetworkSettings": {"Networks": {"lan": {}}}});
+        let member = ContainerMember {
+            host: String::new(),
+            container: from_value(container).unwrap(),
+        };
+        assert!(changes(&original, &member, &record)[0].ends_with(" for --cpu-shares, network lan, --restart"));
     }
 }

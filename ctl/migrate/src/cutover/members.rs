@@ -16,6 +16,7 @@ use shoal_hosts::SurveyedHost;
 use super::specs::has_stop_constraint;
 use crate::fleet::{Fleet, daemon};
 use crate::groups::{Group, GroupContainer, GroupService};
+use crate::live_settings;
 use crate::requests::{filter, optional};
 use crate::state::Record;
 use crate::step::{Phase, System};
@@ -100,10 +101,16 @@ impl ContainerMember {
         self.container.state.running
     }
 
-    /// Returns whether this is Docker's container as it was recorded. Once the stop has begun, only its ID is compared,
-    /// because the migration itself stops it and removes its restart policy.
+    /// Returns whether this is Docker's container as it was recorded. Once the stop has begun, its state and restart
+    /// policy are not compared, because the migration itself changes them.
     fn is_unchanged(&self, recorded: &GroupContainer, record: &Record) -> bool {
         if self.container.id != recorded.id {
+            return false;
+        }
+        if matches!(record.phase, Phase::Docker | Phase::Preparing | Phase::Stopping)
+            && let Some(planned) = record.settings.get(&recorded.id)
+            && *planned != live_settings::of(&self.container, &recorded.id)
+        {
             return false;
         }
         if !matches!(record.phase, Phase::Docker | Phase::Preparing) {
@@ -491,5 +498,30 @@ mod tests {
         docker.containers[0].container.id = "new".to_owned();
         assert_eq!(docker.first_started_again(&group).unwrap(), "container web");
         assert!(docker.originals_on("", &group).is_empty());
+    }
+
+    #[test]
+    fn an_update_or_a_new_network_after_the_plan_is_a_change() {
+        let member = |memory: i64, networks: Value| {
+            let container = json!({"HostConfig": {"Memory": memory}, "NetworkSettings": {"Networks": networks}});
+            ContainerMember {
+                host: String::new(),
+                container: serde_json::from_value(container).unwrap(),
+            }
+        };
+        let recorded = GroupContainer::default();
+        let mut record = Record {
+            phase: Phase::Stopping,
+            ..Record::default()
+        };
+        let planned = member(1, json!({"lan": {"IPAddress": "10.0.0.2"}}));
+        assert!(planned.is_unchanged(&recorded, &record), "an older record");
+        record
+            .settings
+            .insert(String::new(), live_settings::of(&planned.container, ""));
+        assert!(member(1, json!({"lan": {}})).is_unchanged(&recorded, &record));
+        assert!(!member(2, json!({"lan": {}})).is_unchanged(&recorded, &record));
+        assert!(!member(1, json!({"lan": {}, "wan": {}})).is_unchanged(&recorded, &record));
+        assert!(!member(1, json!({"lan": {"Aliases": ["db"]}})).is_unchanged(&recorded, &record));
     }
 }
