@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use shoal_api::types::{ContainerSummary, NetworkResource};
+use shoal_api::types::{ContainerInspect, ContainerSummary, MountPoint, NetworkResource};
 use shoal_client::{Client, Filters};
 use shoal_compose::Stack;
 use shoal_console::error::Error;
@@ -11,6 +11,7 @@ use shoal_console::error::Error;
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 const CONFIG_LABEL: &str = "com.docker.compose.config-hash";
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
+const DOCKER_ON_SHOAL: &str = "docker -H unix:///var/run/shoal.sock";
 /// An anonymous volume's name has this many hexadecimal digits.
 const ANONYMOUS_NAME_LENGTH: usize = 64;
 
@@ -19,7 +20,8 @@ pub(super) async fn check(client: &Client, stack: &Stack) -> Result<(), Error> {
     let project = &stack.name;
     let mut containers = standalone_containers(client, "label", format!("{PROJECT_LABEL}={project}")).await?;
     containers.retain(|container| is_of_project(container, project));
-    let mut steps = container_steps(project, &containers);
+    let auto_removed = auto_removed_ids(client, &containers).await?;
+    let mut steps = container_steps(project, &containers, &auto_removed);
     let networks: Vec<NetworkResource> = client.get("/networks", "list the networks").fetch().await?;
     for network in &networks {
         let name = &network.name;
@@ -62,6 +64,22 @@ async fn standalone_containers(client: &Client, key: &str, value: String) -> Res
     Ok(containers)
 }
 
+/// Returns the IDs of the containers that a stop deletes, because they run with `--rm`.
+async fn auto_removed_ids(client: &Client, containers: &[ContainerSummary]) -> Result<Vec<String>, Error> {
+    let mut ids = Vec::new();
+    for container in containers {
+        let call = client.get(format!("/containers/{}/json", container.id), "inspect a container");
+        let details: ContainerInspect = match call.fetch().await {
+            Err(Error::Api { status: 404, .. }) => continue,
+            outcome => outcome?,
+        };
+        if details.host_config.auto_remove && details.state.running {
+            ids.push(details.id);
+        }
+    }
+    Ok(ids)
+}
+
 /// The project's label is not enough, because any container inherits it from an image that Compose has built.
 fn is_of_project(container: &ContainerSummary, project: &str) -> bool {
     let labels = &container.labels;
@@ -74,22 +92,38 @@ fn own_name(container: &ContainerSummary) -> &str {
     names.find(|name| !name.contains('/')).unwrap_or(&container.id)
 }
 
+fn is_anonymous(mount: &MountPoint) -> bool {
+    mount.name.len() == ANONYMOUS_NAME_LENGTH && mount.name.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
 /// Returns the commands that remove the containers, and first save what the services would not get.
-fn container_steps(project: &str, containers: &[ContainerSummary]) -> Vec<String> {
+fn container_steps(project: &str, containers: &[ContainerSummary], auto_removed: &[String]) -> Vec<String> {
     if containers.is_empty() {
         return Vec::new();
     }
     let names = containers.iter().map(own_name).collect::<Vec<_>>().join(" ");
+    let mut before_stop = Vec::new();
+    let mut to_remove = Vec::new();
     let mut steps = vec![format!("shoal container stop {names}")];
     for container in containers {
         let name = own_name(container);
-        steps.push(format!(
-            "docker -H unix:///var/run/shoal.sock commit {name} before-adoption:{name}  # saves its files outside volumes"
-        ));
-        let anonymous = container.mounts.iter().filter(|mount| {
-            mount.name.len() == ANONYMOUS_NAME_LENGTH && mount.name.bytes().all(|digit| digit.is_ascii_hexdigit())
-        });
-        for mount in anonymous {
+        let commit =
+            format!("{DOCKER_ON_SHOAL} commit {name} before-adoption:{name}  # saves its files outside volumes");
+        if auto_removed.contains(&container.id) {
+            before_stop.push(commit);
+            // The stop also deletes its anonymous volumes, unless another container uses them.
+            if container.mounts.iter().any(is_anonymous) {
+                let holder = format!("{name}-volumes");
+                before_stop.push(format!(
+                    "{DOCKER_ON_SHOAL} create --name {holder} --volumes-from {name} busybox  # keeps its volumes"
+                ));
+                to_remove.push(holder);
+            }
+        } else {
+            steps.push(commit);
+            to_remove.push(name.to_owned());
+        }
+        for mount in container.mounts.iter().filter(|mount| is_anonymous(mount)) {
             let volume = &mount.name;
             let key = format!("data-{volume:.8}");
             steps.push(format!(
@@ -101,8 +135,10 @@ fn container_steps(project: &str, containers: &[ContainerSummary]) -> Vec<String
             ));
         }
     }
-    steps.push(format!("shoal container rm {names}"));
-    steps
+    if !to_remove.is_empty() {
+        steps.push(format!("shoal container rm {}", to_remove.join(" ")));
+    }
+    [before_stop, steps].concat()
 }
 
 /// Returns the commands that make way for an overlay network. `others` are its containers outside the project.
@@ -148,7 +184,7 @@ mod tests {
     fn data_is_saved_before_a_container_is_removed() {
         let mounts = json!([{"Name": "shop_db"}, {"Name": "a".repeat(64), "Destination": "/data"}]);
         let containers: Vec<ContainerSummary> = from_value(json!([{"Names": ["/db"], "Mounts": mounts}])).unwrap();
-        let steps = container_steps("shop", &containers);
+        let steps = container_steps("shop", &containers, &[]);
         assert_eq!(steps[0], "shoal container stop db");
         assert!(steps[1].contains(" commit db "));
         assert!(steps[3].contains(" -v shop_data-aaaaaaaa:/to "));
@@ -156,5 +192,15 @@ mod tests {
 
         assert_eq!(network_steps("own", false, &[]), ["shoal network rm own"]);
         assert!(network_steps("proxy", true, &containers)[3].starts_with("shoal network connect proxy db "));
+    }
+
+    #[test]
+    fn a_container_that_its_stop_deletes_is_saved_first() {
+        let job = json!({"Id": "1", "Names": ["/job"], "Mounts": [{"Name": "a".repeat(64)}]});
+        let steps = container_steps("shop", &[from_value(job).unwrap()], &["1".to_owned()]);
+        assert!(steps[0].contains(" commit job "));
+        assert!(steps[1].contains(" --name job-volumes --volumes-from job "));
+        assert_eq!(steps[2], "shoal container stop job");
+        assert_eq!(steps[5], "shoal container rm job-volumes");
     }
 }
