@@ -50,7 +50,7 @@ pub(crate) struct Scope {
 
 #[derive(Debug)]
 enum Command {
-    Attach(String, Arc<ResolverSockets>, Scope),
+    Attach(String, Arc<ResolverSockets>, Box<Scope>),
     Detach(String),
 }
 
@@ -104,7 +104,7 @@ impl Resolver {
 
     /// Starts serving a container, replacing its previous scope.
     pub(crate) async fn attach(&self, container: &str, sockets: Arc<ResolverSockets>, scope: Scope) {
-        self.send_command(Command::Attach(container.to_owned(), sockets, scope))
+        self.send_command(Command::Attach(container.to_owned(), sockets, Box::new(scope)))
             .await;
     }
 
@@ -161,7 +161,7 @@ impl ResolverActor {
                 let lookup = Arc::new(ContainerLookup {
                     failures: UpstreamFailures::default(),
                     state: Arc::clone(&self.state),
-                    scope,
+                    scope: *scope,
                     sockets,
                 });
                 let server = ContainerServer {
