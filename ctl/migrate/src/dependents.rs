@@ -9,6 +9,7 @@ use std::path::Path;
 use shoal_console::error::Error;
 use shoal_hosts::{Findings, SurveyedHost, script};
 
+use crate::docker_paths::DEFAULT_DOCKER_ROOT;
 use crate::groups::GroupContainer;
 use uses::Use;
 
@@ -61,6 +62,8 @@ impl Dependents {
                 "restarts" => {
                     found.restarting_units.insert(owner.to_owned());
                 }
+                // dockerd finds its own data through this link, so it must not be pointed at Shoal's.
+                "link" if owner == DEFAULT_DOCKER_ROOT => {}
                 "link" => found.add(&format!("link {owner}"), None, uses::of_path(text, docker_root)),
                 "unit" => {
                     let text = uses::expand_specifiers(text, owner);
@@ -203,6 +206,7 @@ restarts\tapp@web.service\t-\t-
 unit\tshop.service\t/etc/systemd/system/shop.service\tExecStart=docker compose up
 restarts\tshop.service\t-\t-
 file\t/etc/crontab\t/opt/backup.sh\trestic backup /var/lib/docker/volumes
+link\t/var/lib/docker\t/var/lib/docker\t/big/docker
 link\t/srv/other\t/srv/other\t/srv/volumes
 ";
 
