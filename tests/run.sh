@@ -83,6 +83,8 @@ run_tests_of_other_programs() {
     fi
     step "hosts with sshd"
     tests/hosts/short.sh || status=1
+    step migration
+    tests/migrate/short.sh || status=1
     step dashboard
     SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug npm --prefix ctl/ui test || status=1
     return $status
@@ -93,7 +95,7 @@ run_tests_of_other_programs >target/other-tests.log 2>&1 &
 others=$!
 # Most tests wait for much of their time. More of them than this would only add the load of idle daemons.
 run_tests $(($(nproc) + 2)) || failed+=(tests)
-wait $others || failed+=("Traefik, buildx, Compose, SeaweedFS, the hosts with sshd or the dashboard")
+wait $others || failed+=("Traefik, buildx, Compose, SeaweedFS, the hosts with sshd, the migration or the dashboard")
 cat target/other-tests.log
 
 step leftovers

@@ -94,7 +94,7 @@ borrow_docker() {
         install -D "$(PATH=/usr/sbin:/usr/bin command -v "${program##*/}")" "$upper$program"
     done
     for program in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi "$upper/usr/sbin/$program"; done
-    cp -a --parents /usr/lib/*/xtables /usr/lib/systemd/system/docker.{service,socket} "$upper"
+    cp -r --parents /usr/lib/*/xtables /usr/lib/systemd/system/docker.{service,socket} "$upper"
     mkdir -p "$upper/etc/systemd/system/multi-user.target.wants"
     ln -s /lib/systemd/system/docker.service "$upper/etc/systemd/system/multi-user.target.wants"
 }

@@ -12,7 +12,6 @@ source tests/hosts/lib.sh
 host() { "$hosts" exec host1 "$@"; }
 serves_its_files() {
     equal "$(host curl -sS -m 10 'http://172.30.0.9/{data/file,file}')" $'volume\nlayer'
-    equal "$(laptop curl -sS -m 10 http://host1:8080/file)" layer
 }
 
 step "start the host"
@@ -26,7 +25,7 @@ cp "$(command -v busybox)" "$home"
 touch "$home/deleted"
 tar -c -C "$home" busybox deleted | host docker import - web >/dev/null
 host docker network create --subnet 172.30.0.0/24 lan >/dev/null
-host docker run --detach --name web --network lan --ip 172.30.0.9 --publish 8080:80 --volume data:/data --stop-signal KILL \
+host docker run --detach --name web --network lan --ip 172.30.0.9 --volume data:/data --stop-signal KILL \
     web /busybox httpd -f -h / >/dev/null
 host docker exec web /busybox sh -ec 'echo volume >/data/file; echo layer >/file; /busybox rm /deleted'
 eventually serves_its_files

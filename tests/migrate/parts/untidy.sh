@@ -109,9 +109,10 @@ check_start() {
     on host1 test -e $disk/shoal/volumes/uploads/_data/file
 
     step "nothing can start Docker's copies"
-    refused moved-to-shoal docker start layer
+    refused moved-to-shoal docker start wiki
     refused moved-to-shoal docker restart "$(docker inspect --format '{{.Id}}' fixed)"
-    refused moved-to-shoal compose --file site/compose.yaml up --detach
+    # Docker binds the published port before it reaches the block.
+    refused "Error response from daemon" compose --file site/compose.yaml up --detach
     eventually on host1 grep -q moved-to-shoal /var/log/supervised.service.log
     is_unchanged shoal
 }
