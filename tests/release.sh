@@ -2,7 +2,7 @@
 # Runs what CI cannot, before a release: the slow tests, upgrades from earlier releases, the macOS client as far as Linux
 # can check it, an hour under load, virtual machines for x86-64 and ARM64 with only cgroup v2, the package on a virtual
 # machine with systemd, and the release files, which it leaves in target/dist. As root, on an otherwise idle x86-64 host
-# with Debian 12, Rust and micromamba.
+# with Debian 12, Rust and micromamba. Set SHOAL_SHEPHERD as tests/tools/README.md describes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# = 0 ] || { echo "usage: tests/release.sh" >&2; exit 2; }
@@ -33,6 +33,7 @@ step tests/release-files.sh
 step tests/hosts/run.sh
 step tests/hosts/run.sh --vm
 step tests/migrate/run.sh --release target/dist
+step tests/tools/run.sh --release target/dist
 
 [ ${#failed[@]} = 0 ] || { printf 'failed: %s\n' "${failed[@]}" >&2; exit 1; }
 printf '\n== done (after %d s)\n' "$SECONDS"

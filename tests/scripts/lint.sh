@@ -27,6 +27,7 @@ shellcheck deploy/sandbox.sh tests/{release,release-files,run,soak,upgrade}.sh \
 shellcheck deploy/examples/floating/*.sh
 shellcheck ctl/{client,hosts,migrate}/scripts/*.sh
 shellcheck tests/proxy/run.sh
+shellcheck --external-sources tests/tools/*.sh tests/tools/parts/*.sh
 shellcheck deploy/link-order/workload.sh
 shellcheck tests/migrate/files/image/{count,database} tests/migrate/parts/*.sh
 cc -fsyntax-only -Wall -Wextra -Werror tests/formats/recorder/app.c tests/cluster/tests/cluster/managed_plugins/*.c \
