@@ -8,9 +8,8 @@ use shoal_sim::fault_test::{FaultMode, WorldConfig};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[test]
-fn runs_are_deterministic_per_seed() {
-    for seed in 0..4 {
+fn check_determinism(seeds: Range<u64>) {
+    for seed in seeds {
         let run = || {
             run_seed(WorldConfig {
                 seed,
@@ -39,12 +38,23 @@ fn check(seeds: Range<u64>) {
 }
 
 #[test]
+fn runs_are_deterministic_per_seed() {
+    check_determinism(0..2);
+}
+
+/// Only `tests/run.sh --all` has time for these.
+#[test]
+fn further_runs_are_deterministic() {
+    check_determinism(2..4);
+}
+
+#[test]
 fn no_seed_violates_an_invariant() {
-    check(0..40);
+    check(0..20);
 }
 
 /// Only `tests/run.sh --all` has time for these.
 #[test]
 fn no_further_seed_violates_an_invariant() {
-    check(40..150);
+    check(20..150);
 }
