@@ -2,7 +2,7 @@
 
 use shoal_api::types::{
     BackupStatus, ContainerSummary, DiskUsage, FloatingStatus, Forecast, Home, ImageSummary, Node, PlanRequest,
-    Service, Survival, SystemInfo, Task, Volume, VolumeRecord,
+    Service, Survival, Task, Volume, VolumeRecord,
 };
 use shoal_client::Client;
 use shoal_client::nodes::list_nodes;
@@ -21,8 +21,6 @@ pub(super) struct DataFacts {
     pub(super) services: Vec<Service>,
     /// The tasks of all nodes, including those that have ended.
     pub(super) tasks: Vec<Task>,
-    /// How many tasks the swarm keeps for each slot. `None` if it keeps all.
-    pub(super) history_limit: Option<u64>,
     pub(super) records: Vec<VolumeRecord>,
     pub(super) backups: Vec<BackupStatus>,
     /// The images that are in no registry and on no other node, each as `IMAGE of SERVICE`.
@@ -54,21 +52,12 @@ impl DataFacts {
             nodes,
             services,
             tasks: client.get("/tasks", ACTION).fetch().await?,
-            history_limit: history_limit(client).await?,
             records,
             backups,
             sole_images: sole_images(client, node).await?,
             host,
         })
     }
-}
-
-async fn history_limit(client: &Client) -> Result<Option<u64>, Error> {
-    let info: SystemInfo = client.get("/info", ACTION).fetch().await?;
-    let cluster = info.swarm.cluster;
-    let limit = cluster.and_then(|cluster| cluster.spec.orchestration.task_history_retention_limit);
-    // A negative limit means unlimited history. An unknown one counts as 0, which is the safe assumption.
-    Ok(u64::try_from(limit.unwrap_or(0)).ok())
 }
 
 async fn sole_images(client: &Client, node: &Node) -> Result<Vec<String>, Error> {

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use shoal_api::types::{Node, Task, TaskState};
+use shoal_api::types::{Node, Service, Task, TaskState};
 use shoal_console::error::Error;
 
 use super::facts::DataFacts;
-use super::losses::{GLOBAL_SLOT, LocalVolumes, has_data, is_anonymous, is_movable, is_on_disk};
+use super::losses::{LocalVolumes, has_data, is_anonymous, is_movable, is_on_disk};
 use crate::nodes::{SERVICE_NAME_LABEL, TASK_LABEL};
 
 /// Names the anonymous volumes with data of each slot's latest task on the host if that is not running, unless the user
@@ -55,24 +55,27 @@ fn is_latest(task: &Task, tasks: &[Task]) -> bool {
     })
 }
 
-/// Names the empty anonymous volumes that the drain would delete with their tasks, unless the user has `abandoned` them.
+/// Names the empty anonymous volumes that the drain could delete with their tasks, unless the user has `abandoned` them.
 /// A task may fill one as it stops, and the check after the drain would come too late.
-pub(super) fn short_history_problems(host: &str, data: &DataFacts, abandoned: &[String]) -> Vec<Error> {
+pub(super) fn running_task_problems(host: &str, data: &DataFacts, abandoned: &[String]) -> Vec<Error> {
     let mut problems = Vec::new();
     for volume in &data.host.volumes {
         let name = &volume.name;
         if !is_anonymous(volume) || has_data(volume) || abandoned.contains(name) {
             continue;
         }
-        if active_writer(name, data).is_some_and(|task| !stays_in_history(task, data)) {
-            problems.push(Error::usage(
-                format!(
-                    "the task history is too short to keep a drained task, so the anonymous volume {name} on {host} \
-                     would be deleted with any files that its task writes as it stops"
-                ),
-                format!("raise the limit with `shoal swarm update --task-history-limit 5`, or add --abandon {name}"),
-            ));
+        let Some(task) = active_writer(name, data) else {
+            continue;
+        };
+        let service = data.services.iter().find(|service| service.id == task.service_id);
+        if service.is_some_and(keeps_drained_tasks) {
+            continue;
         }
+        let service_name = service.map_or(&task.service_id, |service| &service.spec.name);
+        problems.push(Error::usage(
+            format!("a task of {service_name} may write to the empty anonymous volume {name} on {host} as it stops"),
+            format!("give the service a named volume instead; or, if it needs no such files, add --abandon {name}"),
+        ));
     }
     problems
 }
@@ -92,17 +95,11 @@ fn active_writer<'a>(volume: &str, data: &'a DataFacts) -> Option<&'a Task> {
     is_active.then_some(task)
 }
 
-/// Returns whether the managers keep a drained task beside its replacement. A full history loses its oldest task first.
-fn stays_in_history(task: &Task, data: &DataFacts) -> bool {
-    // A global service or job gets no replacement, and a slot always keeps its newest task.
-    if task.slot == GLOBAL_SLOT {
-        return true;
-    }
-    // A service with limited restart attempts keeps one task more than that, whatever the swarm's limit is.
-    let service = data.services.iter().find(|service| service.id == task.service_id);
-    let policy = service.and_then(|service| service.spec.task_template.restart_policy.as_ref());
-    let attempts = policy.and_then(|policy| policy.max_attempts).unwrap_or(0);
-    attempts > 0 || data.history_limit.is_none_or(|limit| limit > 1)
+/// A global task gets no replacement, so it stays in the history with its volumes. Any other task's replacements can
+/// push it out, whatever the history's limit is.
+fn keeps_drained_tasks(service: &Service) -> bool {
+    let mode = &service.spec.mode;
+    mode.global.is_some() || mode.global_job.is_some()
 }
 
 /// Returns a line of the plan for each volume of the host. An empty one counts too: a task may fill it as it stops.
@@ -235,22 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_volume_must_be_abandoned_if_the_history_drops_its_task() {
+    fn an_empty_volume_must_be_abandoned_if_its_task_gets_a_replacement() {
         let mut data = running_task_with_empty_volume();
-        for (limit, slot, attempts, expected) in [
-            (Some(0), 1, 0, 1),
-            (Some(1), 1, 0, 1),
-            (Some(2), 1, 0, 0),
-            (None, 1, 0, 0),
-            (Some(1), GLOBAL_SLOT, 0, 0),
-            (Some(1), 1, 3, 0),
-        ] {
-            data.history_limit = limit;
+        for (mode, slot, expected) in [("Replicated", 1, 1), ("ReplicatedJob", 0, 1), ("Global", 0, 0)] {
             data.tasks[0].slot = slot;
-            let template = json!({"RestartPolicy": {"Condition": "any", "MaxAttempts": attempts}});
-            data.services = from_value(json!([{"Spec": {"TaskTemplate": template}}])).unwrap();
-            assert_eq!(short_history_problems("a", &data, &[]).len(), expected);
-            assert!(short_history_problems("a", &data, &["db".to_owned()]).is_empty());
+            data.services = from_value(json!([{"Spec": {"Mode": {mode: {}}}}])).unwrap();
+            assert_eq!(running_task_problems("a", &data, &[]).len(), expected);
+            assert!(running_task_problems("a", &data, &["db".to_owned()]).is_empty());
         }
     }
 

@@ -25,7 +25,7 @@ use crate::spare::{has_home, has_local_data, writes_to_host};
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
 /// The slot number of a global service's tasks, which never move to another node.
-pub(super) const GLOBAL_SLOT: u64 = 0;
+const GLOBAL_SLOT: u64 = 0;
 
 /// The types of local volumes whose data is not on the host's disk.
 const TYPES_NOT_ON_DISK: [&str; 4] = ["nfs", "nfs4", "cifs", "tmpfs"];

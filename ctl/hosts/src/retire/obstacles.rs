@@ -29,7 +29,7 @@ pub(super) fn lost_data(node: &Node, data: &DataFacts, volumes: LocalVolumes, ab
     problems.extend(losses::standalone_problems(name, &host.containers));
     problems.extend(losses::anonymous_problems(name, &host.containers, &host.volumes));
     problems.extend(leftovers::stopped_task_problems(name, data, abandoned));
-    problems.extend(leftovers::short_history_problems(name, data, abandoned));
+    problems.extend(leftovers::running_task_problems(name, data, abandoned));
     problems.extend(losses::unrecorded_problems(node, &host.volumes, records));
     problems.extend(losses::read_only_problems(node, &host.volumes, records, abandoned));
     problems.extend(paths::problems(name, &host.paths_with_data, abandoned));
