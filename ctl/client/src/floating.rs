@@ -37,6 +37,7 @@ pub fn listed_addresses(spec: &SwarmSpec) -> Vec<IpAddr> {
 /// # Errors
 /// Fails if another machine has one of them. That address is removed again, because the swarm would take it when its
 /// owner reboots. The `earlier` addresses, which the swarm had before this command, may be in service and always stay.
+/// Also fails if another command has removed one.
 pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) -> Result<(), Error> {
     if added.is_empty() {
         return Ok(());
@@ -44,8 +45,13 @@ pub async fn check_added(client: &Client, added: &[IpAddr], earlier: &[IpAddr]) 
     let mut follow = Follow::new(Operation::FloatingProbe, Screen::Quiet)?;
     let status = wait_for_probes(client, &mut follow, added).await?;
     let mut failures = Vec::new();
-    for entry in &status.addresses {
-        let Some(&address) = added.iter().find(|address| entry.address.parse() == Ok(**address)) else {
+    for &address in added {
+        let Some(entry) = status
+            .addresses
+            .iter()
+            .find(|entry| entry.address.parse() == Ok(address))
+        else {
+            failures.push(removed_meanwhile(address));
             continue;
         };
         let fault = &entry.fault;
@@ -123,6 +129,13 @@ fn removed_again(address: IpAddr, fault: &str) -> Error {
         hint: format!(
             "choose an unused address; if only a router answers for this one, first list it in the swarm's label {FLOATING_ROUTED}"
         ),
+    }
+}
+
+fn removed_meanwhile(address: IpAddr) -> Error {
+    Error::Task {
+        message: format!("another command has removed the floating address {address} meanwhile"),
+        hint: "check that no other machine has the address, and add it again".to_owned(),
     }
 }
 

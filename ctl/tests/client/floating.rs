@@ -12,6 +12,7 @@ fn daemon(is_current: bool) -> FakeDaemon {
         "/shoal/swarm/addresses" if !is_current => error_response(404, "page not found"),
         "/shoal/swarm/addresses" => ok(json!({
             "Addresses": [
+                {"Address": "192.0.2.8", "Fault": "no node holds it"},
                 {"Address": "192.0.2.9", "Holder": {"Name": "host2"}, "Previous": {"Name": "host1"}},
                 {"Address": "fd00::9", "Fault": "no node holds it"}
             ],
@@ -32,7 +33,7 @@ fn the_addresses_are_listed_with_the_serving_nodes_and_the_command() {
     let output = run(&fake, "swarm addresses").1;
     assert_eq!(
         output.split_whitespace().collect::<Vec<_>>().join(" "),
-        "ADDRESS HOLDER STATE 192.0.2.9 host2 taking over from host1 fd00::9 no node holds it \
+        "ADDRESS HOLDER STATE 192.0.2.8 no node holds it 192.0.2.9 host2 taking over from host1 fd00::9 no node holds it \
          Serving: host2 (192.0.2.2) DNS update: succeeded Command: retrying; its last run ended with exit status: 1"
     );
     assert_eq!(run(&fake, "swarm addresses --format {{.Command.Current}}").1, "false\n");
@@ -56,6 +57,13 @@ fn the_flags_edit_the_list_of_addresses() {
         let update = fake.take().into_iter().rfind(|request| request.method == "POST");
         assert_eq!(update.unwrap().json()["Labels"]["shoal.floating.addresses"], expected);
     }
+}
+
+#[test]
+fn adding_an_address_fails_if_it_is_removed_during_the_probe() {
+    let (code, _, error) = run(&daemon(true), "swarm update --floating-address-add 192.0.2.7");
+    assert_ne!(code, Some(0));
+    assert!(error.contains("removed the floating address 192.0.2.7"), "{error}");
 }
 
 #[test]
