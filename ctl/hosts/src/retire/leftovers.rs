@@ -74,7 +74,9 @@ pub(super) fn running_task_problems(host: &str, data: &DataFacts, abandoned: &[S
         let service_name = service.map_or(&task.service_id, |service| &service.spec.name);
         problems.push(Error::usage(
             format!("a task of {service_name} may write to the empty anonymous volume {name} on {host} as it stops"),
-            format!("give the service a named volume instead; or, if it needs no such files, add --abandon {name}"),
+            format!(
+                "export what you need from the program while it runs, and then give the rest up with --abandon {name}"
+            ),
         ));
     }
     problems
