@@ -47,7 +47,16 @@ daemon_answers() {
         sleep 1
     done
 }
-daemon_starts() { daemon_answers || { sleep 5 && daemon_answers; }; }
+# Usage: daemon_starts_by DEADLINE. A busy daemon can be slow to answer, so it is asked for as long as its unit is active.
+daemon_starts_by() {
+    daemon_answers && return
+    sleep 5
+    until daemon_answers; do
+        systemctl is-active --quiet shoald.service || return
+        [ "$(date +%s)" -lt "$1" ] || return
+        sleep 1
+    done
+}
 stored_format() { cat "$DATA_ROOT/format-version" 2>/dev/null || true; }
 
 mkdir earlier
@@ -60,10 +69,11 @@ earlier_format=$(stored_format)
 # The installer waits for a daemon that hangs while it starts. Killing that lets the installer finish.
 (sleep "$PATIENCE" && systemctl kill --kill-who=main --signal=KILL shoald.service) >/dev/null 2>&1 </dev/null 9>&- &
 watchdog=$!
+deadline=$(($(date +%s) + PATIENCE))
 is_installed=true
 install_package || is_installed=false
 kill $watchdog 2>/dev/null || true
-if daemon_starts; then
+if daemon_starts_by "$deadline"; then
     $is_installed || { tail -n 20 log >&2; exit 1; }
     exit 0
 fi
@@ -80,8 +90,9 @@ if [ "$(stored_format)" = "$earlier_format" ]; then
     put_back earlier/units "$units"
     if command -v restorecon >/dev/null; then restorecon "$INSTALL_PREFIX"/bin/shoal* "$units"/shoal*; fi
     systemctl daemon-reload
+    deadline=$(($(date +%s) + PATIENCE))
     timeout "$PATIENCE" systemctl restart shoald.service >>log 2>&1 </dev/null 9>&- || true
-    if daemon_starts; then result=restored; fi
+    if daemon_starts_by "$deadline"; then result=restored; fi
 fi
 echo $result
 tail -n 5 log
