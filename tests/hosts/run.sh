@@ -13,7 +13,7 @@ cd "$repository"
 if [ $# = 0 ]; then
     tests/scripts/install-packages.sh
     if [ ! -d "$old_release" ]; then
-        programs=$(tests/scripts/build-commit.sh $old_commit)
+        programs=$(tests/scripts/build-commit.sh $old_commit release)
         deploy/package.sh "$programs"
         mv target/dist "$old_release"
     fi
