@@ -149,9 +149,10 @@ impl<'a> Sender<'a> {
 
     /// Warns that edited files join the data of a stopped service. They may be a backup that the user has unpacked.
     async fn warn_of_mixed_data(&self, remote: RemoteCopy<'_>, comparison: &Comparison<'_>, edits: &[FileEdit]) {
-        for (mount, directories) in comparison.edited_data_directories(edits) {
+        for mount in comparison.touched_data_mounts(edits) {
+            let whole_mount = BTreeSet::from([mount.clone()]);
             if self.is_any_writer_stopped(comparison, &mount)
-                && may_leave_service_files(remote, comparison, &directories, edits).await
+                && may_leave_service_files(remote, comparison, &whole_mount, edits).await
             {
                 let path = comparison.argument(&mount);
                 note(&format!(

@@ -23,6 +23,10 @@ use super::conflicts::is_same_content;
 use super::{Comparison, RemoteFiles};
 use crate::{SwarmFacts, spec};
 
+fn parent_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
 impl<'a> Comparison<'a> {
     /// Returns the mounted paths in which the checkout has files that it has fetched.
     #[must_use]
@@ -37,7 +41,7 @@ impl<'a> Comparison<'a> {
         let mut by_mount: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for edit in edits {
             let is_file = edit.new.as_ref().is_some_and(|new| new.kind == FileKind::File);
-            let directory = edit.path.rsplit_once('/').map_or("", |(parent, _)| parent);
+            let directory = parent_of(&edit.path);
             if is_file && let Some(mount) = self.written_mount(directory) {
                 by_mount
                     .entry(mount.to_owned())
@@ -46,6 +50,19 @@ impl<'a> Comparison<'a> {
             }
         }
         by_mount
+    }
+
+    /// Returns the mounted directories that services could write to, and in which the user has written a file. A file
+    /// with unchanged content counts too, because it may come from a backup of what was sent.
+    #[must_use]
+    pub fn touched_data_mounts(&self, edits: &[FileEdit]) -> BTreeSet<String> {
+        let mut mounts: BTreeSet<String> = self.edited_data_directories(edits).into_keys().collect();
+        for (path, file) in self.local {
+            if file.state.kind == FileKind::File && self.covers(path) && self.is_rewritten(path) {
+                mounts.extend(self.written_mount(parent_of(path)).map(str::to_owned));
+            }
+        }
+        mounts
     }
 
     /// Returns whether `remote` has a file that a service has created, and that the edits leave as it is.

@@ -847,6 +847,24 @@ fn only_an_edit_in_a_written_mount_may_be_an_unpacked_backup() {
 }
 
 #[test]
+fn a_file_that_is_written_again_unchanged_may_be_an_unpacked_backup() {
+    let mut copy = Copy::filled_with("a=1");
+    for path in copy.record.paths.values_mut() {
+        path.is_written = true;
+    }
+    for sent in copy.record.files.values_mut().filter_map(|file| file.sent.as_mut()) {
+        sent.stamp = "first".to_owned();
+    }
+    for (stamp, expected) in [("first", 0), ("second", 1)] {
+        let mut local = local(&files("a=1"));
+        for file in local.values_mut() {
+            file.stamp = stamp.to_owned();
+        }
+        assert_eq!(copy.compare(&local).touched_data_mounts(&[]).len(), expected);
+    }
+}
+
+#[test]
 fn a_replacement_keeps_the_mount_points_of_nested_mounts() {
     let mut copy = Copy::filled_with("a=1");
     copy.files = files("a=1 b=1 nested=");
