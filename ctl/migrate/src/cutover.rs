@@ -57,7 +57,7 @@ pub(crate) struct Originals<'a> {
 }
 
 /// Moves groups to Shoal: the one that the options name, or else all that the user has not reverted. After a failure, no
-/// further group begins, but those under way go on.
+/// further group starts, but those in progress finish.
 pub(crate) async fn start(
     ssh: &Ssh,
     fleet: &Fleet,

@@ -183,7 +183,7 @@ impl Dependents {
     }
 }
 
-/// Says what replaces a path that is relative to Docker's data root.
+/// Describes the replacement for a path that is relative to Docker's data root.
 fn fix_for_path(below: &Path, shoal_root: &str) -> String {
     let is_beside_data = below.iter().nth(2).is_some_and(|part| part != "_data");
     if !below.starts_with("volumes") {

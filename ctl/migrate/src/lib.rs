@@ -8,7 +8,7 @@
 //!   obstacles. A [`Migration`] has the resulting plan.
 //! - `disk` resolves the hosts' links, so that `docker_paths` and `adjustments` can follow binds into volumes.
 //!   `dependents` finds the units, cron jobs and links that name Docker.
-//! - `container_checks` finds what standalone containers have lost, and `layers` finds their writable layers.
+//! - `container_checks` finds containers with missing resources, and `layers` finds their writable layers.
 //! - `addresses` decides which subnets and addresses move.
 //! - Applying the plan writes the hosts' `settings` and forms Shoal's swarm, which `objects`, `secrets` and `images` fill.
 //! - `cutover` then moves the groups by the decisions of `step`, and `state` stores where each one is.

@@ -1,4 +1,4 @@
-//! When `replace` refuses to lose what services have written.
+//! Tests that `replace` refuses to delete or overwrite unfetched files.
 
 use std::collections::BTreeMap;
 use std::path::Path;
