@@ -387,7 +387,12 @@ pub(super) fn is_lacking(listings: &Listings, data: &RecoveredData, until: Times
         .iter()
         .filter(|backup| backup.time <= until)
         .max_by_key(|backup| backup.time);
-    taken.is_some_and(|backup| data.missing_from.as_ref() == Some(&backup.id))
+    let Some((taken, last_id)) = taken.zip(data.missing_from.as_ref()) else {
+        return false;
+    };
+    // After a restore, the leader knows the content of the restored backup, but the ID of the last one that was made.
+    let was_restored = data.rejected.is_some_and(|rejected| rejected.after == taken.time);
+    taken.id == *last_id || was_restored
 }
 
 fn backup_text(listings: &Listings, data: &RecoveredData, until: Timestamp, now: OffsetDateTime) -> String {
@@ -568,6 +573,10 @@ mod tests {
         let text = |data: &RecoveredData| backup_text(&listings, data, hour(5), hour(10).0);
         assert_eq!(text(&status.data[0]), "1970-01-01T02:00:00Z (8 hours old)");
         status.data[0].missing_from = Some(StoredBackup::default().id);
+        assert_eq!(text(&status.data[0]), "NONE since it was mounted");
+
+        status.data[0].missing_from = Some("a rejected backup".to_owned());
+        status.data[0].rejected.as_mut().unwrap().after = hour(2);
         assert_eq!(text(&status.data[0]), "NONE since it was mounted");
     }
 

@@ -120,5 +120,12 @@ pub(super) fn problem(tables: &Tables, data: &LostData) -> Option<String> {
             record.subject()
         ));
     }
+    if record.rejected.is_some() {
+        return Some(format!(
+            "the backup of {} lacks it, but the later ones that a restore has passed over may have it: \
+             `shoal backup ls` lists them, and `shoal backup restore --at` restores one",
+            record.subject()
+        ));
+    }
     Some(format!("the backup of {} lacks it", record.subject()))
 }
