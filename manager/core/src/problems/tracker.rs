@@ -213,6 +213,9 @@ impl Tracker {
     /// Handles a condition that holds now: starts a pending problem, or updates the known one.
     fn on_finding(&mut self, tables: &Tables, key: Key, mut finding: Finding, now: Timestamp) {
         self.restart_unannounced_errors(&key, now);
+        if self.has_returned_without_cause(&key, now) {
+            self.dismiss(&key);
+        }
         // Only a problem whose condition holds can be a new cause. A lesser problem must not hide a worse one.
         let cause = finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
         if cause.is_none_or(|cause| cause.cleared.is_some() || cause.severity() < finding.problem.severity) {
@@ -288,6 +291,23 @@ impl Tracker {
         {
             entry.finding.problem.since = now;
         }
+    }
+
+    /// Returns whether a route's errors had cleared along with their cause, which is still recovering. Errors that are
+    /// found now are a new incident, for which the message about that cause does not stand.
+    fn has_returned_without_cause(&self, key: &Key, now: Timestamp) -> bool {
+        let Some(entry) = self.entries.get(key) else {
+            return false;
+        };
+        // The routes of one site fail and recover together, in any order.
+        let cause_key = entry
+            .finding
+            .cause
+            .as_ref()
+            .filter(|cause| cause.family != Rule::RouteErrors);
+        let cause = cause_key.and_then(|cause| self.entries.get(cause));
+        let has_recovered = |entry: &Entry| entry.cleared.is_some_and(|end| now > end.at + EXITS_LINGER);
+        key.family == Rule::RouteErrors && has_recovered(entry) && cause.is_some_and(has_recovered)
     }
 
     /// Makes a node's unannounced fault critical once a site fails because of it, so that one message stands for both.

@@ -209,3 +209,21 @@ fn the_exits_of_an_ended_incident_do_not_complete_a_crash_loop() {
         assert_eq!(count_loops(&swarm), expected);
     }
 }
+
+#[test]
+fn a_site_that_fails_again_while_its_node_is_recovering_gets_its_own_message() {
+    let mut swarm = shop();
+    swarm.is_worker_up = false;
+    swarm.wait(20);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(100);
+    swarm.assert_outage("Node two is down");
+    swarm.revive_worker();
+    swarm.report(Default::default());
+    swarm.fail_routes(&[]);
+    swarm.wait(70);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(100);
+    let rules: Vec<Rule> = swarm.announced().iter().map(|record| record.problem.rule).collect();
+    assert_eq!(rules, [Rule::NodeDown, Rule::RouteErrors]);
+}
