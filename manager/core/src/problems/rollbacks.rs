@@ -129,6 +129,11 @@ pub(super) fn release_before_errors(tables: &Tables, service: &Service, since: T
     Some(culprit.describe(tables, service))
 }
 
+/// Returns when a release last changed the service's tasks or route labels, unless it was rolled back.
+pub(super) fn last_release_at(tables: &Tables, service: &Service, now: Timestamp) -> Option<Timestamp> {
+    find_culprit(tables, service, now, serves_differently).map(|culprit| culprit.last_at)
+}
+
 /// Returns whether a site of the service was down at the time of a release, and has recovered since. The release has
 /// then been seen to work, and its rollback may return to the broken version.
 fn was_repair(tables: &Tables, service: &Service, released_at: Timestamp) -> bool {

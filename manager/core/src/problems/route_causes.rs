@@ -12,7 +12,9 @@ use shoal_syntax::label::{
 
 use super::check::{AVAILABILITY, Check, Subject, Suspect, family, sentence};
 use super::dependencies::{Dependencies, names_host, removed_dependency, removed_external};
-use super::rollbacks::{Suspicion, change_elsewhere, release_before_errors, release_of_stack, reverted_migration};
+use super::rollbacks::{
+    Suspicion, change_elsewhere, last_release_at, release_before_errors, release_of_stack, reverted_migration,
+};
 use super::slots::Slots;
 use super::task_fixes::{is_safe_to_paste, logs_command};
 use super::undo::service_rollback;
@@ -20,7 +22,8 @@ use super::workloads::has_raised_limit;
 use crate::alerts::causes;
 use crate::explain::remedies;
 use crate::limits::{
-    DEPENDENCIES_NAMED_MAX, ERROR_RATE_LINGERS, EXIT_RECENT, INCIDENT_WINDOW, ROUTE_RELEASE_SUSPECTED, SLOW_START,
+    DEPENDENCIES_NAMED_MAX, ERROR_RATE_LINGERS, EXIT_RECENT, INCIDENT_WINDOW, ROUTE_DOWN_DELAY,
+    ROUTE_RELEASE_SUSPECTED, SLOW_START,
 };
 use crate::predicates::is_live;
 use crate::routes::{SignInFault, allowance_hint, find_sign_in, named_service};
@@ -28,6 +31,8 @@ use crate::store::Tables;
 
 /// The highest value that `shoal.route.probe-slow` accepts.
 const PROBE_SLOW_SECONDS_MAX: u64 = 300;
+
+const NOTHING_NEEDED: &str = "If the site works, nothing more is needed.";
 
 /// Returns what to add to the cause, and the fix, for a route whose service should have tasks.
 pub(super) fn likely_cause(
@@ -54,7 +59,14 @@ pub(super) fn likely_cause(
         leads.extend(just_stopped(tables, service, dependencies, since));
     }
     let lacks_server = !leads.is_empty();
-    let may_blame_change = !follows_node_loss(tables, url);
+    let awaits_correction = was_just_corrected(check, service, url, dependencies, fault);
+    if awaits_correction {
+        leads.push((
+            "A newer release may have ended the failure: this report can include earlier requests.".to_owned(),
+            NOTHING_NEEDED.to_owned(),
+        ));
+    }
+    let may_blame_change = !awaits_correction && !follows_node_loss(tables, url);
     let mut release = None;
     if may_blame_change {
         release = reverted_migration(tables, service, since).or_else(|| release_before_errors(tables, service, since));
@@ -83,10 +95,7 @@ pub(super) fn likely_cause(
         // The site's own release often is that of its neighbours too.
         if fault.is_none() && !has_rollback && was_just_rolled_back(check, service, since) {
             let cause = "It has just been rolled back, and the error rate still includes earlier requests.";
-            leads.push((
-                cause.to_owned(),
-                "If the site works, nothing more is needed.".to_owned(),
-            ));
+            leads.push((cause.to_owned(), NOTHING_NEEDED.to_owned()));
         } else if may_blame_change && !lacks_server && !has_rollback {
             leads.extend(change_nearby(tables, service, dependencies, since, onset));
         }
@@ -99,6 +108,33 @@ pub(super) fn likely_cause(
     let (mut causes, fixes): (Vec<String>, Vec<String>) = leads.into_iter().unzip();
     causes.retain(|cause| !cause.is_empty());
     (causes.join(" "), fixes.join(" "))
+}
+
+/// Returns whether the site, or a service that it may need, got a release after its errors were recorded, so recently
+/// that the nodes' reports do not show the result yet. A rollback would undo what may have been the repair.
+fn was_just_corrected(
+    check: &Check<'_>,
+    service: &Service,
+    url: &str,
+    dependencies: &Dependencies<'_>,
+    fault: Option<ProbeFault>,
+) -> bool {
+    let tables = check.tables;
+    let record = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
+    let Some(record) = record.filter(|record| record.end.is_none() && record.problem.caused_by.is_none()) else {
+        return false;
+    };
+    let report_lag = if fault.is_some() {
+        ROUTE_DOWN_DELAY
+    } else {
+        ERROR_RATE_LINGERS
+    };
+    let mut services = needed_in_stack(tables, service, dependencies);
+    services.push(service);
+    services
+        .into_iter()
+        .filter_map(|service| last_release_at(tables, service, check.now))
+        .any(|at| at > record.meta.created_at && check.now.since(at) < report_lag)
 }
 
 /// Returns whether a user has rolled the service back after its errors began, so recently that the nodes still count them.

@@ -384,3 +384,17 @@ fn the_errors_from_before_a_rollback_are_not_blamed_on_another_change() {
     let cause = &listed[0].problem.cause;
     assert!(cause.contains("has just been rolled back"), "{cause}");
 }
+
+#[test]
+fn a_corrected_release_is_not_undone_while_the_reports_include_earlier_errors() {
+    let mut swarm = Swarm::new();
+    switch_database(&mut swarm);
+    fix_for_failing_site(&mut swarm);
+    swarm.release(labelled("depends-on", "shop_db17:started", site("web:3")), false);
+    for (seconds, advises_rollback) in [(35, false), (250, true)] {
+        swarm.wait(seconds);
+        let listed = swarm.list(ActorKind::Host, None);
+        let fix = &listed[0].problem.fix;
+        assert_eq!(fix.contains("rollback"), advises_rollback, "{fix}");
+    }
+}
