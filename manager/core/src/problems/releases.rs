@@ -282,8 +282,8 @@ pub(super) fn describe_closed_port(reason: &str) -> Option<String> {
     let (_, rest) = reason.split_once(" on the route's port ")?;
     let port: u16 = rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()?;
     Some(format!(
-        "Nothing listened on the route's port {port}. The program may use another port, or listen on 127.0.0.1 \
-         instead of 0.0.0.0."
+        "Nothing listened on the route's port {port}. The program may need longer to start, use another port, or \
+         listen on 127.0.0.1 instead of 0.0.0.0."
     ))
 }
 

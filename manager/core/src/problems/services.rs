@@ -759,8 +759,10 @@ impl AvailabilityRules<'_> {
             (format!("{}: {}.", explanation.name, explanation.reason), fix)
         } else if explanation.stage == Stage::Running && self.slots.unready > 0 {
             (
-                "A task does not listen on the port of its route, or only on 127.0.0.1.".to_owned(),
-                format!("{restart} {details}"),
+                "A task does not listen on the port of its route. Its program is still starting, uses another port, or \
+                 listens only on 127.0.0.1."
+                    .to_owned(),
+                format!("{} shows how far it has come. {restart} {details}", task_fixes::logs_command(self.name)),
             )
         } else if explanation.stage != Stage::Placement && !self.slots.failed.is_empty() {
             (
