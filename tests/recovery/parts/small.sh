@@ -6,13 +6,16 @@ stored_objects() {
     echo 'fs.tree /buckets/shop' | laptop weed shell -master="$server:9333" 2>/dev/null | grep -oE '[0-9a-f]{64}' | sort
 }
 
+count_state_backups() { shoal backup ls --swarm --quiet | wc -l; }
+has_more_state_backups() { (($(count_state_backups) > $1)); }
+
 # Usage: reaches_storage HOST. Connects from a task to the S3 server, which refuses the request.
 reaches_storage() {
     contains "$(on "$1" "shoal exec \$(shoal ps -q --filter name=notes_web) timeout 5 wget -O - http://$server:8333/" 2>&1)" HTTP/1.1
 }
 
 test_small() {
-    local objects key output
+    local objects key output states
     start_site 6
     protect_two_projects
 
@@ -67,7 +70,9 @@ test_small() {
     step "resume the backups"
     on host5 "shoal exec \$(shoal ps -q --filter name=notes_web) sh -c 'echo later >/www/data/record'"
     saved=$(contents host5 8081 8082)
+    states=$(count_state_backups)
     shoal swarm resume --yes
+    eventually has_more_state_backups "$states"
     shoal backup create --all
     [ "$(stored_objects)" != "$objects" ] || fail "the recovered swarm has stored no backup"
 

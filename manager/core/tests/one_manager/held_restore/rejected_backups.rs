@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use shoal_manager_core::Input;
-use shoal_manager_core::backups::repository;
+use shoal_manager_core::backups::{repository, unprotected};
 use shoal_proto::model::{BackupAction, DataJobSuccess, Id, NodeId, RejectedBackups, TaskState, Timestamp};
 
 use super::mounts::{request_action, with_new_node_as};
@@ -97,6 +97,8 @@ fn a_partial_restore_keeps_another_member_s_later_backup_out_of_a_recovery() {
         ..DataJobSuccess::default()
     };
     restore_db(&mut old, &Ok(download));
+    let gaps = unprotected(old.plane.tables());
+    assert!(gaps.iter().any(|gap| gap.name == "volume new"), "{gaps:?}");
     let mut host = recover(old, false);
     for name in ["rows", "new"] {
         assert_eq!(source_of(&mut host, name).0, "db.1");
