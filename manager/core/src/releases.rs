@@ -28,6 +28,7 @@ mod target;
 pub(crate) mod view;
 
 pub(crate) use admit::preview_release;
+pub(crate) use newer_data::data_of_both_images;
 pub(crate) use one_off::job_spec;
 pub use route_guards::guard_warnings;
 pub(crate) use route_guards::lost_access_guard;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     EntryStage, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
-    Timestamp, UpdateState,
+    TaskState, Timestamp, UpdateState,
 };
 use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE};
 
@@ -25,7 +25,7 @@ use crate::limits::{
 use crate::named_hosts::networks;
 use crate::names::utc;
 use crate::predicates::{has_failed, update_state};
-use crate::releases::has_run_job;
+use crate::releases::{data_of_both_images, has_run_job};
 use crate::store::Tables;
 
 const THAT_RELEASE: &str = "that release";
@@ -176,6 +176,44 @@ pub(super) fn reverted_migration(tables: &Tables, service: &Service, since: Time
         ),
         has_command: true,
         rolled_out_at: Some(revision.since),
+    })
+}
+
+/// Names the stack's last revision if it started a newer image on the service's data, and the earlier image has failed
+/// since the revert.
+pub(super) fn reverted_image(tables: &Tables, service: &Service, now: Timestamp) -> Option<Suspicion> {
+    let revision = tables.stack_revisions(service.spec.stack()?).pop()?;
+    let name = &service.spec.name;
+    let entry = tables.entry_named(revision.id, name)?;
+    let was_reverted = revision.failure.is_some() && entry.before.as_deref()?.task == service.spec.task;
+    if revision.origin != RevisionOrigin::Deploy || !was_reverted {
+        return None;
+    }
+    let data = data_of_both_images(entry.after.as_deref()?, &service.spec)?;
+    let at = revision.meta.created_at;
+    // A crash loop soon displaces the first failed tasks from the history, so only its record tells when it began.
+    let record = tables.newest_problem_record(&format!("{}:{}", Rule::CrashLoop, service.id));
+    let open = record.filter(|record| record.end.is_none());
+    let since = open.map_or(now, |record| record.problem.since);
+    let follows_revert = (at..revision.since + INCIDENT_WINDOW).contains(&since);
+    let failed_task = revision.failure.as_ref()?.task.and_then(|id| tables.task(id));
+    let has_run_nothing = failed_task.is_some_and(|task| task.status.state == TaskState::Rejected);
+    if !follows_revert || !entry.is_applied() || has_run_nothing {
+        return None;
+    }
+    Some(Suspicion {
+        cause: format!(
+            "This began with the revert of {}, whose newer image may have converted the files in {data}.",
+            revision_name(&revision)
+        ),
+        fix: format!(
+            "Correct the new version and release it with `{}` in the project's directory, or restore a backup from \
+             before {}.",
+            up_command(&service.spec),
+            utc(at)
+        ),
+        has_command: true,
+        rolled_out_at: None,
     })
 }
 

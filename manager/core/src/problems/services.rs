@@ -313,7 +313,8 @@ impl AvailabilityRules<'_> {
             return rollbacks::release_before_errors(tables, service, check.now)
                 .or_else(|| rollbacks::suspected_release(tables, service, check.now));
         }
-        let own = rollbacks::suspected_release(tables, service, check.now);
+        let own = rollbacks::reverted_image(tables, service, check.now)
+            .or_else(|| rollbacks::suspected_release(tables, service, check.now));
         let has_completed = |task: &Task| task.status.state == TaskState::Complete && *task.spec == service.spec.task;
         let has_worked = is_job && tables.service_tasks(service.id).any(|task| has_completed(task));
         if (own.is_some() && !has_worked) || has_kills {

@@ -176,6 +176,14 @@ fn healthy_task<'a>(
         .max_by_key(|task| task.meta.created_at)
 }
 
+/// Returns a volume or host path that two specs of a service write to with different images. A job has none.
+pub(crate) fn data_of_both_images<'a>(newer: &'a ServiceSpec, earlier: &ServiceSpec) -> Option<&'a str> {
+    if newer.mode.is_job() || is_same_image(&newer.task.container, &earlier.task.container) {
+        return None;
+    }
+    shared_data(&earlier.task, &newer.task)
+}
+
 /// Compares the digests if both are pinned, and otherwise the names.
 pub(super) fn is_same_image(one: &ContainerSpec, other: &ContainerSpec) -> bool {
     match (one.image.split_once('@'), other.image.split_once('@')) {

@@ -3,7 +3,7 @@
 
 use shoal_proto::model::{PortConfig, ServiceSpec, TaskState};
 
-use super::newer_data::{is_same_image, shared_data};
+use super::newer_data::{data_of_both_images, is_same_image};
 use super::route_guards::missing_routes;
 use crate::named_hosts::{names_other_host, servers};
 use crate::store::Tables;
@@ -115,17 +115,11 @@ fn first_data(spec: &ServiceSpec) -> Option<&str> {
 /// Returns a volume or host path on which the current image has been started, and which an earlier image would get.
 fn newer_data<'a>(tables: &Tables, current: &'a ServiceSpec, earlier: &ServiceSpec) -> Option<&'a str> {
     let image = &current.task.container;
-    if current.mode.is_job() || is_same_image(image, &earlier.task.container) {
-        return None;
-    }
+    let data = data_of_both_images(current, earlier)?;
     let service = tables.service_named(&current.name)?;
     let has_started = tables
         .service_tasks(service.id)
         .filter(|task| is_same_image(&task.spec.container, image))
         .any(|task| (TaskState::Starting..=TaskState::Failed).contains(&task.status.state));
-    if has_started {
-        shared_data(&earlier.task, &current.task)
-    } else {
-        None
-    }
+    has_started.then_some(data)
 }

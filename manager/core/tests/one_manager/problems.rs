@@ -43,6 +43,8 @@ fn worker() -> NodeId {
 struct Swarm {
     host: TestHost,
     is_worker_up: bool,
+    /// An image whose tasks exit, whatever its name says.
+    crashing_image: Option<&'static str>,
 }
 
 impl Swarm {
@@ -59,6 +61,7 @@ impl Swarm {
         let mut swarm = Self {
             host,
             is_worker_up: true,
+            crashing_image: None,
         };
         swarm.connect();
         swarm.wait(20);
@@ -109,9 +112,13 @@ impl Swarm {
     fn work(&mut self, node: NodeId, session: SessionId) {
         let tasks = self.host.plane.tables().node_tasks(node);
         let reports = tasks.filter_map(|task| {
+            let mut image = task.spec.container.image.as_str();
+            if self.crashing_image == Some(image) {
+                image = "crash";
+            }
             Some(TaskReport {
                 task: task.id,
-                status: next_status(task, self.host.now)?,
+                status: next_status(task, image, self.host.now)?,
             })
         });
         self.host.input(Input::Reports {
@@ -269,8 +276,7 @@ impl Swarm {
     }
 }
 
-fn next_status(task: &Task, now: Timestamp) -> Option<TaskStatus> {
-    let image = &task.spec.container.image;
+fn next_status(task: &Task, image: &str, now: Timestamp) -> Option<TaskStatus> {
     let state = match task.status.state {
         state if state < TaskState::Assigned || state.is_terminal() => return None,
         _ if task.desired == TaskState::Ready => return None,

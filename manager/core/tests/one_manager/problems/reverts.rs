@@ -398,3 +398,21 @@ fn a_corrected_release_is_not_undone_while_the_reports_include_earlier_errors() 
         assert_eq!(fix.contains("rollback"), advises_rollback, "{fix}");
     }
 }
+
+#[test]
+fn an_image_that_fails_after_a_revert_may_have_met_converted_files() {
+    let mut swarm = Swarm::new();
+    swarm.release(database("db", "db:1", 1), true);
+    swarm.wait(200);
+    swarm.release(database("db", "crash:2", 1), true);
+    swarm.wait(3);
+    swarm.crashing_image = Some("db:1");
+    swarm.wait(400);
+    let announced = swarm.announced();
+    let problem = &announced[0].problem;
+    assert!(
+        problem.cause.contains("may have converted the files in data"),
+        "{announced:#?}"
+    );
+    assert!(!problem.fix.contains("rollback"), "{problem:?}");
+}
