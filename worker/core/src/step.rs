@@ -273,9 +273,9 @@ fn decide_down(machine: &TaskMachine, context: &StepContext<'_>) -> Step {
     if machine.endpoint.is_some() {
         return Step::Perform(Operation::RemoveEndpoint);
     }
-    let blocks_successor = |task: &Task| task.has_cluster_volumes() || task.compose_container().is_some();
+    let blocks_successor = |task: &Task| !task.spec.container.mounts.is_empty() || task.compose_container().is_some();
     // A container that never started has no logs to keep. It is removed at once if the host is shutting down, or if it
-    // holds cluster volumes or its slot's files, which the next task needs.
+    // holds mounts or its slot's files, which a restore or the next task needs.
     let never_started = machine.container == ContainerPhase::Created;
     if never_started && (context.is_shutting_down || machine.task().is_some_and(blocks_successor)) {
         return Step::Perform(Operation::RemoveContainer);

@@ -178,3 +178,13 @@ fn a_deleted_task_s_container_stays_until_its_anonymous_volumes_are_taken_over()
     worker.feed(1200, vec![Input::Tick]);
     assert_eq!(worker.log[2..], ["pull web:2 true", "create web:2", "remove"]);
 }
+
+#[test]
+fn a_task_that_is_shut_down_before_its_start_releases_its_mounts() {
+    let mut worker = Worker::new();
+    let mut prepared = task(1, vec![volume("team", "shop")]);
+    worker.assign(0, prepared.clone());
+    prepared.task.desired = TaskState::Shutdown;
+    worker.assign(1, prepared);
+    assert_eq!(worker.log, ["pull web:1 true", "create web:1", "remove"]);
+}
