@@ -70,6 +70,28 @@ fn unescape(field: &[u8]) -> Option<PathBuf> {
     Some(OsString::from_vec(path).into())
 }
 
+/// Returns the mount points that the content of `/etc/fstab` mounts at boot, and that `mounts` lacks.
+#[must_use]
+pub fn missing_points(fstab: &str, mounts: &[MountEntry]) -> Vec<PathBuf> {
+    let mut missing = Vec::new();
+    for line in fstab.lines() {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [source, point, _file_system, options, ..] = fields[..] else {
+            continue;
+        };
+        if source.starts_with('#') || options.split(',').any(|option| option == "noauto") {
+            continue;
+        }
+        if let Some(point) = unescape(point.as_bytes())
+            && point.is_absolute()
+            && !mounts.iter().any(|mount| mount.point == point)
+        {
+            missing.push(point);
+        }
+    }
+    missing
+}
+
 /// Returns the canonical paths of the mount points at or below a directory, which need not exist.
 pub fn points_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let directory = match directory.canonicalize() {

@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, watch};
 use super::drill_spec::{drill_spec, is_drill, limit_fallocate};
 use super::failure::{fatal, temporary};
 use super::hooks::run_hooks;
+use super::host_paths;
 use super::local_volumes;
 use super::mount_content::MountContent;
 use super::namespaces::joined_tasks;
@@ -175,6 +176,7 @@ impl Containers for TaskContainers {
         let assignments = Arc::clone(&self.assignments.borrow());
         let recorded_volumes = local_volumes::recorded_names(&request.task, &assignments);
         self.check_volumes(&recorded_volumes, &assignments).await?;
+        host_paths::check(&request.task).await?;
         let confinement = Confinement::from_labels(&request.task.service_labels);
         let kept_layer = kept_layer(&request.task, &assignments);
         let mut spec = container_spec(request).map_err(|error| fatal(&error))?;

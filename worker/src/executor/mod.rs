@@ -15,6 +15,7 @@ mod drill_spec;
 mod driver;
 mod failure;
 mod hooks;
+pub(crate) mod host_paths;
 mod images;
 mod local_volumes;
 mod mount_content;

@@ -1,13 +1,16 @@
 //! Detects CPU, memory and disk pressure from the kernel's pressure stall information (PSI; Linux 4.20,
 //! Documentation/accounting/psi.rst). Low available memory also counts as memory pressure. Also detects a full disk.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use shoal_fs::disk::space::{Disk, disks_of};
-use shoal_proto::model::NodePressure;
+use shoal_fs::disk::space::{Disk, disks_with_paths};
+use shoal_proto::model::{AssignmentSet, NodePressure, TaskState};
 use shoal_spawn::spawn_blocking;
 use tokio::sync::watch;
 
+use crate::executor::host_paths::written_paths;
 use crate::limits::DISK_SPACE_INTERVAL;
 
 /// Directory of the PSI files. If the kernel has PSI disabled they are missing, and no stalls are reported.
@@ -104,10 +107,16 @@ impl PressureGauge {
 
 /// Keeps `is_full` and `latest` up to date until the future is dropped. It runs apart from the session, because a busy
 /// disk must not delay a heartbeat.
-pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>, latest: watch::Sender<Vec<Disk>>) {
+pub(crate) async fn watch_disks(
+    data_root: PathBuf,
+    assignments: watch::Receiver<Arc<AssignmentSet>>,
+    is_full: watch::Sender<bool>,
+    latest: watch::Sender<Vec<Disk>>,
+) {
     loop {
         let root = data_root.clone();
-        if let Ok(Ok(disks)) = spawn_blocking(move || disks_of(&root)).await {
+        let paths = paths_in_use(&assignments.borrow());
+        if let Ok(Ok(disks)) = spawn_blocking(move || disks_with_paths(&root, &paths)).await {
             is_full.send_modify(|is_full| {
                 *is_full = if *is_full {
                     !disks.iter().all(Disk::has_recovered)
@@ -119,6 +128,15 @@ pub(crate) async fn watch_disks(data_root: PathBuf, is_full: watch::Sender<bool>
         }
         tokio::time::sleep(DISK_SPACE_INTERVAL).await;
     }
+}
+
+/// Returns the sources of the writable bind mounts of the tasks that should run.
+fn paths_in_use(assignments: &AssignmentSet) -> BTreeSet<PathBuf> {
+    let tasks = assignments.tasks.values().map(|assignment| &assignment.task);
+    tasks
+        .filter(|task| task.desired <= TaskState::Complete)
+        .flat_map(written_paths)
+        .collect()
 }
 
 /// Returns available memory as a percentage of the total. See proc_meminfo(5).

@@ -305,7 +305,12 @@ impl Membership {
             health,
         };
         tasks.spawn(boxed(sampler.run(self.parts.events.subscribe().live)));
-        tasks.spawn(boxed(watch_disks(self.config.data_root.clone(), is_disk_full, disks)));
+        tasks.spawn(boxed(watch_disks(
+            self.config.data_root.clone(),
+            self.parts.assignments.subscribe(),
+            is_disk_full,
+            disks,
+        )));
         tasks
     }
 

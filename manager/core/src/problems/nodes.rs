@@ -15,7 +15,7 @@ use crate::names::{display_name, end_maintenance, name_list, utc};
 use crate::predicates::is_in_maintenance;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::store::Tables;
-use crate::store::mounts::local_mounts;
+use crate::store::mounts::writes_local_data;
 use crate::volumes::{advice, records};
 
 /// The rules that need the node's health report.
@@ -33,11 +33,11 @@ const FREE_SPACE: &str = "On that host, `shoal builder prune -f` removes unused 
     No prune removes the large container of an exited task, so use `shoal rm` with its ID.";
 
 /// No prune frees what services have written.
-const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what uses the space. If it is a service's data, \
-    enlarge the disk, delete files that the service does not need, or move it to another node. Otherwise limit large \
-    logs, or remove unused build cache with `shoal builder prune -f`. `shoal image prune` removes unused untagged \
-    images, even if no other host has them. No prune removes the large container of an exited task, so use `shoal rm` \
-    with its ID.";
+const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what uses the space, and `du` does for a \
+    host path. If it is a service's data, enlarge the disk, delete files that the service does not need, or move it to \
+    another node. Otherwise limit large logs, or remove unused build cache with `shoal builder prune -f`. \
+    `shoal image prune` removes unused untagged images, even if no other host has them. No prune removes the large \
+    container of an exited task, so use `shoal rm` with its ID.";
 
 const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, delete files there, however small. In its \
     mount point, `du --inodes -xS . | sort -n | tail` lists the directories with the most files.";
@@ -45,11 +45,11 @@ const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, delete f
 /// A disk that is less full than this has room in bytes. It is below the 95% of a full disk, because reports lag.
 const ROOMY_DISK_PERCENT: u8 = 90;
 
-/// Returns the names of the services whose tasks have writable local volumes on the node.
+/// Returns the names of the services whose tasks write to local volumes or host paths on the node.
 fn services_with_data(tables: &Tables, node: NodeId) -> Vec<String> {
     let mut names = BTreeSet::new();
     for task in tables.node_tasks(node) {
-        if local_mounts(&task.spec).any(|mount| mount.is_writable)
+        if writes_local_data(&task.spec)
             && let Some(service) = tables.service(task.service)
         {
             names.insert(service.spec.name.clone());

@@ -80,9 +80,15 @@ impl Disk {
 /// Measures the file system of a directory, and then each writable local disk that is mounted below it, such as that of
 /// a volume.
 pub fn disks_of(directory: &Path) -> io::Result<Vec<Disk>> {
+    disks_with_paths(directory, &BTreeSet::new())
+}
+
+/// Like [`disks_of`], but also measures the writable local disks that hold `paths`. It follows no links in those,
+/// because one may lead to a file server that does not answer.
+pub fn disks_with_paths(directory: &Path, paths: &BTreeSet<PathBuf>) -> io::Result<Vec<Disk>> {
     let mut disks = vec![Disk::measure(directory)?];
     let mut devices = BTreeSet::from([directory.metadata()?.dev()]);
-    for point in local_disks(mount_table::read()?, &directory.canonicalize()?) {
+    for point in local_disks(&mount_table::read()?, &directory.canonicalize()?, paths) {
         // The disk may have been unmounted since the table was read.
         let Ok(metadata) = point.metadata() else { continue };
         let is_new_device = devices.insert(metadata.dev());
@@ -93,14 +99,22 @@ pub fn disks_of(directory: &Path) -> io::Result<Vec<Disk>> {
     Ok(disks)
 }
 
-/// Returns the mount points of the writable local file systems at or below `directory`.
-fn local_disks(mounts: Vec<MountEntry>, directory: &Path) -> BTreeSet<PathBuf> {
-    let is_wanted = |mount: &MountEntry| {
-        mount.point.starts_with(directory)
-            && LOCAL_FILE_SYSTEMS.contains(&mount.file_system.as_str())
+/// Returns the mount points of the writable local file systems that are at or below `directory`, or hold one of `paths`.
+fn local_disks(mounts: &[MountEntry], directory: &Path, paths: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    let below = mounts.iter().filter(|mount| mount.point.starts_with(directory));
+    let holding = paths.iter().filter_map(|path| {
+        path.ancestors()
+            .find_map(|ancestor| mounts.iter().find(|mount| mount.point == ancestor))
+    });
+    let is_wanted = |mount: &&MountEntry| {
+        LOCAL_FILE_SYSTEMS.contains(&mount.file_system.as_str())
             && mount.super_options.split(',').any(|option| option == "rw")
     };
-    mounts.into_iter().filter(is_wanted).map(|mount| mount.point).collect()
+    below
+        .chain(holding)
+        .filter(is_wanted)
+        .map(|mount| mount.point.clone())
+        .collect()
 }
 
 #[cfg(test)]
@@ -132,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn only_writable_local_disks_below_the_directory_are_measured() {
+    fn only_writable_local_disks_with_data_are_measured() {
         let mounts = mount_table::parse(
             "1 0 8:1 / /home rw - ext4 /dev/sda1 rw\n\
              2 0 8:2 / /data/volumes/db/_data rw - xfs /dev/sdb rw,noquota\n\
@@ -140,8 +154,13 @@ mod tests {
              4 0 0:4 / /data/volumes/share/_data rw - nfs4 files:/ rw\n",
         );
         assert_eq!(
-            local_disks(mounts, Path::new("/data")),
+            local_disks(&mounts, Path::new("/data"), &BTreeSet::new()),
             BTreeSet::from(["/data/volumes/db/_data".into()])
+        );
+        let paths = BTreeSet::from(["/home/shop/db".into(), "/data/volumes/share/_data/files".into()]);
+        assert_eq!(
+            local_disks(&mounts, Path::new("/var"), &paths),
+            BTreeSet::from(["/home".into()])
         );
     }
 }
