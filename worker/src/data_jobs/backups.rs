@@ -325,7 +325,15 @@ impl BackupRun<'_> {
             success.warn(&others);
         }
         let tags = self.retention_tags(&upload.series);
-        let has_retention = self.is_scheduled && !keep.is_empty();
+        let mut has_retention = self.is_scheduled && !keep.is_empty();
+        if let Some(damage) = self.find_damage()? {
+            // An old backup may be the last intact one.
+            has_retention = false;
+            success.warn(&format!(
+                "the repository failed its check, so this backup and earlier ones may not be restorable ({damage}): \
+                 repair it by putting its missing files back, or back up to a new location"
+            ));
+        }
         // If the data has shrunk, exempt the previous backup from retention. This comes before the upload, so that a
         // crash in between cannot leave the larger backup unprotected.
         if has_retention && let Some(larger_backup) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
@@ -348,6 +356,17 @@ impl BackupRun<'_> {
             sent: data_added,
             ..success
         })
+    }
+
+    /// Checks the repository's structure without reading its data, and returns restic's error. A new backup reuses
+    /// whatever the index lists, even if the storage has lost those files.
+    fn find_damage(&self) -> Result<Option<String>, StepError> {
+        if self.earlier.is_empty() {
+            return Ok(None);
+        }
+        let check = self.restic.command(&["check", "--with-cache", "--no-lock"]);
+        let outcome = self.job.wait(self.restic.run(check, RESTIC_STALL, drop))?;
+        Ok(outcome.err().map(|failure| failure.reason))
     }
 
     /// Returns the tags by which retention groups backups: the series, the swarm, and whether the backup is scheduled.

@@ -324,6 +324,13 @@ fn failures_are_explained_and_damage_nothing() {
     refused("backup restore app", "not enough disk space");
     fs::remove_file(fill).unwrap();
 
+    let packs = swarm.directory().join("repository/data");
+    let lost_packs = swarm.directory().join("lost-packs");
+    fs::rename(&packs, &lost_packs).unwrap();
+    fs::create_dir(&packs).unwrap();
+    assert_has(&manager.shoal_line("backup create app").err, "may not be restorable");
+    run_ok("cp", &["-rT", &lost_packs.to_string_lossy(), &packs.to_string_lossy()]);
+
     run_ok(
         "sh",
         &[
