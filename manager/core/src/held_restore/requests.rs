@@ -6,7 +6,7 @@ use std::path::Path;
 
 use shoal_proto::model::{
     BackupAction, BackupRecord, ControlError, ControlErrorKind, ControlReply, LostData, LostDataState, NodeId,
-    RecoveryAction, RecoveryMode, SwarmRecovery, TaskState,
+    RecoveryAction, RecoveryMode, RejectedBackups, SwarmRecovery, TaskState,
 };
 use shoal_syntax::label::FLOATING_PAUSED;
 
@@ -45,7 +45,14 @@ pub(crate) fn apply(
                 "a drill cannot take the old swarm's place: recover on empty hosts, without --drill",
             ));
         }
+        // A backup of this state would lack the old nodes' labels and constraints.
+        (RecoveryAction::Resume, RecoveryMode::Paused) if !recovery.has_new_nodes => {
+            return Err(refusal(
+                "the recovery has not restored any data yet: run the same `shoal swarm create --restore` command again",
+            ));
+        }
         (RecoveryAction::Resume, RecoveryMode::Paused) => {
+            reject_later_backups(pending, &recovery);
             recovery.mode = RecoveryMode::Resumed;
             pending.change_cluster(|cluster| {
                 cluster.spec.labels.remove(FLOATING_PAUSED);
@@ -55,6 +62,30 @@ pub(crate) fn apply(
     }
     pending.change_cluster(|cluster| cluster.recovery = Some(Box::new(recovery)));
     Ok(ControlReply::Recovery(view(pending.tables()).map(Box::new)))
+}
+
+/// Keeps the backups after the recovery's time out of the next recovery, for the data that is not back. A finished
+/// restore has done that for the rest.
+fn reject_later_backups(pending: &mut PendingState, recovery: &SwarmRecovery) {
+    if recovery.until == recovery.began_at {
+        return;
+    }
+    let tables = pending.tables();
+    let missing = recovery.data.iter().filter(|data| data.state == LostDataState::Missing);
+    let records: Vec<_> = missing.flat_map(|data| holders(tables, data)).cloned().collect();
+    for record in records {
+        let mut rejected = RejectedBackups {
+            after: recovery.until,
+            until: pending.now(),
+        };
+        // An earlier restore still counts if no backup has followed it.
+        if let Some(earlier) = record.rejected
+            && record.backup.as_ref().is_none_or(|last| last.at <= earlier.until)
+        {
+            rejected.after = earlier.after;
+        }
+        pending.change(record.id, |record| record.rejected = Some(rejected));
+    }
 }
 
 /// Gives up the data with these names, as far as it cannot be restored.

@@ -15,6 +15,7 @@ use crate::maintenance;
 use crate::names::{display_name, name_list, node_name, utc};
 use crate::routes::Leaf;
 use crate::store::Tables;
+use crate::volumes::lost;
 
 fn swarm_subject(tables: &Tables) -> ProblemSubject {
     let id = tables
@@ -65,7 +66,18 @@ pub(super) fn check(check: &mut Check<'_>) {
 }
 
 fn check_paused(check: &mut Check<'_>) {
-    if check.tables.is_paused() && !check.tables.is_drill() {
+    let tables = check.tables;
+    if !tables.is_paused() || tables.is_drill() {
+        return;
+    }
+    let has_begun = tables.recovery().is_some_and(|recovery| recovery.has_new_nodes);
+    if !has_begun || lost::missing(tables).next().is_some() {
+        let title = "The recovery has not finished";
+        let cause = "Services stay stopped until their data is back, and all backups are paused.";
+        let fix = "If `shoal swarm create --restore` no longer runs, repeat it with the same arguments. Once it has \
+                   finished, power the old hosts off, and run `shoal swarm resume`.";
+        check.add(Rule::DataCopyProblem, title, cause, fix);
+    } else {
         let title = "All backups are paused after the recovery";
         let cause = "The old swarm may still run. Nothing that was written since the recovery has a backup.";
         let fix = "Power the old hosts off, then run `shoal swarm resume` and `shoal backup create --all`.";

@@ -14,7 +14,7 @@ use shoal_proto::model::{
     DataJobReports, DataJobSuccess, Id, Mount, MountKind, NodeDescription, NodeId, RecoveryAction, RecoveryView,
     Release, ReleasePolicy, ReleaseTarget, RestoreHold, RevisionId, RevisionState, Rollback, Rule, STACK_LABEL,
     SecretOrConfigKind, SecretOrConfigSpec, ServiceMode, ServiceSpec, StackSpecs, TaskReport, TaskState, TaskStatus,
-    VolumeOptions, VolumeReport,
+    Timestamp, VolumeOptions, VolumeReport,
 };
 
 use super::host::{SESSION, TestHost, description, node, web};
@@ -114,7 +114,11 @@ fn recover(host: TestHost, is_drill: bool) -> TestHost {
     recover_from(host, &tables, is_drill)
 }
 
-fn recover_from(mut host: TestHost, tables: &Tables, is_drill: bool) -> TestHost {
+fn recover_from(host: TestHost, tables: &Tables, is_drill: bool) -> TestHost {
+    recover_until(host, tables, is_drill, None)
+}
+
+fn recover_until(mut host: TestHost, tables: &Tables, is_drill: bool, until: Option<Timestamp>) -> TestHost {
     let backup = StoreSnapshot::new(tables, Vec::new(), Vec::new()).encode().unwrap();
     let restore_node = RestoreNode {
         manager: RecoveryNode {
@@ -129,7 +133,7 @@ fn recover_from(mut host: TestHost, tables: &Tables, is_drill: bool) -> TestHost
     let hold = RestoreHold {
         is_drill,
         hosts: vec!["new".to_owned()],
-        until: None,
+        until,
     };
     host.disk = restore_held(&backup, &restore_node, &hold, host.now)
         .unwrap()

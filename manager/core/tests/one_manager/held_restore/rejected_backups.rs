@@ -9,7 +9,7 @@ use shoal_proto::model::{BackupAction, DataJobSuccess, Id, NodeId, RejectedBacku
 use super::mounts::{request_action, with_new_node_as};
 use super::{
     SESSION, TestHost, advance, assigned, complete_backup, new_node, node, old_swarm, recover, recover_from,
-    replace_spec, report_jobs, restore, view, volume,
+    recover_until, replace_spec, report_jobs, restore, resume, view, volume,
 };
 
 /// Returns a swarm in which `db` and then `static`, which share a volume, have each made a backup.
@@ -137,4 +137,20 @@ fn the_first_backup_after_a_restore_removes_no_others() {
     let next = made_at(old.now);
     complete_backup(&mut old, "db", &next);
     assert_eq!(rules(&old), ["last=1"]);
+}
+
+#[test]
+fn an_unfinished_recovery_passes_its_time_on_to_the_next() {
+    let old = old_swarm(|_, _| {});
+    let tables = old.plane.tables().clone();
+    let good = Timestamp(1);
+    let mut host = recover_until(old, &tables, false, Some(good));
+    assert!(resume(&mut host).unwrap_err().message.contains("command again"));
+    restore(&mut host, &[]);
+    resume(&mut host).unwrap();
+
+    let pending = with_new_node_as(&host, NodeId::from_random(56));
+    let mut host = recover_from(host, pending.tables(), false);
+    let (_, rejected) = source_of(&mut host, "rows");
+    assert_eq!(rejected.unwrap().after, good);
 }
