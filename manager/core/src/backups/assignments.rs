@@ -14,11 +14,11 @@ use shoal_syntax::label::{BACKUP_SECRET, BACKUP_TO};
 
 use super::credentials;
 use super::drill;
-use super::first_backup;
 use super::slot::users_of;
 use crate::store::Tables;
 use crate::volumes::backed_up::{BackedUpSlot, has_path};
 use crate::volumes::identity::required_identity;
+use crate::volumes::lost;
 
 /// Returns the issued jobs in which a node takes part, as performer or as receiver.
 pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
@@ -41,13 +41,25 @@ fn assignment(tables: &Tables, record: &BackupRecord, job: &DataJob) -> Option<D
         confinement: slot.confinement(),
         identities: expected_identities(tables, record, job),
         allows_missing,
-        recovery: recovery_limits(tables, record, job),
+        recovery: recovery_limits(tables, record, job).or_else(|| drill_limits(record, job)),
         subject: record.subject(),
         snapshot: snapshot_options(slot, job),
         repository: job_repository(tables, record, job),
         address: receiver
             .and_then(|node| node.description.peer_address.clone())
             .unwrap_or_default(),
+    })
+}
+
+/// Makes a drill prove the backup that a recovery would take, if a restore has passed over the last one.
+fn drill_limits(record: &BackupRecord, job: &DataJob) -> Option<RecoveryLimits> {
+    let rejected = record.rejected?;
+    let is_drill = matches!(job.work, DataWork::Drill { .. });
+    is_drill.then_some(RecoveryLimits {
+        until: rejected.until,
+        needs_same_paths: true,
+        inner_paths: Vec::new(),
+        rejected: Some(rejected),
     })
 }
 
@@ -185,7 +197,7 @@ pub fn repository(tables: &Tables, record: &BackupRecord) -> Result<Repository, 
     let has_backups = users_of(tables, &backup.to).any(|user| user.backup.is_some());
     let mut keep = backup.keep;
     // The user may yet want a backup that a restore has passed over, which the next one could displace.
-    if first_backup::has_rejected_last_backup(record) {
+    if lost::has_rejected_last_backup(record) {
         keep.clear();
     }
     Ok(Repository {

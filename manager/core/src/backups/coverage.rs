@@ -60,6 +60,15 @@ fn state_gap(tables: &Tables) -> Option<String> {
     let Some(point) = usable_backup(tables, record) else {
         return Some(record_gap(tables, record).to_owned());
     };
+    let is_unknown_to_recovery = |other: &BackupRecord| {
+        lost::has_rejected_last_backup(other) && other.rejected.is_some_and(|rejected| rejected.until > point.at)
+    };
+    if let Some(restored) = tables.backup_records().find(|other| is_unknown_to_recovery(other)) {
+        return Some(format!(
+            "its last backup is older than the restore of {}, which a recovery would undo: run shoal backup create --swarm",
+            restored.subject()
+        ));
+    }
     let mut services = tables.services().filter(|service| !service.spec.is_one_off());
     let newer = services.find(|service| service.meta.created_at > point.at)?;
     Some(format!(

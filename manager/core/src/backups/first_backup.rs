@@ -1,10 +1,11 @@
 //! Protects new and restored data ahead of the schedule, if the swarm backs up services by default.
 
-use shoal_proto::model::{Activity, BackupRecord, DataJob, DataWork, Task};
+use shoal_proto::model::{Activity, DataJob, DataWork, Task};
 
 use super::draft::Draft;
 use crate::limits::FIRST_BACKUP_DELAY;
 use crate::volumes::default_backups::is_enabled;
+use crate::volumes::lost::has_rejected_last_backup;
 use crate::volumes::slot_set::is_wanted;
 
 /// Returns whether the slot should get its first backup now. If that fails or is cancelled, the schedule takes over.
@@ -24,15 +25,6 @@ pub(super) fn follows_restore(draft: &Draft<'_>) -> bool {
     };
     let last = draft.record.outcomes.get(&Activity::Backup);
     is_enabled(draft.tables) && last.is_none_or(|last| last.at < recovery.began_at)
-}
-
-/// Returns whether a restore has passed over the slot's last backup, and no other has been tried since.
-pub(super) fn has_rejected_last_backup(record: &BackupRecord) -> bool {
-    let last = record.outcomes.get(&Activity::Backup);
-    let backup = last.and_then(|last| last.details.backup.as_ref());
-    backup
-        .zip(record.rejected)
-        .is_some_and(|((_, at), rejected)| rejected.contains(*at))
 }
 
 fn is_ready(draft: &Draft<'_>) -> bool {

@@ -15,6 +15,7 @@ use super::risk::has_failed_verification;
 use crate::limits::{BACKUP_BACKOFF, DATA_JOB_BACKOFF, DATA_JOB_RETRY};
 use crate::versions::can_store;
 use crate::volumes::backed_up::ready_manager;
+use crate::volumes::lost;
 
 /// Forgets what is known about a repository that the labels no longer name.
 pub(super) fn follow_labels(draft: &mut Draft<'_>) {
@@ -191,7 +192,8 @@ pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, mut details: DataJo
         .backup
         .as_ref()
         .is_none_or(|last| last.trees != point.trees || last.linked_paths != point.linked_paths);
-    if has_new_trees {
+    // A recovery avoids a member whose last backup, as far as the state knows, was passed over.
+    if has_new_trees || lost::is_rejected(&draft.record) {
         first_backup::queue_state_backup(draft);
     }
     draft.record.backup = Some(point);

@@ -441,21 +441,13 @@ fn passed_over(draft: &Draft<'_>, switch: &Switch) -> Option<RejectedBackups> {
     if switch.cause != SwitchCause::Restore || !can_store(draft.tables, FormatVersion::V17) {
         return None;
     }
-    let mut after = switch.point.at;
-    if let Some(recovery) = draft.tables.recovery()
-        && draft.slot.is_held()
-    {
-        // A recovery passes over only the backups after its time, and those that were rejected before.
-        if recovery.until == recovery.began_at {
-            return None;
-        }
-        let continues_earlier = draft.record.rejected.is_some_and(|earlier| earlier.after == after);
-        if !continues_earlier {
-            after = recovery.until;
-        }
+    let recovery = draft.tables.recovery();
+    let takes_latest = recovery.is_some_and(|recovery| recovery.until == recovery.began_at);
+    if takes_latest && draft.slot.is_held() {
+        return None;
     }
     Some(RejectedBackups {
-        after,
+        after: switch.point.at,
         until: draft.now,
     })
 }

@@ -210,6 +210,12 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
     if let Some(note) = crash_loop_note(tables, service, now) {
         notes.push(note);
     }
+    let mut waiting = tables
+        .service_tasks(service.id)
+        .filter(|task| task.desired == TaskState::Ready);
+    if let Some(task) = waiting.find(|task| task.failures > 1) {
+        notes.extend(advice::for_damaged_files(tables, task));
+    }
     if let Some(note) = update_note(tables, service) {
         notes.push(note);
     }

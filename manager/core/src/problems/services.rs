@@ -21,6 +21,7 @@ use super::check::{
 };
 use super::data::shares_with_other_stack;
 use super::dependencies::{Dependencies, names_host, removed_dependency};
+use super::error_remedies::remedy_in;
 use super::route_causes::{absent_external, without_tasks};
 use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
 use super::undo::service_rollback;
@@ -35,6 +36,7 @@ use crate::predicates::{has_failed, is_live, is_lost, update_state};
 use crate::reconcile::job;
 use crate::reconcile::restart_policy::is_finished;
 use crate::store::{Slot, Tables};
+use crate::volumes::advice::for_damaged_files;
 
 /// Returns the end of a scheduled job's last finished run, if its history has one.
 #[must_use]
@@ -485,7 +487,8 @@ impl AvailabilityRules<'_> {
         let service = self.service;
         let servers = self.dependencies.servers_of(service);
         let mut advice = task_fixes::for_failed(tables, &service.spec, task, &servers);
-        if let Some(remedy) = remedies::more_processes(&service.spec) {
+        let further = [remedies::more_processes(&service.spec), for_damaged_files(tables, task)];
+        for remedy in further.into_iter().flatten() {
             advice = format!("{advice} {}", sentence(&remedy));
         }
         advice
@@ -753,6 +756,9 @@ impl AvailabilityRules<'_> {
                 let mut steps = vec![task_fixes::for_waiting(&self.service.spec, &explanation.remedy)];
                 if task.status.reason() == Some(TaskReason::Constraint) {
                     steps.extend(task_fixes::without_constraint(tables, &self.service.spec));
+                }
+                if explanation.stage == Stage::Start {
+                    steps.extend(remedy_in(&task.status.error));
                 }
                 steps.push(details);
                 steps.join(" ")

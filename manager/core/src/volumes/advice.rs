@@ -16,6 +16,7 @@ use shoal_syntax::human::counted;
 
 use super::backed_up::{BackedUpSlot, backup_records_of, has_path, is_up};
 use super::groups::{self, Group};
+use super::lost::has_rejected_last_backup;
 use super::records::{self, host_name, user_name};
 use super::waiting::{chosen_setting, wait_policy};
 use crate::limits::LOSSES_MAX;
@@ -270,6 +271,21 @@ pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
     if remedies.is_empty() { None } else { Some(remedies) }
 }
 
+/// Says where to find a backup, for a task whose program keeps exiting. The latest backup may have the same damage, so
+/// the user must choose.
+pub(crate) fn for_damaged_files(tables: &Tables, task: &Task) -> Option<String> {
+    let stack_of = |name: &str| tables.service_named(name).map(|service| service.spec.stack());
+    let records = backup_records_of(tables, &task.service_name, task.slot);
+    let record = records
+        .iter()
+        .find(|record| record.backup.is_some() && stack_of(&record.service) == stack_of(&task.service_name))?;
+    Some(format!(
+        "if the logs say that its files are damaged, `shoal backup ls {}` lists its backups; restore one from before the \
+         damage with shoal backup restore --at, which sets the present files aside",
+        record.subject()
+    ))
+}
+
 /// Like [`remedy`], for the slot that uses a volume.
 pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<String> {
     let user = record.user.as_ref()?;
@@ -314,10 +330,18 @@ fn by_failover(tables: &Tables, records: &[&Arc<BackupRecord>]) -> Option<Recove
 }
 
 fn by_restore(backup_record: &BackupRecord) -> Option<Recovery> {
-    let has_repository = backup_record.repository.is_some();
-    has_repository.then(|| Recovery {
-        purpose: "to start it from its last backup".to_owned(),
-        command: format!("shoal backup restore {}", backup_record.subject()),
+    backup_record.repository.as_ref()?;
+    let mut purpose = "to start it from its last backup";
+    let mut command = format!("shoal backup restore {}", backup_record.subject());
+    if has_rejected_last_backup(backup_record)
+        && let Some(rejected) = backup_record.rejected
+    {
+        purpose = "to start it from the backup that was last restored";
+        command += &format!(" --at {}", utc(rejected.after));
+    }
+    Some(Recovery {
+        purpose: purpose.to_owned(),
+        command,
         must_wait: false,
     })
 }

@@ -86,6 +86,15 @@ pub(crate) fn is_rejected(record: &BackupRecord) -> bool {
     last.is_some_and(|(point, rejected)| rejected.contains(point.at))
 }
 
+/// Returns whether a restore has passed over the slot's last backup, and no other has been tried since.
+pub(crate) fn has_rejected_last_backup(record: &BackupRecord) -> bool {
+    let last = record.outcomes.get(&Activity::Backup);
+    let backup = last.and_then(|last| last.details.backup.as_ref());
+    backup
+        .zip(record.rejected)
+        .is_some_and(|((_, at), rejected)| rejected.contains(*at))
+}
+
 /// Returns whether the recovery has restored a directory of an old node that is or contains this path.
 pub(crate) fn has_restored_path(tables: &Tables, old_node: NodeId, path: &str) -> bool {
     let mut all = tables.recovery().into_iter().flat_map(|recovery| &recovery.data);
