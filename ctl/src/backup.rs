@@ -17,7 +17,7 @@ use clap::{Args, Subcommand};
 use shoal_api::types::{BackupStatus, RecoveryPoint};
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
-use shoal_console::streams::{agrees, print_line};
+use shoal_console::streams::{agrees, note, print_line};
 use time::OffsetDateTime;
 
 use self::list::{age, utc};
@@ -203,6 +203,7 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
             "omit them to restore a service's volumes",
         ));
     }
+    let has_time = args.at.is_some();
     let at = args
         .at
         .map(|at| unix_timestamp("at", &at, OffsetDateTime::now_utc()))
@@ -221,7 +222,37 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         .post(format!("{path}/backups/restore"), "restore a backup")
         .query_if("at", at)
         .query_if("node", args.node);
-    follow(client, call, &path, "restore", &args.wait).await
+    follow(client, call, &path, "restore", &args.wait).await?;
+    if args.wait.detach {
+        return Ok(());
+    }
+    if has_time {
+        watch::await_state_backup(client).await;
+    } else {
+        // The restore has succeeded even if this cannot be read.
+        let restored = fetch_status(client, Some(&path)).await.unwrap_or_default();
+        for (before, after) in slots.iter().zip(&restored) {
+            if let Some(warning) = undone_restore(before, after) {
+                note(&warning);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns a warning if a restore of the latest backup has taken one that the previous restore had passed over.
+fn undone_restore(before: &BackupStatus, after: &BackupStatus) -> Option<String> {
+    let previous_restore = before.last.get("restore")?;
+    let chosen = before.backup.as_ref()?.time;
+    let taken = after.backup.as_ref()?.time;
+    let was_passed_over = chosen < taken && taken < previous_restore.time && !previous_restore.failed;
+    was_passed_over.then(|| {
+        format!(
+            "WARNING: the previous restore had passed over this backup. To return to the one that it chose, run \
+             `shoal backup restore {} --at {chosen}`",
+            after.subject
+        )
+    })
 }
 
 pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, Error> {

@@ -12,7 +12,7 @@ use shoal_console::human::size;
 use shoal_console::screen::{Line, Screen};
 use shoal_console::streams::{note, print_line};
 
-use super::fetch_status;
+use super::{SWARM_PATH, fetch_status};
 use crate::flags::WaitFlags;
 
 /// Makes the call that begins `activity` for the subject at `path`, and prints its result for each slot.
@@ -55,6 +55,22 @@ pub(super) async fn follow(
         }
     }
     Error::all(errors)
+}
+
+/// Waits for the backup of the swarm's state that follows a restore. Without it, a recovery would take the backups that
+/// the restore has passed over. Only an administrator can see that backup.
+pub(super) async fn await_state_backup(client: &Client) {
+    let mut states = fetch_status(client, Some(SWARM_PATH)).await.unwrap_or_default();
+    states.retain(|state| state.running.contains_key("backup"));
+    if states.is_empty() {
+        return;
+    }
+    note("Backing up the swarm's state, so that a recovery keeps this choice.");
+    let ended = watch(client, SWARM_PATH, "backup", states, true).await;
+    let has_succeeded = ended.is_ok_and(|ended| ended.iter().all(|(_, outcome)| !outcome.failed));
+    if !has_succeeded {
+        note("WARNING: a recovery may undo this restore. Run `shoal backup create --swarm`.");
+    }
 }
 
 /// Waits until `activity` has ended for each of the slots, and returns the outcomes by subject.

@@ -369,7 +369,7 @@ pub(super) fn remove_rejected(listings: &mut Listings, status: &RecoveryStatus) 
         }
         if backup_time(listings, &data.subject, status.until) != newest {
             text += &format!(
-                "{} was last restored to its backup of {}, so its later backups are passed over again.\n",
+                "{} was last restored to its data of {}, so its later backups are passed over again.\n",
                 data.subject,
                 whole_seconds(rejected.after)
             );
