@@ -133,10 +133,7 @@ class _Recovery:
 
     def _open_alert(self) -> str:
         for alert in self.world.observer.alerts():
-            # As documented, a manager that restarts forgets that it has announced the loss of the leader.
-            if alert.rule == "no_leader":
-                alert.period.end = min(alert.period.end, time.time())
-            elif alert.period.end > time.time() and alert.rule not in RULES_OF_THE_MACHINE:
+            if alert.period.end > time.time() and alert.rule not in RULES_OF_THE_MACHINE:
                 return f"no end was announced for {alert.text}"
         return ""
 

@@ -40,18 +40,21 @@ def dead_daemon(actor: Actor) -> None:
     _strike(actor, Damage.DAEMON)
 
 
-def _kill(actor: Actor, script: str) -> None:
+def _kill(actor: Actor, host: str, script: str) -> None:
     actor.world.disturb()
-    if actor.on(_intact_host(actor), script).code != 0:
+    if actor.on(host, script).code != 0:
         raise Skipped("there was nothing to kill")
 
 
 def kill_daemon(actor: Actor) -> None:
-    _kill(actor, "systemctl kill --signal=KILL shoald")
+    _kill(actor, _intact_host(actor), "systemctl kill --signal=KILL shoald")
 
 
 def crash(actor: Actor) -> None:
-    _kill(actor, "shoal ps --quiet | xargs shoal inspect --format '{{.State.Pid}}' | grep -vx 0 | xargs kill -KILL")
+    """Kills all containers on a database's host. Another host may have none."""
+    host = checks.home(actor, actor.dice.choice(actor.world.projects))
+    list_pids = "shoal ps --quiet | xargs shoal inspect --format '{{.State.Pid}}' | grep -vx 0"
+    _kill(actor, host, f"{list_pids} | xargs kill -KILL")
 
 
 def _await_alert(actor: Actor, site: Site) -> None:
