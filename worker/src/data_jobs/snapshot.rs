@@ -222,7 +222,7 @@ pub(super) fn check_identities(job: &Job) -> Result<(), StepError> {
             Tree::Volume(_) => format!("volume {name} {}", VolumeFault::Replaced),
             Tree::Directory { path, .. } => format!(
                 "directory {path} {}: mount it, or use a restore or a failover; to go on with what is there now, run shoal \
-                 backup create, and remove and add the label shoal.standby",
+                 backup create, and for a standby copy, remove and add the label shoal.standby",
                 VolumeFault::Replaced
             ),
         }));

@@ -303,7 +303,10 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         fix += &format!(" {next} run `shoal backup create {target}`.");
         let verification = record.outcomes.get(&Activity::Verify);
         if verification.is_some_and(|outcome| outcome.failures > 0) {
-            fix += &format!(" Repeat the failed verification with `shoal backup verify {target}`.");
+            fix += &format!(
+                " Repeat the failed verification with `shoal backup verify {target}`. If the storage has lost files for \
+                 good, back up to a new location, with the label shoal.backup.to or with shoal backup enable."
+            );
         }
     } else {
         fix += " Shoal keeps trying.";

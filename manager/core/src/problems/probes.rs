@@ -4,6 +4,7 @@ use shoal_proto::model::{NodeState, ProbeFault, ProbeFinding, RouteProbe, Rule, 
 
 use super::check::Check;
 use crate::names::node_name;
+use crate::store::Tables;
 
 /// A route whose probe fails or is slow.
 pub(super) struct ProbeVerdict {
@@ -26,14 +27,9 @@ pub(super) fn verdict(check: &mut Check<'_>, service: &Service, url: &str) -> Op
             continue;
         };
         let mut cause = describe(probe, finding, &node_name(tables, node.id));
-        let (_, options) = routes.with_options().find(|(route, _)| route.to_string() == url)?;
-        let has_tls = options
-            .middleware
-            .as_ref()
-            .is_some_and(|middleware| middleware.task_tls.is_some());
-        if has_tls && finding.fault == ProbeFault::Connection {
+        if has_task_tls(tables, service, url) && finding.fault == ProbeFault::Connection {
             cause += " With shoal.route.task-tls, that also happens if the task does not serve TLS on that port, \
-                      or its certificate is refused.";
+                      or its certificate has expired or is refused.";
         }
         return Some(ProbeVerdict {
             fault: finding.fault,
@@ -41,6 +37,17 @@ pub(super) fn verdict(check: &mut Check<'_>, service: &Service, url: &str) -> Op
         });
     }
     None
+}
+
+pub(super) fn has_task_tls(tables: &Tables, service: &Service, url: &str) -> bool {
+    let routes = tables
+        .route_spec(service.id)
+        .into_iter()
+        .flat_map(|routes| routes.with_options());
+    routes
+        .filter(|(route, _)| route.to_string() == url)
+        .filter_map(|(_, options)| options.middleware.as_ref())
+        .any(|middleware| middleware.task_tls.is_some())
 }
 
 fn describe(probe: &RouteProbe, finding: &ProbeFinding, node: &str) -> String {

@@ -12,6 +12,7 @@ use shoal_syntax::label::{
 
 use super::check::{AVAILABILITY, Check, Subject, Suspect, family, sentence};
 use super::dependencies::{Dependencies, names_host, removed_dependency, removed_external};
+use super::probes::has_task_tls;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, release_before_errors, release_of_stack, reverted_migration,
 };
@@ -505,6 +506,11 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
                 logs_command(&other.spec.name)
             ))
         }
+        // A restart would close the connections over which visitors may still be served.
+        ProbeFault::Connection if has_task_tls(tables, service, url) => Some(format!(
+            "Check the task's certificate with `openssl x509 -noout -text -in FILE`. If it has expired, lacks the name in \
+             shoal.route.task-tls or is not from shoal.route.task-ca, release {name} with a new one."
+        )),
         ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => None,
     }
 }

@@ -37,6 +37,7 @@ use crate::reconcile::job;
 use crate::reconcile::restart_policy::is_finished;
 use crate::store::{Slot, Tables};
 use crate::volumes::advice::for_damaged_files;
+use crate::volumes::backed_up::switch_of;
 
 /// Returns the end of a scheduled job's last finished run, if its history has one.
 #[must_use]
@@ -65,6 +66,13 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     }
     check.work += tables.service_task_count(id);
     let name = &service.spec.name;
+    // A restore or a failover stops the failing tasks, which is no recovery yet.
+    if tables
+        .service_tasks(id)
+        .any(|task| switch_of(tables, name, task.slot).is_some())
+    {
+        check.unknown.extend([Rule::CrashLoop, Rule::NoRunningTask]);
+    }
     let reports = health_reports(check, id);
     let target = Target {
         workload: Workload::Service(id),

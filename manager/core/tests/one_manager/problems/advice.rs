@@ -205,3 +205,21 @@ fn a_constraint_that_no_node_meets_can_be_removed() {
         "shoal service update --constraint-rm 'node.hostname==typo' web",
     );
 }
+
+#[test]
+fn a_task_that_fails_its_tls_handshake_is_not_restarted() {
+    let mut swarm = Swarm::new();
+    swarm.create(labelled("route.task-tls", "unverified", probed(service("web", 1))));
+    swarm.report(HealthReport {
+        route_probes: vec![ProbeFinding {
+            url: SITE.to_owned(),
+            task: "web.1".to_owned(),
+            fault: ProbeFault::Connection,
+        }],
+        ..HealthReport::default()
+    });
+    swarm.wait(100);
+    swarm.assert_outage("certificate has expired");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("with a new one") && !fix.contains("--force"), "{fix}");
+}
