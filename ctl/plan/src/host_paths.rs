@@ -118,6 +118,34 @@ pub(crate) fn lacking_services(input: Input<'_>, mounts: &[NewHostPath<'_>]) -> 
         .collect()
 }
 
+/// Returns the service's host paths that may hold data, and that each node on which it can run has reported.
+pub(crate) fn on_all_allowed_nodes(input: Input<'_>, spec: &ServiceSpec) -> BTreeSet<PathBuf> {
+    let answers = answers_of_allowed_nodes(input, spec);
+    let is_everywhere = |path: &PathBuf| {
+        let key = path.display().to_string();
+        !answers.is_empty() && answers.iter().all(|node| node.paths.contains_key(&key))
+    };
+    mounts(spec)
+        .filter_map(host_source)
+        .filter(|path| is_everywhere(path) && may_hold_data(path, input.disk))
+        .collect()
+}
+
+fn answers_of_allowed_nodes(input: Input<'_>, spec: &ServiceSpec) -> Vec<NodeHostPaths> {
+    let allowed: BTreeSet<&String> = input
+        .swarm
+        .nodes
+        .iter()
+        .filter(|node| constraints::allow(spec, node))
+        .map(|node| &node.id)
+        .collect();
+    let answers = input.swarm.host_paths.iter();
+    answers
+        .filter(|answer| allowed.contains(&answer.node_id))
+        .cloned()
+        .collect()
+}
+
 /// Returns a refusal for each host path to which the stack has written data on the client's node, and that no longer
 /// exists.
 pub(crate) fn check_present(input: Input<'_>, uses: &Uses<'_>, held: &HeldBinds) -> Vec<Refusal> {
@@ -142,7 +170,7 @@ impl NewHostPath<'_> {
     /// Returns the node that the service must run on for this path, or `None` if the path does not limit the choice.
     /// `required_node` is the node that the service already needs for other data.
     fn find_node(&self, input: Input<'_>, required_node: Option<&str>) -> Result<Option<String>, Refusal> {
-        let answers = &self.answers_of_allowed_nodes(input);
+        let answers = &answers_of_allowed_nodes(input, self.spec);
         let holders = self.holders(answers);
         // With only one possible node, there is nothing to choose. It may still lack files that the client has.
         let is_chosen_by_user = answers.len() <= 1 && !node_constraints(self.spec).is_empty();
@@ -185,21 +213,6 @@ impl NewHostPath<'_> {
             self.refuse_unless_empty(input, &holders, None)?;
         }
         Ok(None)
-    }
-
-    fn answers_of_allowed_nodes(&self, input: Input<'_>) -> Vec<NodeHostPaths> {
-        let allowed: BTreeSet<&String> = input
-            .swarm
-            .nodes
-            .iter()
-            .filter(|node| constraints::allow(self.spec, node))
-            .map(|node| &node.id)
-            .collect();
-        let answers = input.swarm.host_paths.iter();
-        answers
-            .filter(|answer| allowed.contains(&answer.node_id))
-            .cloned()
-            .collect()
     }
 
     /// Returns the nodes that have data at the path, or else those that have an empty directory.

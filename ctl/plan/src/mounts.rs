@@ -21,6 +21,7 @@ use crate::disk::Found;
 use crate::facts::Input;
 use crate::held_binds::HeldBinds;
 use crate::homes::can_run_on_client_node;
+use crate::host_paths;
 use crate::path_kinds::{is_socket_or_device, is_system_path, may_hold_data};
 use crate::paths::{Decisions, Storage, has_state};
 use crate::sent_label::{SentPath, SentPaths};
@@ -183,6 +184,7 @@ impl Mounter<'_> {
         let deployed = swarm.deployed(&spec.name);
         let has_home = has_home(spec);
         let runs_on_client_node = can_run_on_client_node(spec, swarm);
+        let existing = host_paths::on_all_allowed_nodes(self.input, spec);
         set_creation(spec, &|mount| {
             if !has_home {
                 return false;
@@ -191,6 +193,7 @@ impl Mounter<'_> {
             match deployed_binds.find(|bind| bind.source == mount.source) {
                 // A deployed mount keeps its option, because changing it would replace the tasks.
                 Some(deployed_bind) => creates_source(deployed_bind),
+                None if existing.contains(&source_path(mount)) => false,
                 None => creates_source(mount) && self.may_create(mount, held, runs_on_client_node),
             }
         });

@@ -5,7 +5,7 @@ use shoal_syntax::label::{HOME, HOME_PATHS_ON};
 
 use super::fake::World;
 use crate::Found;
-use crate::spec::binds;
+use crate::spec::{binds, creates_source};
 
 const DB: &str = "db: {volumes: [/srv/db:/d]}";
 
@@ -179,4 +179,14 @@ fn only_the_written_directories_of_the_project_are_marked_for_backups() {
     let mut world = World::on_node();
     world.up(services);
     assert_eq!(world.spec("db").labels["shoal-project-binds"], "/p/shop/data");
+}
+
+#[test]
+fn a_path_that_the_only_possible_node_has_is_never_created_again() {
+    let pinned = "db: {volumes: [/srv/db:/d], deploy: {placement: {constraints: [node.id==b]}}}";
+    for (answers, creates) in [(["-", "empty"], false), (["empty", "-"], true)] {
+        let mut world = with_answers(World::elsewhere(), answers);
+        world.up(pinned);
+        assert_eq!(binds(world.spec("db")).any(creates_source), creates, "{answers:?}");
+    }
 }
