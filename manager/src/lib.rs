@@ -56,8 +56,8 @@ pub use shoal_manager_core::reconcile::unreachable::ignored_delay_warning;
 pub use shoal_manager_core::store::Tables;
 pub use shoal_manager_core::{
     Change, ChangeSet, Difference, Leadership, Member, access, backups, check_editable, check_request_version,
-    guard_warnings, has_run_job, may_mount_volume, needs_version_check, problems, rotation, route_backends, routes,
-    second_writer_warning, side_effect_warnings, version_skew, watch_interval,
+    guard_warnings, has_run_job, image_chosen_at, may_mount_volume, needs_version_check, problems, rotation,
+    route_backends, routes, second_writer_warning, side_effect_warnings, version_skew, watch_interval,
 };
 
 mod floating_command;

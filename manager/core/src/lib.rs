@@ -67,7 +67,7 @@ pub use output::{
     Snapshot, SnapshotRecord,
 };
 pub use recovery::{Recovery, RecoveryError, RecoveryNode, RestoreNode, recover, restore_backup, restore_held};
-pub use releases::{guard_warnings, has_run_job, second_writer_warning, side_effect_warnings};
+pub use releases::{guard_warnings, has_run_job, image_chosen_at, second_writer_warning, side_effect_warnings};
 pub use store::{Change, ChangeSet, Difference, Member, ObjectKey};
 pub use versions::{check_request_version, needs_version_check, version_skew};
 pub use volumes::edits::check_editable;

@@ -16,6 +16,7 @@ pub(crate) mod canary;
 pub(crate) mod direct;
 pub(crate) mod history;
 mod homes;
+mod image_choice;
 mod newer_data;
 pub(crate) mod one_off;
 mod progress;
@@ -28,6 +29,7 @@ mod target;
 pub(crate) mod view;
 
 pub(crate) use admit::preview_release;
+pub use image_choice::image_chosen_at;
 pub(crate) use newer_data::data_of_both_images;
 pub(crate) use one_off::job_spec;
 pub use route_guards::guard_warnings;

@@ -113,7 +113,7 @@ impl ServiceBackend for Services {
         let control = self.swarm.control()?;
         let current = control.service(id).await?.service;
         let mut spec = self.convert_updated_spec(&control, &current, spec, &query).await?;
-        let pin_warnings = self.pin_update(&mut spec.task, &current.spec, &query).await;
+        let pin_warnings = self.pin_update(&mut spec.task, &current, &query).await;
 
         let mut spec_warnings = if query.rollback {
             let previous = current.previous_spec.as_deref();
@@ -291,53 +291,63 @@ impl Services {
         Ok(spec)
     }
 
-    /// Pins the task's image and its mounted images where an update calls for it. Returns a warning for each mounted
-    /// image that could not be pinned.
+    /// Pins the task's image and its mounted images where an update calls for it. Returns a warning for each image
+    /// that it does not pin.
     async fn pin_update(
         &self,
         task: &mut model::TaskSpec,
-        current: &model::ServiceSpec,
+        service: &model::Service,
         query: &ServiceUpdateQuery,
     ) -> Vec<String> {
+        let current = &service.spec;
         // Any other caller may at most scale or restart the service, so the leader would refuse a new digest.
         let may_deploy = Caller::current().rights.has(Right::Deploy, current.stack());
         if !may_deploy {
             return Vec::new();
         }
-        self.pin_updated_image(task, &current.task, query).await;
-        if query.rollback || task.container.mounts == current.task.container.mounts {
-            return Vec::new();
+        let mut warnings = Vec::from_iter(self.pin_updated_image(task, service, query).await);
+        if !query.rollback && task.container.mounts != current.task.container.mounts {
+            let current = Some(&current.task.container);
+            warnings.extend(self.images.pin_mounts(&mut task.container, current).await);
         }
-        self.images
-            .pin_mounts(&mut task.container, Some(&current.task.container))
-            .await
+        warnings
     }
 
     /// Pins the image of an update in two cases: an old client expects the daemon to do so, or the update is forced and
-    /// the image is in no registry, so that the service picks up a local rebuild.
+    /// the image is in no registry, so that the service picks up a local rebuild. Returns a warning if it passes over
+    /// an outdated tag.
     async fn pin_updated_image(
         &self,
         task: &mut model::TaskSpec,
-        current: &model::TaskSpec,
+        service: &model::Service,
         query: &ServiceUpdateQuery,
-    ) {
+    ) -> Option<String> {
         if query.resolve_image && !task.container.image.contains('@') {
             self.pin_image(task, query.registry_auth.clone().unwrap_or_default())
                 .await;
-            return;
+            return None;
         }
+        let current = &service.spec.task;
+        let image = &current.container.image;
         let is_forced = !query.rollback && task.force_update != current.force_update;
-        if is_forced && task.container.image == current.container.image {
-            let auth = task
-                .container
-                .pull_credentials
-                .as_ref()
-                .map(auth_config)
-                .unwrap_or_default();
-            if self.images.is_pinned_locally(&task.container.image, auth.clone()).await {
-                self.pin_image(task, auth).await;
-            }
+        if !is_forced || task.container.image != *image {
+            return None;
         }
+        let credentials = task.container.pull_credentials.as_ref();
+        let auth = credentials.map(auth_config).unwrap_or_default();
+        if !self.images.is_pinned_locally(image, auth.clone()).await {
+            return None;
+        }
+        if self.images.has_outdated_tag(service).await {
+            let tag = without_digest(image);
+            return Some(format!(
+                "{} keeps its image, because this manager's tag {tag} was set before the service got that one. To use \
+                 the tagged image, add --image {tag}",
+                service.spec.name
+            ));
+        }
+        self.pin_image(task, auth).await;
+        None
     }
 
     /// Pins the image to the digest that its tag currently points to. If the lookup fails, the image stays as it is.

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use shoal_api::types::AuthConfig;
 use shoal_image::{Digest, Distribution, ImageError, ImageRecord, Reference, RegistryAuth};
+use shoal_manager::image_chosen_at;
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{ContainerSpec, MountKind, NodeView, ServiceView};
+use shoal_proto::model::{ContainerSpec, MountKind, NodeView, Service, ServiceView, Timestamp};
 
 use super::{Images, registry_auth};
 
@@ -156,6 +157,29 @@ impl Images {
         }
         spec.mounts = mounts;
         warnings
+    }
+
+    /// Returns whether the tag of the service's image names another image here, and was set before the service got its
+    /// own. If the store cannot be read, it assumes so.
+    pub(in crate::backend) async fn has_outdated_tag(&self, service: &Service) -> bool {
+        let Some(tagged) = self.other_image_with_tag(&service.spec.task.container.image) else {
+            return false;
+        };
+        let Ok(control) = self.swarm.control() else { return true };
+        let Ok(tables) = control.tables().await else {
+            return true;
+        };
+        // A tag's time has only whole seconds.
+        let tagged_before = Timestamp((tagged.last_tag_time + 1).saturating_mul(1_000_000_000));
+        tagged_before <= image_chosen_at(&tables, service)
+    }
+
+    /// Returns the local image that has the tag of a pinned reference, unless that is the pinned image itself.
+    fn other_image_with_tag(&self, pinned: &str) -> Option<ImageRecord> {
+        let reference = Reference::parse(pinned).ok()?;
+        let tag = reference.at_tag(reference.tag()?).ok()?;
+        let image = self.worker.images().resolve_local(&tag)?;
+        (reference.digest() != Some(&image.id.0)).then_some(image)
     }
 
     /// Returns whether a service's image has a tag and is pinned to an image that is in no registry.

@@ -168,6 +168,15 @@ fn a_built_image_runs_on_every_node_without_a_registry() {
         .shoal(&["service", "update", "-d", "--image", "app", "one"])
         .ok();
     assert_eq!(image_of(&swarm, "one"), format!("app:latest@{second}"));
+    // A tag's time has only whole seconds.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    swarm.cli_ok("service rollback -d one");
+    swarm.cli_ok("service update -d --force one");
+    assert_eq!(
+        image_of(&swarm, "one"),
+        format!("app:latest@{first}"),
+        "a restart does not undo a rollback"
+    );
     swarm.cli_ok("service create -d --name unpinned --replicas 0 --no-resolve-image app");
     assert_eq!(image_of(&swarm, "unpinned"), "app:latest");
 }
