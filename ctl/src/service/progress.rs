@@ -34,6 +34,8 @@ pub(crate) struct ServicePoll {
 pub(crate) enum Goal {
     /// Reach the spec that was sent.
     Update,
+    /// Like `Update`, and the run of a scheduled job that it starts must succeed.
+    ForcedUpdate,
     /// Like `Update`, without the monitor period.
     Start,
     /// Return to the previous spec, so a completed rollback is a success.
@@ -153,7 +155,10 @@ impl Progress {
             lines.push(line);
         }
         lines.extend(task_lines(poll, &counts));
-        if let Some(verdict) = self.update_verdict(poll).or_else(|| job_verdict(poll, &counts)) {
+        if let Some(verdict) = self
+            .update_verdict(poll)
+            .or_else(|| job_verdict(poll, &counts, self.goal))
+        {
             return (lines, verdict);
         }
         match self.check_stable(now, &poll.service, &counts) {
@@ -301,14 +306,18 @@ fn update_line(service: &Service) -> Option<Line> {
 }
 
 /// Returns the verdict for a job that waits for its next run, has completed, or was interrupted.
-fn job_verdict(poll: &ServicePoll, counts: &TaskCounts<'_>) -> Option<Verdict> {
+fn job_verdict(poll: &ServicePoll, counts: &TaskCounts<'_>, goal: Goal) -> Option<Verdict> {
     let service = &poll.service;
     if let Some(job) = &service.job_status {
         let is_in_progress = matches!(update_state(service), None | Some(UpdateState::Updating));
         if !is_in_progress && job.next_execution.is_some() {
-            return Some(Verdict::Scheduled {
-                message: update_message(service),
-            });
+            let message = update_message(service);
+            let is_failure = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+            let has_failed = !counts.has_all() && poll.tasks.iter().any(is_failure);
+            if goal == Goal::ForcedUpdate && has_failed {
+                return Some(Verdict::Failed { reason: message });
+            }
+            return Some(Verdict::Scheduled { message });
         }
         // A job has no rolling update or rollback, so only its tasks indicate completion.
         if counts.has_all() {

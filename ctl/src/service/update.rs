@@ -106,7 +106,13 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     if wait.detach {
         return Ok(EXIT_SUCCESS);
     }
-    let goal = if args.rollback { Goal::Rollback } else { Goal::Update };
+    let goal = if args.rollback {
+        Goal::Rollback
+    } else if args.force {
+        Goal::ForcedUpdate
+    } else {
+        Goal::Update
+    };
     watch_for(client, &args.service, wait.quiet, goal).await
 }
 

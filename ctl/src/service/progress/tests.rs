@@ -338,6 +338,15 @@ fn a_job_between_two_runs_is_not_waited_for() {
         Verdict::Wait
     );
     service.update_status = Some(status(UpdateState::Completed));
+    for (goal, state, fails) in [
+        (Goal::ForcedUpdate, TaskState::Failed, true),
+        (Goal::ForcedUpdate, TaskState::Complete, false),
+        (Goal::Update, TaskState::Failed, false),
+    ] {
+        let poll = poll_of(service.clone(), vec![task(0, state)]);
+        let (_, verdict) = Progress::new(goal).observe(seconds(1), &poll);
+        assert_eq!(matches!(verdict, Verdict::Failed { .. }), fails, "{goal:?}, {state:?}");
+    }
     let verdict = progress.observe(seconds(1), &poll_of(service, Vec::new())).1;
     assert_eq!(
         verdict,
