@@ -325,15 +325,9 @@ impl BackupRun<'_> {
             success.warn(&others);
         }
         let tags = self.retention_tags(&upload.series);
-        let mut has_retention = self.is_scheduled && !keep.is_empty();
-        if let Some(damage) = self.find_damage()? {
-            // An old backup may be the last intact one.
-            has_retention = false;
-            success.warn(&format!(
-                "the repository failed its check, so this backup and earlier ones may not be restorable ({damage}): \
-                 repair it by putting its missing files back, or back up to a new location"
-            ));
-        }
+        let damage = self.find_damage(&mut success)?;
+        // In a damaged repository, an old backup may be the last intact one.
+        let has_retention = self.is_scheduled && !keep.is_empty() && damage.is_none();
         // If the data has shrunk, exempt the previous backup from retention. This comes before the upload, so that a
         // crash in between cannot leave the larger backup unprotected.
         if has_retention && let Some(larger_backup) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
@@ -351,6 +345,12 @@ impl BackupRun<'_> {
             snapshot_id,
             data_added,
         } = uploaded?;
+        if let Some(damage) = damage {
+            return Err(StepError(format!(
+                "backup {snapshot_id:.8} was stored, but it and earlier ones may not be restorable ({damage}): repair the \
+                 repository by putting its missing files back, or back up to a new location"
+            )));
+        }
         Ok(DataJobSuccess {
             backup: Some((format!("{snapshot_id:.8}"), time)),
             sent: data_added,
@@ -360,13 +360,19 @@ impl BackupRun<'_> {
 
     /// Checks the repository's structure without reading its data, and returns restic's error. A new backup reuses
     /// whatever the index lists, even if the storage has lost those files.
-    fn find_damage(&self) -> Result<Option<String>, StepError> {
+    fn find_damage(&self, success: &mut DataJobSuccess) -> Result<Option<String>, StepError> {
         if self.earlier.is_empty() {
             return Ok(None);
         }
         let check = self.restic.command(&["check", "--with-cache", "--no-lock"]);
-        let outcome = self.job.wait(self.restic.run(check, RESTIC_STALL, drop))?;
-        Ok(outcome.err().map(|failure| failure.reason))
+        let Err(failure) = self.job.wait(self.restic.run(check, RESTIC_STALL, drop))? else {
+            return Ok(None);
+        };
+        if failure.reason.contains("repository contains errors") {
+            return Ok(Some(failure.reason));
+        }
+        success.warn(&format!("the repository could not be checked: {}", failure.reason));
+        Ok(None)
     }
 
     /// Returns the tags by which retention groups backups: the series, the swarm, and whether the backup is scheduled.

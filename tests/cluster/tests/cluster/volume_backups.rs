@@ -328,7 +328,7 @@ fn failures_are_explained_and_damage_nothing() {
     let lost_packs = swarm.directory().join("lost-packs");
     fs::rename(&packs, &lost_packs).unwrap();
     fs::create_dir(&packs).unwrap();
-    assert_has(&manager.shoal_line("backup create app").err, "may not be restorable");
+    refused("backup create app", "may not be restorable");
     run_ok("cp", &["-rT", &lost_packs.to_string_lossy(), &packs.to_string_lossy()]);
 
     run_ok(
