@@ -169,7 +169,7 @@ fn a_built_image_runs_on_every_node_without_a_registry() {
         .ok();
     assert_eq!(image_of(&swarm, "one"), format!("app:latest@{second}"));
     // A tag's time has only whole seconds.
-    std::thread::sleep(std::time::Duration::from_secs(1));
+    std::thread::sleep(Duration::from_secs(1));
     swarm.cli_ok("service rollback -d one");
     swarm.cli_ok("service update -d --force one");
     assert_eq!(
