@@ -100,6 +100,9 @@ pub(crate) async fn create(args: CreateArgs, selection: &Selection) -> Result<u8
     }
     let recovery = recovery.read()?;
     let success = match &recovery {
+        Some(options) if options.is_drill && !options.start_empty.is_empty() => {
+            "The drill has finished. It has not proven the data that --start-empty gave up."
+        }
         Some(options) if options.is_drill => "The drill has succeeded.",
         Some(_) => "The swarm is recovered.",
         None => "The swarm is ready. Deploy a Compose project with `shoal up`.",

@@ -181,7 +181,9 @@ impl Reader<'_> {
             ControlRequest::GetProjectDirectories { stack } => {
                 ControlReply::ProjectDirectories(tables.project_of(stack).map(|record| record.directories.clone()))
             }
-            ControlRequest::GetRecovery => ControlReply::Recovery(held_restore::view::view(tables).map(Box::new)),
+            ControlRequest::GetRecovery => {
+                ControlReply::Recovery(held_restore::view::view(tables, self.now).map(Box::new))
+            }
             ControlRequest::GetMaintenance => {
                 ControlReply::Maintenance(maintenance::view(tables, self.now).map(Box::new))
             }

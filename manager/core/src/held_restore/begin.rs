@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use shoal_proto::model::{
-    Activity, LostData, LostDataState, NodeDescription, NodeId, OldNode, RecoveryMode, RestoreHold, Service,
-    ServiceSpec, SwarmRecovery, Task, TaskState, TaskStatus, Tree,
+    Activity, LostData, LostDataState, NodeDescription, NodeId, OldNode, RecoveryMode, RestoreHold, RunEnd, RunOutcome,
+    Service, ServiceSpec, SwarmRecovery, Task, TaskState, TaskStatus, Tree,
 };
 use shoal_syntax::label::{self, CREATED_WITH, SNAPSHOT_SKIP};
 
@@ -50,6 +50,7 @@ pub(crate) fn hold_services(pending: &mut PendingState, hold: &RestoreHold) {
             .insert(CREATED_WITH.to_owned(), hold.hosts.join(","));
     });
     end_tasks(pending, &old);
+    skip_earlier_runs(pending, &old);
     for record in old.backup_records() {
         pending.change(record.id, |record| {
             record.standby = None;
@@ -102,6 +103,25 @@ fn end_tasks(pending: &mut PendingState, old: &Tables) {
             );
         }
         pending.put(ended);
+    }
+}
+
+/// Keeps scheduled jobs from repeating a run that the old swarm may have made after its state was backed up. A run that
+/// was in progress counts as failed, so that the user is told of it.
+fn skip_earlier_runs(pending: &mut PendingState, old: &Tables) {
+    let now = pending.now();
+    for job in old.services().filter(|service| service.cron_state.is_some()) {
+        pending.change(job.id, |job| {
+            let Some(state) = &mut job.cron_state else { return };
+            state.processed_until = now;
+            state.run_requested = false;
+            for run in &mut state.runs {
+                run.end.get_or_insert(RunEnd {
+                    at: now,
+                    outcome: RunOutcome::Failed,
+                });
+            }
+        });
     }
 }
 

@@ -61,7 +61,9 @@ pub(crate) fn apply(
         (RecoveryAction::Resume, RecoveryMode::Resumed) => {}
     }
     pending.change_cluster(|cluster| cluster.recovery = Some(Box::new(recovery)));
-    Ok(ControlReply::Recovery(view(pending.tables()).map(Box::new)))
+    Ok(ControlReply::Recovery(
+        view(pending.tables(), pending.now()).map(Box::new),
+    ))
 }
 
 /// Keeps the backups after the recovery's time out of the next recovery, for the data that is not back. A finished

@@ -1,18 +1,21 @@
 //! Describes the plan and the progress of a recovery.
 
-use shoal_proto::model::{Condition, LostDataState, LostDataView, NodeId, RecoveryView, Service, TaskState, Timestamp};
+use shoal_proto::model::{
+    Condition, LostDataState, LostDataView, NodeId, RecoveryView, Service, Task, TaskState, Timestamp,
+};
 
 use super::sources::{backup_without, is_restoring, problem, source};
 use super::successors;
+use crate::limits::RECOVERY_MONITOR;
 use crate::names::node_name;
-use crate::predicates::is_live;
+use crate::predicates::{has_run_for, is_live};
 use crate::reconcile::readiness::{Readiness, last_failure, readiness};
 use crate::reconcile::recovery_hold::{left_out_of_drill, obstacle, refusal};
 use crate::store::Tables;
 use crate::volumes::{lost, lost_origins};
 
 /// Returns `None` unless the swarm comes from a held restore.
-pub(crate) fn view(tables: &Tables) -> Option<RecoveryView> {
+pub(crate) fn view(tables: &Tables, now: Timestamp) -> Option<RecoveryView> {
     let recovery = tables.recovery()?;
     let successors = successors::choose(tables, recovery);
     let name_of = |node: Option<&NodeId>| node.map(|id| node_name(tables, *id)).unwrap_or_default();
@@ -50,7 +53,7 @@ pub(crate) fn view(tables: &Tables) -> Option<RecoveryView> {
             // A service in both lists should run, but waiting does not help.
             view.left_out.push((service.spec.name.clone(), reason.clone()));
             view.waiting.push((service.spec.name.clone(), reason));
-        } else if let Some(reason) = waiting_reason(tables, service, recovery.began_at) {
+        } else if let Some(reason) = waiting_reason(tables, service, recovery.began_at, now) {
             view.waiting.push((service.spec.name.clone(), reason));
         }
     }
@@ -58,7 +61,7 @@ pub(crate) fn view(tables: &Tables) -> Option<RecoveryView> {
 }
 
 /// Returns why a service does not run yet. A job only has to be released.
-fn waiting_reason(tables: &Tables, service: &Service, since: Timestamp) -> Option<String> {
+fn waiting_reason(tables: &Tables, service: &Service, since: Timestamp, now: Timestamp) -> Option<String> {
     if tables.is_held_by_recovery(&service.spec) {
         return Some(obstacle(tables, service).unwrap_or_else(|| "starting".to_owned()));
     }
@@ -67,6 +70,14 @@ fn waiting_reason(tables: &Tables, service: &Service, since: Timestamp) -> Optio
         return None;
     }
     let failure = last_failure(tables, service, since).map(|failure| failure.reason);
+    let is_unproven = |task: &Task| {
+        let is_running = is_live(task) && task.status.state == TaskState::Running;
+        let is_known_healthy = task.status.was_healthy && failure.is_none();
+        is_running && !is_known_healthy && !has_run_for(task, RECOVERY_MONITOR, now)
+    };
+    if tables.service_tasks(service.id).any(|task| is_unproven(task)) {
+        return Some(failure.unwrap_or_else(|| "started; checking that it keeps running".to_owned()));
+    }
     match readiness(tables, service, Condition::Healthy) {
         Readiness::Ready => None,
         Readiness::Pending(detail) => Some(failure.unwrap_or(detail)),

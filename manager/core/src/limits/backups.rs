@@ -6,6 +6,8 @@ use shoal_backoff::Backoff;
 
 /// How often a held service of a recovered swarm checks its data and dependencies. Each level of those adds this delay.
 pub(crate) const RECOVERY_POLL: Duration = Duration::from_millis(250);
+/// How long a recovered task without a health check must run. A program may take a moment to notice damaged data.
+pub(crate) const RECOVERY_MONITOR: Duration = Duration::from_secs(10);
 
 /// The maximum replicas that have backups or a standby copy. The leader examines each once per `BACKUP_POLL`.
 pub(crate) const BACKED_UP_SLOTS_MAX: u64 = 1000;

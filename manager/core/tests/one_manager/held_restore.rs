@@ -226,6 +226,13 @@ fn restore(host: &mut TestHost, start_empty: &[&str]) {
     advance(host);
 }
 
+/// Lets the running tasks prove that they keep running.
+fn await_monitor(host: &mut TestHost) {
+    for _ in 0..10 {
+        advance(host);
+    }
+}
+
 fn view(host: &mut TestHost) -> RecoveryView {
     match host.request(ControlRequest::GetRecovery) {
         Ok(ControlReply::Recovery(Some(view))) => *view,
@@ -514,6 +521,7 @@ fn a_drill_does_not_wait_for_refused_or_later_services() {
         end_jobs(&mut host, &Ok(DataJobSuccess::default()));
     }
     start_tasks(&mut host);
+    await_monitor(&mut host);
     let spec = Box::new(service("later", &[]));
     host.request(ControlRequest::CreateService { spec }).unwrap();
     let action = RecoveryAction::Restore {
@@ -524,4 +532,38 @@ fn a_drill_does_not_wait_for_refused_or_later_services() {
     };
     assert!(view.waiting.is_empty(), "{:?}", view.waiting);
     assert!(view.left_out.iter().any(|(name, _)| name == "db"));
+}
+
+#[test]
+fn a_service_without_a_health_check_must_keep_running() {
+    let mut host = recovered(false);
+    restore(&mut host, &[]);
+    start_tasks(&mut host);
+    let is_waiting = |host: &mut TestHost| view(host).waiting.iter().any(|(name, _)| name == "static");
+    assert!(is_waiting(&mut host));
+    await_monitor(&mut host);
+    assert!(!is_waiting(&mut host));
+}
+
+#[test]
+fn a_scheduled_job_skips_the_runs_from_before_the_recovery() {
+    let mut old = old_swarm(|_, _| {});
+    let mut spec = service("bills", &[("shoal.schedule", "@daily")]);
+    spec.mode = ServiceMode::GlobalJob;
+    old.request(ControlRequest::CreateService { spec: Box::new(spec) })
+        .unwrap();
+    old.advance(Duration::from_secs(1));
+    old.now = old.now + Duration::from_hours(24);
+    let mut host = recover(old, false);
+    restore(&mut host, &[]);
+    for _download_publication_and_starts in 0..6 {
+        report_jobs(&mut host, "db", new_node(), &Ok(DataJobSuccess::default()));
+        start_tasks(&mut host);
+    }
+    let tables = host.plane.tables();
+    assert!(tables.recovery().unwrap().held.is_empty());
+    assert_eq!(
+        tables.service_named("bills").unwrap().cron_state.as_ref().unwrap().runs,
+        []
+    );
 }
