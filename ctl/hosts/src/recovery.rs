@@ -4,6 +4,7 @@
 //! then watch, so they can be repeated.
 
 pub(crate) mod existing;
+mod jobs;
 mod overlaps;
 mod plan;
 pub(crate) mod shares;
@@ -118,6 +119,9 @@ pub(crate) async fn complete(
         .filter_map(|service| service.spec.task_template.container_spec.as_ref());
     let images: BTreeSet<&str> = containers.map(|container| container.image.as_str()).collect();
     print(&plan::describe_unpinned(&images))?;
+    if !status.drill {
+        print(&jobs::describe_skipped_runs(&services))?;
+    }
     for warning in plan::mixed_swarms(&listings, fetched.as_ref(), status.until) {
         note(&warning);
     }
@@ -175,6 +179,17 @@ pub(crate) async fn complete(
             });
         }
         resume(manager).await?;
+    }
+    // A service that lacks its migration may never start, so this comes before the wait.
+    match jobs::missing_migrations(manager, &services, &status, &listings).await {
+        Ok(warnings) => {
+            for warning in warnings {
+                note(&warning);
+            }
+        }
+        Err(error) => note(&format!(
+            "WARNING: the releases were not compared with the backups: {error}"
+        )),
     }
     let started = await_services(manager).await;
     if status.paused && !status.drill && !options.is_old_swarm_gone {

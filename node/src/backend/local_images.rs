@@ -64,7 +64,7 @@ pub(super) async fn unprotected_images(
         let reason = if !image.is_held {
             "no node that is up has a copy: deploy the service again"
         } else if is_enabled {
-            "no backup holds it yet: run shoal backup create --swarm"
+            "no backup holds it yet: run shoal backup create --all"
         } else {
             "backups of images are off: run shoal backup enable"
         };

@@ -72,7 +72,7 @@ fn state_gap(tables: &Tables) -> Option<String> {
     let mut services = tables.services().filter(|service| !service.spec.is_one_off());
     let newer = services.find(|service| service.meta.created_at > point.at)?;
     Some(format!(
-        "its last backup is older than service {}: run shoal backup create --swarm",
+        "its last backup is older than service {}: run shoal backup create --all",
         newer.spec.name
     ))
 }

@@ -27,6 +27,25 @@ pub(super) fn follows_restore(draft: &Draft<'_>) -> bool {
     is_enabled(draft.tables) && last.is_none_or(|last| last.at < recovery.began_at)
 }
 
+/// Returns whether the slot's stack has had a release since the state was backed up. A recovery would start the earlier
+/// release on this backup's data, which the new one may have migrated.
+pub(super) fn follows_release(draft: &Draft<'_>) -> bool {
+    let tables = draft.tables;
+    let Some(stack) = draft.slot.service.and_then(|service| service.spec.stack()) else {
+        return false;
+    };
+    let Some(state) = tables.backup_record_of("", 0) else {
+        return false;
+    };
+    let in_progress = state.job(Activity::Backup).and_then(|job| job.issued_at);
+    let saved_at = in_progress.or(state.backup.as_ref().map(|point| point.at));
+    let released_at = tables
+        .stack_revisions(stack)
+        .last()
+        .map(|revision| revision.meta.created_at);
+    released_at > saved_at
+}
+
 fn is_ready(draft: &Draft<'_>) -> bool {
     let check = draft.record.outcomes.get(&Activity::Check);
     let is_checked = check.is_some_and(|check| check.failures == 0);

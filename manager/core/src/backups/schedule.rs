@@ -193,7 +193,7 @@ pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, mut details: DataJo
         .as_ref()
         .is_none_or(|last| last.trees != point.trees || last.linked_paths != point.linked_paths);
     // A recovery avoids a member whose last backup, as far as the state knows, was passed over.
-    if has_new_trees || lost::is_rejected(&draft.record) {
+    if has_new_trees || lost::is_rejected(&draft.record) || first_backup::follows_release(draft) {
         first_backup::queue_state_backup(draft);
     }
     draft.record.backup = Some(point);
