@@ -226,11 +226,11 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
     if args.wait.detach {
         return Ok(());
     }
+    // The restore has succeeded even if this cannot be read.
+    let restored = fetch_status(client, Some(&path)).await.unwrap_or_default();
     if has_time {
-        watch::await_state_backup(client).await;
+        watch::await_state_backup(client, &restored).await;
     } else {
-        // The restore has succeeded even if this cannot be read.
-        let restored = fetch_status(client, Some(&path)).await.unwrap_or_default();
         for (before, after) in slots.iter().zip(&restored) {
             if let Some(warning) = undone_restore(before, after) {
                 note(&warning);

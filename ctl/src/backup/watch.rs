@@ -59,16 +59,21 @@ pub(super) async fn follow(
 
 /// Waits for the backup of the swarm's state that follows a restore. Without it, a recovery would take the backups that
 /// the restore has passed over. Only an administrator can see that backup.
-pub(super) async fn await_state_backup(client: &Client) {
-    let mut states = fetch_status(client, Some(SWARM_PATH)).await.unwrap_or_default();
-    states.retain(|state| state.running.contains_key("backup"));
-    if states.is_empty() {
-        return;
+pub(super) async fn await_state_backup(client: &Client, restored: &[BackupStatus]) {
+    let fetch_state = async || fetch_status(client, Some(SWARM_PATH)).await.ok()?.pop();
+    let Some(mut state) = fetch_state().await else { return };
+    if state.running.contains_key("backup") {
+        note("Backing up the swarm's state, so that a recovery keeps this choice.");
+        if watch(client, SWARM_PATH, "backup", vec![state.clone()], true)
+            .await
+            .is_ok()
+        {
+            state = fetch_state().await.unwrap_or(state);
+        }
     }
-    note("Backing up the swarm's state, so that a recovery keeps this choice.");
-    let ended = watch(client, SWARM_PATH, "backup", states, true).await;
-    let has_succeeded = ended.is_ok_and(|ended| ended.iter().all(|(_, outcome)| !outcome.failed));
-    if !has_succeeded {
+    let outcomes = restored.iter().filter_map(|slot| slot.last.get("restore"));
+    let restored_at = outcomes.map(|outcome| outcome.time).max();
+    if state.backup.map(|point| point.time) < restored_at {
         note("WARNING: a recovery may undo this restore. Run `shoal backup create --swarm`.");
     }
 }
