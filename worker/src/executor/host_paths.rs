@@ -12,14 +12,19 @@ use shoal_worker_core::{Failure, FailureKind};
 
 use super::failure::temporary;
 
-/// Returns the sources of the task's writable bind mounts.
+/// Returns the sources of the task's writable bind mounts and bind volumes.
 pub(crate) fn written_paths(task: &Task) -> Vec<PathBuf> {
     let mut paths = Vec::new();
-    for mount in &task.spec.container.mounts {
-        if let MountKind::Bind { source, .. } = &mount.kind
-            && !mount.read_only
-        {
-            paths.push(PathBuf::from(source));
+    for mount in task.spec.container.mounts.iter().filter(|mount| !mount.read_only) {
+        match &mount.kind {
+            MountKind::Bind { source, .. } => paths.push(PathBuf::from(source)),
+            MountKind::Volume { options, .. } => {
+                let flags = options.driver_options.get("o").map_or("", String::as_str);
+                if flags.split(',').any(|flag| matches!(flag, "bind" | "rbind")) {
+                    paths.extend(options.driver_options.get("device").map(PathBuf::from));
+                }
+            }
+            MountKind::Tmpfs { .. } | MountKind::Cluster { .. } | MountKind::Image { .. } => {}
         }
     }
     paths
@@ -41,12 +46,13 @@ pub(super) async fn check(task: &Task) -> Result<(), Failure> {
 
 fn check_paths(paths: &[PathBuf], fstab: &str, mounts: &[MountEntry]) -> Result<(), Failure> {
     for point in mount_table::missing_points(fstab, mounts) {
-        let Some(path) = paths.iter().find(|path| path.starts_with(&point) && has_no_files(path)) else {
-            continue;
-        };
         // The kernel lists a mount point without its links.
-        let resolved = point.canonicalize().unwrap_or_default();
-        if !mounts.iter().any(|mount| mount.point == resolved) {
+        let point = without_links(&point);
+        if mounts.iter().any(|mount| mount.point == point) {
+            continue;
+        }
+        let lacks_disk = |path: &&PathBuf| without_links(path).starts_with(&point) && has_no_files(path);
+        if let Some(path) = paths.iter().find(lacks_disk) {
             let message = format!(
                 "the task waits for the disk of host path {}: mount its disk at {}, or remove that line from /etc/fstab",
                 path.display(),
@@ -59,6 +65,19 @@ fn check_paths(paths: &[PathBuf], fstab: &str, mounts: &[MountEntry]) -> Result<
         }
     }
     Ok(())
+}
+
+/// Resolves the links in the part of the path that exists.
+fn without_links(path: &Path) -> PathBuf {
+    for ancestor in path.ancestors() {
+        if let Ok(mut resolved) = ancestor.canonicalize()
+            && let Ok(rest) = path.strip_prefix(ancestor)
+        {
+            resolved.extend(rest);
+            return resolved;
+        }
+    }
+    path.to_owned()
 }
 
 fn has_no_files(path: &Path) -> bool {
@@ -83,6 +102,11 @@ mod tests {
 
         fs::create_dir(&paths[0]).unwrap();
         assert!(waits(&fstab, ""));
+        let elsewhere = tempfile::tempdir().unwrap();
+        let link = elsewhere.path().join("link");
+        std::os::unix::fs::symlink(&paths[0], &link).unwrap();
+        assert!(check_paths(&[link], &fstab, &[]).is_err());
+
         fs::write(paths[0].join("rows"), "").unwrap();
         assert!(!waits(&fstab, ""));
     }
