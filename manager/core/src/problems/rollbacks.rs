@@ -534,6 +534,12 @@ fn was_failing_before(tables: &Tables, service: &Service, released_at: Timestamp
     failure_times.any(|failed_at| failed_at < released_at && released_at.since(failed_at) < EXIT_RECENT)
 }
 
+/// Returns whether the service's last update has at most restarted its tasks, or raised their limits.
+pub(super) fn was_only_restarted(service: &Service) -> bool {
+    let previous = service.previous_spec.as_deref();
+    previous.is_some_and(|previous| !serves_differently(previous, &service.spec))
+}
+
 /// Returns whether the change could make requests fail. A restart and scaling do not count.
 fn serves_differently(before: &ServiceSpec, after: &ServiceSpec) -> bool {
     !changed_route_labels(before, after).is_empty() || has_other_tasks(before, after)

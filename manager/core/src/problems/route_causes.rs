@@ -508,8 +508,9 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
         }
         // A restart would close the connections over which visitors may still be served.
         ProbeFault::Connection if has_task_tls(tables, service, url) => Some(format!(
-            "Check the task's certificate with `openssl x509 -noout -text -in FILE`. If it has expired, lacks the name in \
-             shoal.route.task-tls or is not from shoal.route.task-ca, release {name} with a new one."
+            "If the task's certificate has expired, lacks the name in shoal.route.task-tls or is not from \
+             shoal.route.task-ca, release {name} with a new one. Otherwise, read {}.",
+            logs_command(name)
         )),
         ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => None,
     }

@@ -83,7 +83,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let symptom = match (&probe, error_rate) {
         (Some(probe), _) => probe.cause.clone(),
         (None, Some(ErrorRate { percent, node, .. })) => format!(
-            "On {}, {percent}% of them get a 5xx status, or no answer before the visitor gives up.",
+            "At the proxy on {}, {percent}% of them get a 5xx status, or no answer before the visitor gives up.",
             node_name(tables, node)
         ),
         (None, None) if is_known_down => String::new(),

@@ -32,8 +32,9 @@ use crate::limits::{
     BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, STUCK_UPDATE, UNHEALTHY_DELAY,
 };
 use crate::names::display_name;
-use crate::predicates::{has_failed, is_live, is_lost, update_state};
+use crate::predicates::{has_failed, is_current, is_live, is_lost, update_state};
 use crate::reconcile::job;
+use crate::reconcile::readiness::has_closed_route;
 use crate::reconcile::restart_policy::is_finished;
 use crate::store::{Slot, Tables};
 use crate::volumes::advice::for_damaged_files;
@@ -229,7 +230,10 @@ fn relate_to_loss(tables: &Tables, finding: &mut Finding, loss: Option<Key>) {
             let cause = std::mem::take(&mut finding.problem.cause);
             let fix = std::mem::take(&mut finding.problem.fix);
             finding.problem.cause = nodes::shutdown_cause(node);
-            finding.problem.fix = format!("Turn {name} on, or run `systemctl start shoald` there.");
+            finding.problem.fix = format!(
+                "Turn {name} on, or run `systemctl start shoald` there. If the daemon does not start, \
+                 `systemctl status shoald` shows why."
+            );
             finding.add_texts(&cause, &fix);
             finding.shared = Some(SharedCause::Shutdown(node.id));
         }
@@ -316,6 +320,15 @@ impl AvailabilityRules<'_> {
         };
         if !has_kills && !stays_failed && self.slots.exits == 0 {
             let is_blocked = self.slots.blocked.iter().any(|blocked| blocked.lost_node.is_none());
+            // `shoal compose up` does not wait for the ports of routes.
+            let has_closed_port = self
+                .slots
+                .blocked
+                .iter()
+                .any(|blocked| has_closed_route(tables, blocked.task));
+            if has_closed_port && !is_unfinished && self.slots.unready == 0 {
+                return rollbacks::release_before_errors(tables, service, check.now);
+            }
             if !is_blocked || !is_unfinished {
                 return None;
             }
@@ -477,7 +490,7 @@ impl AvailabilityRules<'_> {
             update_state(self.service),
             Some(UpdateState::Paused | UpdateState::RollbackPaused)
         );
-        if spec.mode.is_job() || is_paused {
+        if spec.mode.is_job() || (is_paused && !rollbacks::was_only_restarted(self.service)) {
             return advice;
         }
         task_fixes::with_end_of_backoff(self.name, &advice)
@@ -796,6 +809,12 @@ impl AvailabilityRules<'_> {
             Some(UpdateState::RollbackPaused) => "rollback",
             _ => return,
         };
+        // A restart has nothing to undo. Any task that still fails has a rule of its own.
+        let mut live = check.tables.service_tasks(self.service.id).filter(|task| is_live(task));
+        let has_replaced_all = live.all(|task| is_current(check.tables, self.service, task));
+        if has_replaced_all && rollbacks::was_only_restarted(self.service) {
+            return;
+        }
         let status = self.service.update_status.as_ref();
         let cause = status
             .and_then(|status| releases::describe_closed_port(&status.message))

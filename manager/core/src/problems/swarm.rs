@@ -168,8 +168,8 @@ fn check_maintenance(check: &mut Check<'_>) {
     let command = run.purpose.command();
     let repeat = match maintenance::state(run, check.now) {
         RunState::Running => return,
-        RunState::Abandoned => format!("To resume it, run the same `{command}` again."),
-        RunState::Expired => format!("It is too old to be resumed, so `{command}` starts from the beginning."),
+        RunState::Abandoned => format!("To resume it, repeat the command {command} with the same arguments."),
+        RunState::Expired => format!("It is too old to be resumed, so repeating {command} starts from the beginning."),
     };
     let mut cause = format!(
         "The client of {} was last heard from at {}.",
@@ -330,7 +330,10 @@ pub(super) fn check_channel(check: &mut Check<'_>, id: AlertChannelId) {
         let fix = if channel.spec.kind == ChannelKind::Heartbeat && channel.spec.url.0.is_empty() {
             format!("Run `shoal alert rm {name}`. If the original swarm is gone, add the heartbeat again with its URL.")
         } else {
-            format!("Check the receiver and the channel's URL, then run `shoal alert test {name}`.")
+            format!(
+                "Check the receiver and the channel's URL, then run `shoal alert test {name}`. For a new URL, password \
+                 or private CA (--ca), remove the channel and add it again."
+            )
         };
         let finding = check.add(Rule::ChannelFailing, &title, &failure.message, &fix);
         finding.problem.since = failure.since;

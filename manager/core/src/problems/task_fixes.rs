@@ -128,8 +128,13 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         return "To have it start again after a reboot, set restart to unless-stopped in the Compose file.".to_owned();
     }
     if lacks_command(task) {
+        let mounted = if spec.task.container.mounts.is_empty() {
+            ""
+        } else {
+            "If the program is in a mount, check that it is there and executable. "
+        };
         return format!(
-            "Correct the command, or use an image that can run it. {}",
+            "Correct the command, or use an image that can run it. {mounted}{}",
             for_exit(name, &[])
         );
     }

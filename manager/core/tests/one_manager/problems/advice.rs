@@ -223,3 +223,17 @@ fn a_task_that_fails_its_tls_handshake_is_not_restarted() {
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains("with a new one") && !fix.contains("--force"), "{fix}");
 }
+
+#[test]
+fn a_restart_that_failed_leaves_no_problem_once_the_task_stays_up() {
+    let mut swarm = Swarm::new();
+    swarm.create(service("web", 1));
+    swarm.crashing_image = Some("web");
+    edit_web(&mut swarm, |spec| spec.task.force_update += 1);
+    swarm.wait(120);
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(!fix.contains("rollback"), "{fix}");
+    swarm.crashing_image = None;
+    swarm.wait(1200);
+    assert_eq!(swarm.listed(), []);
+}
