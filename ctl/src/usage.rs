@@ -189,7 +189,8 @@ fn argument_count_message(command: &Command) -> String {
     let arguments = |count| counted(count, "argument");
     match (least, most) {
         (_, 0) => "accepts no arguments".to_owned(),
-        (_, usize::MAX) => format!("requires at least {}", arguments(least)),
+        // The arguments may be optional only beside a flag, such as --all.
+        (_, usize::MAX) => format!("requires at least {}", arguments(least.max(1))),
         (0, _) => format!("requires at most {}", arguments(most)),
         _ if least == most => format!("requires {}", arguments(most)),
         _ => format!("requires at least {least} and at most {}", arguments(most)),

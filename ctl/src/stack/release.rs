@@ -202,7 +202,10 @@ impl ReleaseFlags {
         let stack = revision.stack.clone();
         let mut follow = Follow::new(Operation::Release { stack }, screen)?;
         let pauses = Pauses::starting_at(FIRST_POLL_INTERVAL);
-        let mut lines = StatusLines::default();
+        let mut lines = StatusLines {
+            awaits_only_start: self.until_ready && !self.asks_for_revert(),
+            ..StatusLines::default()
+        };
         while revision.state.is_active() && !self.is_ready_enough(&revision) {
             follow.pause_for(pauses.current()).await?;
             revision = follow.fetch(|| refresh(client, &revision)).await?;
@@ -227,6 +230,8 @@ impl ReleaseFlags {
 struct StatusLines {
     /// The letters of each service's last status.
     letters: BTreeMap<String, String>,
+    /// Like Compose, the release may not have waited for health checks or for the ports of routes.
+    awaits_only_start: bool,
 }
 
 impl StatusLines {
@@ -235,7 +240,11 @@ impl StatusLines {
     fn for_revision(&mut self, revision: &Revision, state: String, screen: &Screen) -> Vec<Line> {
         let mut lines = Vec::new();
         for service in &revision.services {
-            lines.push(self.update(&service.name, service_status(revision, service)));
+            let status = match service_status(revision, service) {
+                "ready" if self.awaits_only_start => "applied",
+                status => status,
+            };
+            lines.push(self.update(&service.name, status));
         }
         let summary = Line::new(format!("revision {}", revision.number), state);
         let is_changing = matches!(revision.state, RevisionState::Applying | RevisionState::Reverting);
