@@ -236,7 +236,8 @@ impl Services {
             Some(auth) => Ok(auth),
             None if self.manager.view().is_leader() => {
                 let text = format!("node {node} was removed from the swarm: leave the swarm and join it again");
-                Err(self.reject(caller, mark_removed(Status::permission_denied(text))))
+                let status = reject_unknown(&self.manager, Status::permission_denied(text));
+                Err(self.reject(caller, status))
             }
             // This follower's store may not include the node's join yet.
             None => Err(Status::unavailable(format!(
@@ -268,6 +269,21 @@ impl Services {
             Leadership::Follower { leader } => Err(not_leader(leader.as_ref().map(|leader| &*leader.address))),
         }
     }
+}
+
+fn is_drill(manager: &ManagerHandle) -> bool {
+    manager.view().cluster.is_some_and(|cluster| cluster.is_drill())
+}
+
+/// Builds the rejection of a node that this leader's swarm does not have.
+///
+/// A recovery drill has production's ID and CA, and may have the address of a manager that production has lost. Its
+/// rejection is therefore not permanent, or production's nodes would stop their tasks and leave their Raft group.
+fn reject_unknown(manager: &ManagerHandle, status: Status) -> Status {
+    if is_drill(manager) {
+        return Status::unavailable("this manager belongs to a recovery drill, which does not have this node");
+    }
+    mark_removed(status)
 }
 
 /// Marks a rejection as permanent: the node must join the swarm again.

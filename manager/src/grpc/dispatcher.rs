@@ -9,7 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::session::Session;
-use super::{Services, not_leader};
+use super::{Services, is_drill, not_leader};
 use crate::limits::{SESSION_FRAMES, SESSION_LEADER_WAIT};
 
 #[async_trait]
@@ -21,6 +21,10 @@ impl Dispatcher for Services {
         // one and looks its node up, so that a node that was removed while offline learns of its removal.
         let (cert, caller) = self.authenticate_allow_expired(&request).await?;
         let (identity, _) = self.authenticate_node(&request)?;
+        if is_drill(&self.manager) {
+            // A node of production must get no welcome, or it would keep returning to this manager.
+            self.node_auth(identity.node, &caller).await?;
+        }
         self.await_leader().await?;
         let (frames, stream) = mpsc::channel(SESSION_FRAMES);
         let session = Session {

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status, Streaming, async_trait};
 
 use super::status::{parse_node, to_status};
-use super::{Services, deadline, mark_removed, require_manager, with_timeout};
+use super::{Services, deadline, mark_removed, reject_unknown, require_manager, with_timeout};
 use crate::driver::{Message, PlaneRequest};
 use crate::leader_client::FORWARDED;
 use crate::limits::{DIAL_BACK_TIMEOUT, REQUEST_TIMEOUT, SNAPSHOT_BYTES, SNAPSHOT_TIMEOUT};
@@ -145,7 +145,7 @@ impl Services {
         };
         // Only the leader's rejection tells the peer that it has been removed.
         authorized.await.map_err(|status: Status| match status.code() {
-            Code::PermissionDenied if is_leader => not_a_member(status.message()),
+            Code::PermissionDenied if is_leader => mark_removed(status),
             _ => status,
         })
     }
@@ -170,7 +170,8 @@ impl Services {
         if self.manager.wait_until_removed(raft_id).await.is_none() {
             return std::future::pending().await;
         }
-        not_a_member("this manager is not a Raft member")
+        let status = Status::permission_denied("this manager is not a Raft member");
+        reject_unknown(&self.manager, status)
     }
 
     async fn record_sender(&self, sender: RaftMember, caller: NodeId) -> Result<(), Status> {
@@ -205,11 +206,6 @@ impl Services {
         }
         Ok(())
     }
-}
-
-/// Builds the leader's rejection of a manager that is not a Raft member.
-fn not_a_member(text: &str) -> Status {
-    mark_removed(Status::permission_denied(text))
 }
 
 /// Fails unless the node that a request names is the caller.

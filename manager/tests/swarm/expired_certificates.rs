@@ -97,7 +97,7 @@ async fn node_removed_while_offline_is_rejected() {
 }
 
 /// Opens a Raft stream and sends no messages.
-async fn open_raft_stream(tls: &NodeTls, to: &TestHost) -> Result<(), Status> {
+pub(crate) async fn open_raft_stream(tls: &NodeTls, to: &TestHost) -> Result<(), Status> {
     let channel = ManagerConnector::new(&tls.client_allow_expired)
         .connect(&to.address)
         .await

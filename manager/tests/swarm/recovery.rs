@@ -1,11 +1,17 @@
 //! Tests of recovery from a lost quorum, and of lost managers that return afterwards.
 
 use std::fs;
+use std::time::Duration;
 
-use shoal_manager::{Manager, ManagerError, ManagerExit};
-use shoal_proto::model::{ControlErrorKind, ControlReply, ControlRequest, Id, NodeId, Role};
+use shoal_manager::{Manager, ManagerError, ManagerExit, RestoreParameters, backup};
+use shoal_proto::model::{
+    Availability, ControlErrorKind, ControlReply, ControlRequest, Id, NodeId, RestoreHold, Role, Timestamp,
+};
+use tonic::Code;
 
+use crate::expired_certificates::open_raft_stream;
 use crate::host::{Swarm, TestHost, create, leader_of, service_names, with_deadline};
+use crate::worker::Worker;
 
 async fn recover(host: &mut TestHost, swarm: &Swarm) {
     host.kill().await;
@@ -69,6 +75,43 @@ async fn one_of_three_recovers_and_returning_managers_are_demoted() {
     hosts[survivor].start(&swarm).await;
     joined.start(&swarm).await;
     create(&joined.handle(), "again").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_does_not_tell_the_nodes_of_production_that_they_were_removed() {
+    let swarm = Swarm::new();
+    let production = swarm.bootstrap().await;
+    let snapshot = production.handle().snapshot(Duration::from_secs(30)).await.unwrap();
+    let file = backup::write(&snapshot, Timestamp(1), None).unwrap();
+    let saved = backup::read(&file, None).unwrap();
+    let node = NodeId::from_random(rand::random());
+    let mut drill = TestHost::new(node, swarm.authority.tls(node, Role::Manager));
+    let parameters = RestoreParameters {
+        hold: Some(RestoreHold {
+            is_drill: true,
+            until: None,
+            hosts: Vec::new(),
+        }),
+        description: Worker::description(),
+        availability: Availability::Active,
+        data_path_address: "127.0.0.1".to_owned(),
+    };
+    let manager = Manager::restore(swarm.config(&drill), &saved, parameters)
+        .await
+        .unwrap();
+    drill.address = manager.listen_address().to_string();
+    drill.manager = Some(manager);
+    drill.wait_until_leader().await;
+
+    let errors = [
+        open_raft_stream(&production.tls, &drill).await.err(),
+        Worker::open(&production.tls, &drill.address).await.err(),
+    ];
+    for error in errors.map(Option::unwrap) {
+        assert_eq!(error.code(), Code::Unavailable, "{error}");
+        assert!(error.message().contains("recovery drill"), "{error}");
+        assert!(!error.metadata().contains_key("shoal-removed"), "{error:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
