@@ -20,7 +20,10 @@ pub(super) struct OutageFile {
 impl OutageFile {
     /// Ignores a file that cannot be read, which only loses the message about the outage's end.
     pub(super) fn open(path: PathBuf) -> Self {
-        let report = fs::read(&path).ok().and_then(|bytes| codec::decode(&bytes).ok());
+        let report = read(&path).unwrap_or_else(|error| {
+            tracing::warn!(%error, path = %path.display(), "failed to read the state of the no_leader alert");
+            None
+        });
         Self { path, report }
     }
 
@@ -39,6 +42,14 @@ impl OutageFile {
         if let Ok(Err(error)) = writing.await {
             tracing::warn!(%error, path = %self.path.display(), "failed to save the state of the no_leader alert");
         }
+    }
+}
+
+fn read(path: &Path) -> io::Result<Option<AlertRequest>> {
+    match fs::read(path) {
+        Ok(bytes) => codec::decode(&bytes).map(Some).map_err(io::Error::other),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
