@@ -29,6 +29,7 @@ prepare() {
     lose_everything host1 host2 host3
 }
 
+# The time includes the ten seconds for which the command watches a task without a health check.
 recover_and_serve() {
     local port
     shoal "${recover[@]}" admin@host4 admin@host5 admin@host6 </dev/null

@@ -103,6 +103,7 @@ pub(crate) async fn complete(
         None => examine_state(manager, options, &status).await.ok(),
     };
     let mut listings = list_backups(manager, &status).await;
+    let sign_of_life = plan::sign_of_life(&status, &listings);
     let passed_over = plan::remove_rejected(&mut listings, &status);
     let fetched = state.and_then(|summary| summary.fetched);
     print(&in_context(&plan::describe(
@@ -122,10 +123,13 @@ pub(crate) async fn complete(
     if !status.drill {
         print(&jobs::describe_skipped_runs(&services))?;
     }
+    if let Some(warning) = plan::outdated_state(&listings, status.until) {
+        note(&warning);
+    }
     for warning in plan::mixed_swarms(&listings, fetched.as_ref(), status.until) {
         note(&warning);
     }
-    if let Some(warning) = plan::sign_of_life(&status, &listings) {
+    if let Some(warning) = sign_of_life {
         note(&warning);
     }
     if options.source.at.is_none()

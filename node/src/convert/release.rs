@@ -80,6 +80,7 @@ pub fn api_revision(view: RevisionView, with_changes: bool) -> types::Revision {
         number: revision.number,
         author: without_login(&revision.author).to_owned(),
         created_at: timestamp(revision.meta.created_at),
+        state_since: Some(timestamp(revision.since)),
         origin: match revision.origin {
             RevisionOrigin::Deploy => "deploy".to_owned(),
             RevisionOrigin::Rollback(number) => format!("rollback to {number}"),

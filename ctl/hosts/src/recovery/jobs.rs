@@ -1,7 +1,7 @@
 //! Names the work of jobs that a recovery does not repeat: scheduled runs, and migrations that the restored data lacks.
 //! Only the user knows whether running one again is safe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_api::types::{RecoveryStatus, Revision, Service, Timestamp};
 use shoal_client::Client;
@@ -12,6 +12,9 @@ use shoal_syntax::label::SCHEDULE;
 use super::plan::{Listings, backup_time};
 
 const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// The time of the backup of each volume and host path, oldest first.
+type BackupTimes<'a> = BTreeSet<(Timestamp, &'a str)>;
 
 /// Returns the plan's line about scheduled jobs, which is empty if there are none.
 pub(super) fn describe_skipped_runs(services: &[Service]) -> String {
@@ -31,14 +34,14 @@ fn is_scheduled(service: &Service) -> bool {
     service.spec.labels.contains_key(SCHEDULE)
 }
 
-/// Returns a warning for each stack that ran a job or a `pre_start` step after the oldest backup of its data.
+/// Returns a warning for each stack that ran a job or a `pre_start` step after a backup of its data.
 pub(super) async fn missing_migrations(
     manager: &Client,
     services: &[Service],
     status: &RecoveryStatus,
     listings: &Listings,
 ) -> Result<Vec<String>, Error> {
-    let mut oldest: BTreeMap<&str, Timestamp> = BTreeMap::new();
+    let mut by_stack: BTreeMap<&str, BackupTimes<'_>> = BTreeMap::new();
     for data in &status.data {
         let Some(time) = backup_time(listings, &data.subject, status.until) else {
             continue;
@@ -47,23 +50,28 @@ pub(super) async fn missing_migrations(
             .iter()
             .filter(|service| data.services.contains(&service.spec.name));
         for stack in users.filter_map(|service| service.spec.labels.get(STACK_LABEL)) {
-            let known = oldest.entry(stack).or_insert(time);
-            *known = time.min(*known);
+            by_stack.entry(stack).or_default().insert((time, &data.name));
         }
     }
     let mut warnings = Vec::new();
-    for (stack, backed_up_at) in oldest {
+    for (stack, backups) in by_stack {
         let mut revisions: Vec<Revision> = manager.get(revisions_path(stack), "list the revisions").fetch().await?;
         revisions.retain(|revision| revision.created_at < status.began_at);
-        warnings.extend(describe_migrations(&revisions, services, backed_up_at));
+        // A drill runs no jobs, so it gets no commands.
+        let runnable = if status.drill { &[] } else { services };
+        warnings.extend(describe_migrations(&revisions, runnable, &backups));
     }
     Ok(warnings)
 }
 
-fn describe_migrations(revisions: &[Revision], services: &[Service], backed_up_at: Timestamp) -> Option<String> {
+fn describe_migrations(revisions: &[Revision], services: &[Service], backups: &BackupTimes<'_>) -> Option<String> {
+    let (oldest, _) = backups.first()?;
+    let ended_at = |revision: &Revision| revision.state_since.unwrap_or(revision.created_at);
     let mut later: Vec<&Revision> = revisions.iter().collect();
-    later.retain(|revision| revision.job_ran && revision.created_at > backed_up_at);
-    let first = later.iter().min_by_key(|revision| revision.number)?;
+    later.retain(|revision| revision.job_ran && ended_at(revision) > *oldest);
+    let last = later.iter().max_by_key(|revision| revision.number)?;
+    let earlier_backups = backups.iter().filter(|(time, _)| *time < ended_at(last));
+    let names: Vec<&str> = earlier_backups.map(|(_, name)| *name).collect();
     let mut steps = Vec::new();
     for service in services {
         let name = &service.spec.name;
@@ -82,12 +90,17 @@ fn describe_migrations(revisions: &[Revision], services: &[Service], backed_up_a
         }
     }
     let mut warning = format!(
-        "WARNING: revision {} of stack {} ran a job or a pre_start step after the backup of {backed_up_at}, so the \
-         restored data may lack its migration.",
-        first.number, first.stack
+        "WARNING: revision {} of stack {} ran a job or a pre_start step, and ended after the backups of {}. Check \
+         whether that data lacks a migration.",
+        last.number,
+        last.stack,
+        names.join(", ")
     );
     if !steps.is_empty() {
-        warning += &format!(" To repeat it, run {}.", steps.join(", and "));
+        warning += &format!(
+            " Only if the migration is missing, run {}; a second run may do harm.",
+            steps.join(", and ")
+        );
     }
     Some(warning)
 }
@@ -108,7 +121,8 @@ mod tests {
         job.spec.name.push_str("migrate");
         let services = [job];
         let revisions = [Revision {
-            created_at: day(2),
+            created_at: day(1),
+            state_since: Some(day(3)),
             job_ran: true,
             services: vec![RevisionService {
                 name: "migrate".to_owned(),
@@ -116,11 +130,11 @@ mod tests {
             }],
             ..Revision::default()
         }];
-        let warning = describe_migrations(&revisions, &services, day(1)).unwrap();
-        assert!(
-            warning.ends_with("`shoal service update --force migrate`."),
-            "{warning}"
-        );
-        assert_eq!(describe_migrations(&revisions, &services, day(3)), None);
+        let mut backups = BackupTimes::from([(day(2), "uploads"), (day(4), "rows")]);
+        let warning = describe_migrations(&revisions, &services, &backups).unwrap();
+        assert!(warning.contains("the backups of uploads. "), "{warning}");
+        assert!(warning.contains("`shoal service update --force migrate`"), "{warning}");
+        backups.pop_first();
+        assert_eq!(describe_migrations(&revisions, &services, &backups), None);
     }
 }

@@ -270,6 +270,28 @@ pub(super) fn mixed_swarms(listings: &Listings, state: Option<&FetchedBackup>, u
     warnings
 }
 
+/// Warns if `--at` falls between a backup of data and the next one of the state, which may have a newer release.
+pub(super) fn outdated_state(listings: &Listings, until: Timestamp) -> Option<String> {
+    let state = backup_time(listings, SWARM, until)?;
+    let newest = listings
+        .keys()
+        .filter_map(|subject| backup_time(listings, subject, until))
+        .max()?;
+    let states = listings.get(SWARM)?.as_ref().ok()?;
+    let next = states
+        .iter()
+        .map(|backup| backup.time)
+        .filter(|time| *time > until)
+        .min()?;
+    (newest > state).then(|| {
+        format!(
+            "WARNING: the state is from {state}, but some data is from {newest}. A release in between is missing, \
+             although the data has its migrations, and deploying it runs those again. For the next state, recover on \
+             empty hosts with --at {next}."
+        )
+    })
+}
+
 /// If a replaced swarm made the last backup, returns the time of its successor's last one.
 fn successor_time(backups: &[&StoredBackup]) -> Option<Timestamp> {
     let last = backups.last()?;
@@ -631,6 +653,15 @@ mod tests {
                 until: hour(5),
             };
             assert_eq!(warning(Some(rejected)), None);
+        }
+    }
+
+    #[test]
+    fn a_time_between_the_data_and_its_state_has_a_warning() {
+        let mut all = listings(&[2]);
+        all.insert(SWARM.to_owned(), listings(&[1, 3]).remove("db.1").unwrap());
+        for (until, warns) in [(1, false), (2, true), (3, false)] {
+            assert_eq!(outdated_state(&all, hour(until)).is_some(), warns);
         }
     }
 

@@ -111,6 +111,9 @@ pub struct Revision {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub author: String,
     pub state: RevisionState,
+    /// When it got that state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state_since: Option<Timestamp>,
     pub failure: Option<ReleaseFailure>,
     /// A job or a `pre_start` step was started, so data may have changed.
     pub job_ran: bool,
