@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use shoal_proto::model::{
-    Activity, LostData, LostDataState, NodeDescription, NodeId, OldNode, RecoveryMode, RestoreHold, RunEnd, RunOutcome,
-    Service, ServiceSpec, SwarmRecovery, Task, TaskState, TaskStatus, Tree,
+    Activity, LostData, LostDataState, NodeDescription, NodeId, OldNode, RecoveryMode, RestartCondition, RestoreHold,
+    RunEnd, RunOutcome, Service, ServiceSpec, SwarmRecovery, Task, TaskState, TaskStatus, Tree,
 };
 use shoal_syntax::label::{self, CREATED_WITH, SNAPSHOT_SKIP};
 
@@ -86,7 +86,16 @@ fn end_tasks(pending: &mut PendingState, old: &Tables) {
         let has_ended = task.status.state.is_terminal();
         if task.job_iteration.is_some() {
             let is_one_off = old.service(task.service).is_some_and(|job| job.spec.is_one_off());
-            if is_one_off || !has_ended {
+            // As after the loss of a node, a task that may have run is repeated only if its restart policy allows that.
+            let may_have_run = !has_ended && task.status.state >= TaskState::Assigned;
+            if !is_one_off && may_have_run && task.spec.restart.condition == RestartCondition::None {
+                let status = TaskStatus {
+                    error: "it was running when the old swarm was backed up: check its result before you repeat it"
+                        .to_owned(),
+                    ..TaskStatus::new(TaskState::Failed, "started", pending.now())
+                };
+                pending.change(task.id, |task| task.status = status);
+            } else if is_one_off || !has_ended {
                 pending.remove(ObjectKey::Task(task.id));
             }
             continue;

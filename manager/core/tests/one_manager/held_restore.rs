@@ -12,9 +12,9 @@ use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Availability, BackupAction, BindOptions, ClusterSpec, ControlError, ControlReply, ControlRequest, DataJobReport,
     DataJobReports, DataJobSuccess, Id, Mount, MountKind, NodeDescription, NodeId, RecoveryAction, RecoveryView,
-    Release, ReleasePolicy, ReleaseTarget, RestoreHold, RevisionId, RevisionState, Rollback, Rule, STACK_LABEL,
-    SecretOrConfigKind, SecretOrConfigSpec, ServiceMode, ServiceSpec, StackSpecs, TaskReport, TaskState, TaskStatus,
-    Timestamp, VolumeOptions, VolumeReport,
+    Release, ReleasePolicy, ReleaseTarget, RestartCondition, RestoreHold, RevisionId, RevisionState, Rollback, Rule,
+    STACK_LABEL, SecretOrConfigKind, SecretOrConfigSpec, ServiceMode, ServiceSpec, StackSpecs, TaskReport, TaskState,
+    TaskStatus, Timestamp, VolumeOptions, VolumeReport,
 };
 
 use super::host::{SESSION, TestHost, description, node, web};
@@ -566,4 +566,22 @@ fn a_scheduled_job_skips_the_runs_from_before_the_recovery() {
         tables.service_named("bills").unwrap().cron_state.as_ref().unwrap().runs,
         []
     );
+}
+
+#[test]
+fn a_running_job_that_must_not_restart_is_not_repeated() {
+    let old = old_swarm(|_, job| {
+        job.mode = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 1,
+        };
+        job.task.restart.condition = RestartCondition::None;
+    });
+    let mut host = recover(old, false);
+    restore(&mut host, &[]);
+    for _download_publication_and_starts in 0..6 {
+        report_jobs(&mut host, "db", new_node(), &Ok(DataJobSuccess::default()));
+        start_tasks(&mut host);
+    }
+    assert_eq!(assigned(&host), ["app", "db", "report"]);
 }
