@@ -258,3 +258,17 @@ fn data_that_was_restored_to_an_earlier_time_is_backed_up_ahead_of_the_schedule(
     swarm.run_for(seconds(80));
     assert!(last_backup_at(&swarm) > damaged);
 }
+
+#[test]
+fn the_state_follows_the_backup_of_an_updated_service_outside_a_stack() {
+    let mut swarm = start(&[]);
+    wait_until_protected(&mut swarm);
+    swarm.update(|spec| spec.task.container.env = vec!["SCHEMA=2".to_owned()]);
+    settle(&mut swarm);
+    swarm.run_for(seconds(30));
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
+    swarm.run_until("the state is newer than the data", |tables| {
+        let saved_at = |service, slot| Some(tables.backup_record_of(service, slot)?.backup.as_ref()?.at);
+        saved_at("", 0) > saved_at("db", 1)
+    });
+}

@@ -27,23 +27,32 @@ pub(super) fn follows_restore(draft: &Draft<'_>) -> bool {
     is_enabled(draft.tables) && last.is_none_or(|last| last.at < recovery.began_at)
 }
 
-/// Returns whether the slot's stack has had a release since the state was backed up. A recovery would start the earlier
-/// release on this backup's data, which the new one may have migrated.
+/// Returns whether any service has had a release since the state was backed up. A recovery would start the earlier
+/// release on this backup's data, which the new one may have migrated, even from another stack.
 pub(super) fn follows_release(draft: &Draft<'_>) -> bool {
     let tables = draft.tables;
-    let Some(stack) = draft.slot.service.and_then(|service| service.spec.stack()) else {
-        return false;
-    };
     let Some(state) = tables.backup_record_of("", 0) else {
         return false;
     };
     let in_progress = state.job(Activity::Backup).and_then(|job| job.issued_at);
     let saved_at = in_progress.or(state.backup.as_ref().map(|point| point.at));
-    let released_at = tables
-        .stack_revisions(stack)
-        .last()
-        .map(|revision| revision.meta.created_at);
-    released_at > saved_at
+    // A release that was in progress then has gone on, and so has a job.
+    let mut changed_at = tables.revisions().map(|revision| revision.since).max();
+    for service in tables.services().filter(|service| !service.spec.is_one_off()) {
+        // A service outside a stack has no revisions. Each scheduled run and each step of autoscaling also writes the
+        // service, so there only its rolling updates count.
+        let updated_at = if service.cron_state.is_some() || service.scale.is_some() {
+            service.update_status.as_ref().map(|status| status.started_at)
+        } else {
+            Some(service.meta.updated_at)
+        };
+        changed_at = changed_at.max(updated_at);
+        if service.spec.mode.is_job() && service.cron_state.is_none() {
+            let times = tables.service_tasks(service.id).map(|task| task.status.timestamp);
+            changed_at = changed_at.max(times.max());
+        }
+    }
+    changed_at > saved_at
 }
 
 fn is_ready(draft: &Draft<'_>) -> bool {
