@@ -14,6 +14,7 @@ const NOT_CHECKED: &str = "\
 Not checked, and usually in no backup:
   standalone containers and their volumes, files outside mounts, volumes that only an image declares,
   network shares, plugins' volumes, read-only host paths, host paths of removed services,
+  copies that a restore or a failover has set aside (see shoal volume ls --swarm),
   local images that were deployed without a digest or whose nodes are down,
   and any registry or backup storage that runs on these hosts.";
 

@@ -145,6 +145,11 @@ pub(super) async fn enable(args: EnableArgs, client: &Client) -> Result<(), Erro
             "Keep {}, and run the command again with it after you have fixed the error.",
             path.display()
         ));
+        if old_labels.get(BACKUP_TO).is_some_and(|old| *old != file.repository) {
+            note(
+                "The backups stay in the earlier location. Run `shoal backup create --all`, so that the swarm knows them again.",
+            );
+        }
         let names = storage_variables(&file.repository);
         if !names.is_empty() {
             note(&format!(
