@@ -193,6 +193,23 @@ impl BackupCommand {
     }
 }
 
+/// Warns if the slot has been recovered since its last backup and is up, as when two people follow one alert.
+fn repeated_recovery(slot: &BackupStatus) -> Option<String> {
+    let backup = slot.backup.as_ref()?;
+    let recoveries = ["restore", "failover"]
+        .into_iter()
+        .filter_map(|kind| slot.last.get(kind));
+    let recovered_at = recoveries.filter(|last| !last.failed).map(|last| last.time).max()?;
+    let is_repeated = recovered_at > backup.time && slot.node_up && !slot.data_missing;
+    is_repeated.then(|| {
+        format!(
+            "WARNING: {} was already recovered at {}. This restore sets aside the writes since then.",
+            slot.subject,
+            utc(recovered_at)
+        )
+    })
+}
+
 async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
     if args.swarm {
         return swarm::restore(args.subject.as_ref(), &args.swarm_flags, client).await;
@@ -217,6 +234,12 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
             "WARNING: {}. Power it off, or its further writes will be set aside.",
             slot.fence_reason
         ))?;
+    }
+    if !has_time
+        && let [slot] = slots.as_slice()
+        && let Some(warning) = repeated_recovery(slot)
+    {
+        note(&warning);
     }
     let call = client
         .post(format!("{path}/backups/restore"), "restore a backup")
