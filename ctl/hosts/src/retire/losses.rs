@@ -100,7 +100,12 @@ pub(super) fn data_problems(
             continue;
         }
         let hint = if node.status.state != NodeState::Ready {
-            format!("bring the node back, or give the data up with `shoal volume forget {name} --node {host}`")
+            let forget = format!("give the data up with `shoal volume forget {name} --node {host}`");
+            if record.recovery.is_empty() {
+                format!("bring the node back, or {forget}")
+            } else {
+                format!("bring the node back; {}; or {forget}", record.recovery)
+            }
         } else if can_move {
             "move it with --move-volumes or `shoal service move`".to_owned()
         } else if reads_movable_copy {

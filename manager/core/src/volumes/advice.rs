@@ -279,10 +279,10 @@ pub(crate) fn for_damaged_files(tables: &Tables, task: &Task) -> Option<String> 
     let record = records
         .iter()
         .find(|record| record.backup.is_some() && stack_of(&record.service) == stack_of(&task.service_name))?;
+    let subject = record.subject();
     Some(format!(
-        "if the logs say that its files are damaged, `shoal backup ls {}` lists its backups; restore one from before the \
-         damage with shoal backup restore --at, which sets the present files aside",
-        record.subject()
+        "if the logs say that its files are damaged, choose a time before that from `shoal backup ls {subject}`, and run \
+         shoal backup restore {subject} --at TIME, which sets the present files aside"
     ))
 }
 
@@ -333,7 +333,10 @@ fn by_restore(backup_record: &BackupRecord) -> Option<Recovery> {
     backup_record.repository.as_ref()?;
     let mut purpose = "to start it from its last backup";
     let mut command = format!("shoal backup restore {}", backup_record.subject());
-    if has_rejected_last_backup(backup_record)
+    if backup_record.backup.is_none() {
+        // The repository may still have backups of an earlier service with this name.
+        purpose = "to start it from a backup, if its repository has one";
+    } else if has_rejected_last_backup(backup_record)
         && let Some(rejected) = backup_record.rejected
     {
         purpose = "to start it from the backup that was last restored";

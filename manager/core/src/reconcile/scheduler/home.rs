@@ -18,6 +18,7 @@ use crate::predicates::{is_awaited, is_live};
 use crate::store::{Tables, occupies};
 use crate::versions::can_store;
 use crate::volumes::advice::give_up_home;
+use crate::volumes::default_backups;
 use crate::volumes::evidence::Evidence;
 use crate::volumes::groups::{Group, host_name, is_pruned};
 use crate::volumes::reports::ReportedVolumes;
@@ -250,7 +251,13 @@ impl<'a, 'g> Needs<'a, 'g> {
                 Some(home) => give_up_home(self.group.tables, home),
                 None => evidence.give_up(),
             };
-            format!("; if the host still has the data, join it again first; {give_up}")
+            let from_backup = if default_backups::is_enabled(self.group.tables) {
+                "; if a backup has it, give it up as follows, and run shoal compose create and shoal backup restore \
+                 before a task starts"
+            } else {
+                ""
+            };
+            format!("; if the host still has the data, join it again first{from_backup}; {give_up}")
         };
         Err(NoHome::Conflict(format!("{}{problem}", evidence.locations())))
     }
