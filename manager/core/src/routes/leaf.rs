@@ -1,4 +1,4 @@
-//! Checks a certificate that came from a user or a CA: its key, its names and its lifetime.
+//! Checks a certificate that came from a user or a CA: its key, its names, its lifetime and its chain.
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -6,8 +6,13 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use shoal_proto::model::{Route, Timestamp};
 use shoal_syntax::text;
-use x509_parser::extensions::GeneralName;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
+
+/// Every publicly trusted certificate has one of the CA/Browser Forum's policies, whose identifiers begin with this.
+const PUBLIC_POLICY_PREFIX: &str = "2.23.140.1.";
 
 /// The first certificate of a chain.
 #[derive(Debug, Clone)]
@@ -16,6 +21,9 @@ pub struct Leaf {
     names: Vec<String>,
     pub(crate) not_before: Timestamp,
     pub(crate) not_after: Timestamp,
+    /// A public CA issued it, and the chain lacks the issuer's certificate. Public CAs never sign with a root, so
+    /// clients need that certificate. A private CA may do so, and its chains are not judged.
+    pub(crate) lacks_intermediate: bool,
 }
 
 impl Leaf {
@@ -38,12 +46,13 @@ impl Leaf {
     pub(crate) fn without_key(pem: &[u8]) -> Result<Self, String> {
         // Drop the parser's error, because it can quote the file, which holds a private key.
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::pem(pem).as_bytes()).collect();
-        let der = chain
-            .ok()
-            .and_then(|chain| chain.into_iter().next())
-            .ok_or("it has no valid chain in PEM")?;
-        let (_, parsed) =
-            x509_parser::parse_x509_certificate(&der).map_err(|error| format!("invalid certificate: {error}"))?;
+        let chain = chain.unwrap_or_default();
+        let der = chain.first().ok_or("it has no valid chain in PEM")?;
+        let (_, parsed) = parse_x509_certificate(der).map_err(|error| format!("invalid certificate: {error}"))?;
+        let is_issuer = |other: &CertificateDer<'_>| {
+            parse_x509_certificate(other).is_ok_and(|(_, other)| other.subject().as_raw() == parsed.issuer().as_raw())
+        };
+        let lacks_intermediate = is_public(&parsed) && !chain.iter().any(is_issuer);
         let mut names = Vec::new();
         let alternative_names: &[GeneralName<'_>] = match parsed.subject_alternative_name() {
             Ok(Some(extension)) => extension.value.general_names.as_slice(),
@@ -58,10 +67,11 @@ impl Leaf {
         let not_before = timestamp(parsed.validity().not_before);
         let not_after = timestamp(parsed.validity().not_after);
         Ok(Self {
-            der,
+            der: der.clone(),
             names,
             not_before,
             not_after,
+            lacks_intermediate,
         })
     }
 
@@ -97,4 +107,14 @@ impl Leaf {
             ))
         }
     }
+}
+
+fn is_public(certificate: &X509Certificate<'_>) -> bool {
+    certificate.extensions().iter().any(|extension| {
+        let ParsedExtension::CertificatePolicies(policies) = extension.parsed_extension() else {
+            return false;
+        };
+        let mut identifiers = policies.iter().map(|policy| policy.policy_id.to_id_string());
+        identifiers.any(|identifier| identifier.starts_with(PUBLIC_POLICY_PREFIX))
+    })
 }

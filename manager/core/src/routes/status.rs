@@ -20,6 +20,8 @@ pub struct CertificateStatus {
     pub problem: String,
     /// The same problem in two parts, if a command repairs it.
     pub(crate) repair: Option<Repair>,
+    /// The chain lacks an intermediate certificate, so many clients reject it.
+    pub(crate) is_incomplete: bool,
 }
 
 /// Two clauses: what is wrong, and what to run.
@@ -66,6 +68,7 @@ pub fn certificate_status(
         CertificateSource::Secret(_) => "secret",
     };
     let mut repair = None;
+    let mut is_incomplete = false;
     // What is known about the source overrides the state of the stored certificate.
     match source {
         CertificateSource::SwarmCa => {}
@@ -94,7 +97,9 @@ pub fn certificate_status(
         }
         CertificateSource::Secret(secret) => {
             let secret = secret?;
-            let expiry = parse(secret).and_then(|leaf| leaf.expiry_for(host));
+            let leaf = parse(secret);
+            is_incomplete = leaf.as_ref().is_ok_and(|leaf| leaf.lacks_intermediate);
+            let expiry = leaf.and_then(|leaf| leaf.expiry_for(host));
             let name = &secret.spec.name;
             let remedy = format!("run `shoal secret update {name} FILE`, where FILE has the new PEM chain and its key");
             problem.clear();
@@ -102,6 +107,14 @@ pub fn certificate_status(
                 Err(error) => Some(Repair::new(&format!("secret {name}: {error}"), &remedy)),
                 Ok(at) if *at < now + CERTIFICATE_EXPIRY_NOTICE => {
                     Some(Repair::new("Shoal does not renew it", &remedy))
+                }
+                Ok(_) if is_incomplete => {
+                    let cause = format!("secret {name} lacks the certificate of its issuer, so many clients reject it");
+                    let remedy = format!(
+                        "run `shoal secret update {name} FILE`, where FILE has the full chain, such as fullchain.pem, \
+                         and its key"
+                    );
+                    Some(Repair::new(&cause, &remedy))
                 }
                 Ok(_) => None,
             };
@@ -126,5 +139,6 @@ pub fn certificate_status(
         next_attempt,
         problem,
         repair,
+        is_incomplete,
     })
 }

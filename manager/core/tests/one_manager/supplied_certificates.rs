@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use rcgen::{CertificateParams, CustomExtension, DnType, Issuer, KeyPair, date_time_ymd};
 use shoal_manager_core::routes::certificates::starting_point;
+use shoal_manager_core::routes::{Leaf, certificate_status};
 use shoal_proto::model::{
     CertificateSubject, ControlRequest, Id, Issued, Release, ReleasePolicy, ReleaseTarget, RevisionId, RouteKey,
     RouteRecord, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, StackSpecs,
@@ -157,4 +158,33 @@ fn a_stored_certificate_for_other_hosts_does_not_displace_an_issued_one() {
     })
     .unwrap();
     assert_eq!(served(&host, "a.com"), "issued\n");
+}
+
+#[test]
+fn a_public_certificate_without_its_intermediate_has_a_problem() {
+    let mut ca = CertificateParams::default();
+    ca.distinguished_name.push(DnType::CommonName, "intermediate");
+    let ca_key = KeyPair::generate().unwrap();
+    let intermediate = ca.self_signed(&ca_key).unwrap().pem();
+    let issuer = Issuer::new(ca, ca_key);
+    // The extension certificatePolicies, with 2.23.140.1.2.1 for a validated domain.
+    let policies = vec![0x30, 0x0a, 0x30, 0x08, 0x06, 0x06, 0x67, 0x81, 0x0c, 0x01, 0x02, 0x01];
+    let public = vec![CustomExtension::from_oid_content(&[2, 5, 29, 32], policies)];
+    for (extensions, chain, is_incomplete) in [
+        (public.clone(), "", true),
+        (public, intermediate.as_str(), false),
+        (Vec::new(), "", false),
+    ] {
+        let mut params = CertificateParams::new(["a.com".to_owned()]).unwrap();
+        params.custom_extensions = extensions;
+        params.not_after = date_time_ymd(2030, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        let leaf = params.signed_by(&key, &issuer).unwrap().pem();
+        let mut host = swarm();
+        put(&mut host, "tls", &format!("{leaf}{chain}{}", key.serialize_pem())).unwrap();
+        create(&mut host, "web", "a.com:80 shoal.route.certificate=tls").unwrap();
+        let mut parse = |secret: &SecretOrConfig| Leaf::parse(secret.spec.data.reveal());
+        let status = certificate_status(host.plane.tables(), "a.com", host.now, &mut parse).unwrap();
+        assert_eq!(status.problem.contains("fullchain.pem"), is_incomplete, "{status:?}");
+    }
 }
