@@ -9,6 +9,7 @@ mod check;
 pub(crate) mod controller;
 mod data;
 mod dependencies;
+mod disks;
 mod error_remedies;
 mod events;
 mod excuses;

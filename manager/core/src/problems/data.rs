@@ -11,6 +11,7 @@ use shoal_proto::model::{
 };
 
 use super::check::{Check, Finding, Key, SharedCause, Subject, Suspect, subject};
+use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
 use crate::allowances::ownership::VolumeOwner;
@@ -243,6 +244,7 @@ fn explaining_loss(tables: &Tables, record: &BackupRecord, activity: Activity) -
 
 fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'_>) {
     let tables = check.tables;
+    let observed = check.observed;
     let severity = problem.severity();
     let CopyProblem {
         record,
@@ -328,10 +330,15 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     } else {
         record.home
     };
+    let spec = slot
+        .service
+        .map(|service| service.spec.task.clone())
+        .unwrap_or_default();
     if !has_succeeded
         && !is_data_missing
         && let Some(node) = receiver.and_then(|id| tables.node(id))
         && node.status.pressure.disk_space
+        && disks::may_affect(tables, observed, node.id, &spec)
     {
         finding
             .suspects

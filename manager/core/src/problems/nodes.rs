@@ -6,6 +6,7 @@ use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState, Ru
 
 use super::check::{AVAILABILITY, Check, Key, SharedCause, Subject, Suspect, sentence, subject};
 use super::data::recovery_advice;
+use super::disks;
 use super::error_remedies::remedy_in;
 use super::shared_causes::{blocked_port, open_port_advice};
 use crate::alerts::silenced_until;
@@ -15,7 +16,6 @@ use crate::names::{display_name, end_maintenance, name_list, utc};
 use crate::predicates::is_in_maintenance;
 use crate::reconcile::liveness::heartbeat_timeout;
 use crate::store::Tables;
-use crate::store::mounts::writes_local_data;
 use crate::volumes::{advice, records};
 
 /// The rules that need the node's health report.
@@ -25,76 +25,6 @@ const REPORTED: [Rule; 4] = [
     Rule::ProxyDown,
     Rule::RoutePortClosed,
 ];
-
-/// Only the build cache is removed without a prompt. An untagged image may exist nowhere else.
-const FREE_SPACE: &str = "On that host, `shoal builder prune -f` removes unused build cache, and \
-    `shoal system df -v` shows what uses the space. `shoal image prune` removes unused untagged images, even if no \
-    other host has them. If that is not enough, limit large logs, move a service to another node, or enlarge the disk. \
-    No prune removes the large container of an exited task, so use `shoal rm` with its ID.";
-
-/// No prune frees what services have written.
-const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what uses the space, and `du` does for a \
-    host path. If it is a service's data, enlarge the disk, delete files that the service does not need, or move it to \
-    another node. Otherwise limit large logs, or remove unused build cache with `shoal builder prune -f`. \
-    `shoal image prune` removes unused untagged images, even if no other host has them. No prune removes the large \
-    container of an exited task, so use `shoal rm` with its ID.";
-
-const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, delete files there, however small. In its \
-    mount point, `du --inodes -xS . | sort -n | tail` lists the directories with the most files.";
-
-/// A disk that is less full than this has room in bytes. It is below the 95% of a full disk, because reports lag.
-const ROOMY_DISK_PERCENT: u8 = 90;
-
-/// Returns the names of the services whose tasks write to local volumes or host paths on the node.
-fn services_with_data(tables: &Tables, node: NodeId) -> Vec<String> {
-    let mut names = BTreeSet::new();
-    for task in tables.node_tasks(node) {
-        if writes_local_data(&task.spec)
-            && let Some(service) = tables.service(task.service)
-        {
-            names.insert(service.spec.name.clone());
-        }
-    }
-    names.into_iter().collect()
-}
-
-/// It names no service, so any stack's viewers may read it.
-pub(super) fn space_advice(tables: &Tables, node: NodeId) -> &'static str {
-    if services_with_data(tables, node).is_empty() {
-        FREE_SPACE
-    } else {
-        FREE_DATA_SPACE
-    }
-}
-
-fn add_disk_problem(check: &mut Check<'_>, node: NodeId, rule: Rule, title: &str, cause: &str, more_advice: &str) {
-    let services = services_with_data(check.tables, node);
-    let fix = format!("{} {more_advice}", space_advice(check.tables, node));
-    let finding = check.add(rule, title, cause, fix.trim_end());
-    if !services.is_empty() {
-        finding.add_texts(&format!("The node has the data of {}.", name_list(services)), "");
-    }
-}
-
-/// The node does not say whether it lacks bytes or inodes, but its report lists the disks that are short of bytes.
-fn add_full_disk(check: &mut Check<'_>, node: NodeId, name: &str) {
-    let mut cause =
-        "A disk that holds the node's data is nearly out of space or inodes, so its tasks may fail to write."
-            .to_owned();
-    let mut inode_advice = "`df -i` shows whether inodes have run out.";
-    if let Some(report) = check.observed.reports.get(&node) {
-        if let Some(disk) = report.filling_disks.iter().max_by_key(|disk| disk.used_percent)
-            && disk.used_percent >= ROOMY_DISK_PERCENT
-        {
-            cause += &format!(" The disk of {} is {}% full.", disk.path, disk.used_percent);
-        } else {
-            cause += " Its disks had free space at its last report, so inodes are the likely cause.";
-            inode_advice = FREE_INODES;
-        }
-    }
-    let title = format!("Node {name} has a full disk");
-    add_disk_problem(check, node, Rule::DiskFull, &title, &cause, inode_advice);
-}
 
 /// Returns the key of the node's `NodeDown` problem if the node is lost. Other findings name it as their cause.
 pub(super) fn loss(tables: &Tables, id: NodeId) -> Option<Key> {
@@ -289,7 +219,7 @@ fn takeover_advice(tables: &Tables, old: NodeId, rejoined: &Rejoined<'_>) -> Opt
 fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
     let pressure = node.status.pressure;
     if pressure.disk_space {
-        add_full_disk(check, node.id, name);
+        disks::add_full_disk(check, node.id, name);
     }
     let stalls = [
         (pressure.cpu, "CPU"),
@@ -339,25 +269,7 @@ fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
 }
 
 fn check_report(check: &mut Check<'_>, node: NodeId, report: &HealthReport, name: &str) {
-    if let Some(disk) = report.filling_disks.first() {
-        let outlook = disk
-            .hours_left
-            .map(|hours| format!(", and will be full in about {} h", hours.max(1)));
-        let cause = format!(
-            "The disk of {} is {}% full{}.",
-            disk.path,
-            disk.used_percent,
-            outlook.unwrap_or_default()
-        );
-        add_disk_problem(
-            check,
-            node,
-            Rule::DiskFillingUp,
-            &format!("A disk of node {name} is filling up"),
-            &cause,
-            "",
-        );
-    }
+    disks::check_filling(check, node, report, name);
     if let Some(expiry) = report.certificate_expiry {
         let title = format!("The certificate of node {name} has not been renewed");
         let fix = "Run `journalctl -u shoald` on that host to see why the renewal fails.";

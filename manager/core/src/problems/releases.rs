@@ -287,6 +287,15 @@ pub(super) fn describe_closed_port(reason: &str) -> Option<String> {
     ))
 }
 
+/// Parts of the errors of a task whose image could not be pulled.
+const PULL_ERRORS: [&str; 5] = [
+    "cannot be reached",
+    "manifest unknown",
+    "no matching manifest",
+    "No such image",
+    "pull access denied",
+];
+
 /// Says why a release has failed. It does not quote `failure.reason`, which may have the output of a health check.
 fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
     let name = &failure.service;
@@ -307,6 +316,8 @@ fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
     let detail = match failure.task.and_then(|task| tables.task(task)) {
         Some(task) if has_failed(task) => describe_failure(tables, task),
         _ if reason.contains("no suitable node") => "No node could take its task.".to_owned(),
+        // A revert removes a new service's tasks, so only the reason is left.
+        _ if PULL_ERRORS.iter().any(|text| reason.contains(text)) => "Its image could not be pulled.".to_owned(),
         _ => describe_closed_port(reason).unwrap_or_default(),
     };
     format!("{summary} {detail}").trim_end().to_owned()

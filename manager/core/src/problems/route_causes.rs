@@ -10,8 +10,9 @@ use shoal_syntax::label::{
     ROUTE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_SIGN_IN_PATH, ROUTE_TIMEOUT,
 };
 
-use super::check::{AVAILABILITY, Check, Subject, Suspect, family, sentence};
+use super::check::{AVAILABILITY, Check, Observations, Subject, Suspect, family, sentence};
 use super::dependencies::{Dependencies, names_host, removed_dependency, removed_external};
+use super::disks;
 use super::probes::has_task_tls;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, release_before_errors, release_of_stack, reverted_migration,
@@ -452,13 +453,12 @@ fn reached_limit(check: &Check<'_>, service: &Service, fault: Option<ProbeFault>
 }
 
 /// Returns the problems of the nodes that run the service and have a full disk.
-pub(super) fn full_disks(tables: &Tables, service: &Service) -> Vec<Suspect> {
+pub(super) fn full_disks(tables: &Tables, observed: &Observations, service: &Service) -> Vec<Suspect> {
     let mut suspects = Vec::new();
     for node in tables.nodes().filter(|node| node.status.pressure.disk_space) {
-        if tables
-            .service_tasks(service.id)
-            .any(|task| is_live(task) && task.node == Some(node.id))
-        {
+        let mut tasks = tables.service_tasks(service.id);
+        let runs_there = tasks.any(|task| is_live(task) && task.node == Some(node.id));
+        if runs_there && disks::may_affect(tables, observed, node.id, &service.spec.task) {
             suspects.push(Suspect::possible(Subject::Node(node.id), Rule::DiskFull));
         }
     }

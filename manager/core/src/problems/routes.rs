@@ -4,7 +4,7 @@ use shoal_proto::model::{
     NodeId, NodeState, ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity, SubjectKind, Timestamp,
 };
 
-use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, sentence, subject};
+use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::dependencies::{Dependencies, route_suspects};
 use super::error_remedies::with_remedy;
 use super::route_causes::{
@@ -49,6 +49,7 @@ fn is_watched(tables: &Tables, service: &Service, url: &str) -> bool {
 
 fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let tables = check.tables;
+    let observed = check.observed;
     let has_url = |routes: &[Route]| routes.iter().any(|route| route.to_string() == url);
     let Some((service, ..)) = tables.host_services(host).find(|(_, spec, _)| has_url(&spec.routes)) else {
         return;
@@ -134,7 +135,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     }
     let is_refused = matches!(fault, Some(ProbeFault::Status(400..=499)));
     if !has_own_cause && !lacks_sign_in && !is_refused {
-        relate_to_nodes(tables, finding, service, &dependencies, since);
+        relate_to_nodes(tables, observed, finding, service, &dependencies, since);
     }
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));
@@ -154,6 +155,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
 /// Relates the errors to full disks and blocked overlay ports where the site or its servers run.
 fn relate_to_nodes(
     tables: &Tables,
+    observed: &Observations,
     finding: &mut Finding,
     service: &Service,
     dependencies: &Dependencies<'_>,
@@ -164,7 +166,7 @@ fn relate_to_nodes(
     needed.extend(dependencies.declared.iter().copied());
     needed.push(service);
     for other in &needed {
-        finding.suspects.extend(full_disks(tables, other));
+        finding.suspects.extend(full_disks(tables, observed, other));
     }
     relate_to_overlay(tables, finding, &needed, since);
 }
@@ -260,6 +262,7 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
             Rule::RouteCertificateExpiring,
             format!("is valid only until {}", utc(at)),
         ),
+        Some(_) if status.is_incomplete => (Rule::RouteCertificateProblem, "has an incomplete chain".to_owned()),
         Some(_) => (Rule::RouteCertificateProblem, "is not being renewed".to_owned()),
         None => (Rule::RouteCertificateProblem, "cannot be obtained".to_owned()),
     };
@@ -277,7 +280,8 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         &status.problem
     };
     let finding = check.add(rule, &format!("The certificate of {host} {state}"), cause, &fix);
-    if has_expired {
+    if has_expired || status.is_incomplete {
+        finding.problem.severity = Severity::Critical;
         finding.delay = ROUTE_DOWN_DELAY;
     } else if status.not_after.is_none() {
         finding.problem.severity = Severity::Critical;

@@ -26,7 +26,7 @@ use super::route_causes::{absent_external, without_tasks};
 use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
 use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
-use super::{excuses, nodes, releases, rollbacks, schedules, shared_causes, task_fixes};
+use super::{disks, excuses, nodes, releases, rollbacks, schedules, shared_causes, task_fixes};
 use crate::explain::{self, remedies};
 use crate::limits::{
     BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, STUCK_UPDATE, UNHEALTHY_DELAY,
@@ -391,6 +391,7 @@ impl AvailabilityRules<'_> {
     /// Relates failing tasks to what they need: other services, and space on their node's disk.
     fn relate_to_surroundings(&self, check: &mut Check<'_>) {
         let tables = check.tables;
+        let observed = check.observed;
         let failure_times = self.slots.failed.iter().map(|task| task.status.timestamp);
         let failed_at = failure_times.max().unwrap_or(check.now);
         let maintenance_until = excuses::for_tasks(check, self.dependencies.all(), failed_at).unwrap_or_default();
@@ -414,10 +415,11 @@ impl AvailabilityRules<'_> {
         }
         if let Some(node) = self.slots.last_failed().and_then(|task| tables.node(task.node?))
             && node.status.pressure.disk_space
+            && disks::may_affect(tables, observed, node.id, &self.service.spec.task)
         {
             finding.add_texts(
                 &format!("Its node {} has a full disk.", display_name(node)),
-                nodes::space_advice(tables, node.id),
+                disks::space_advice(tables, node.id),
             );
             finding
                 .suspects

@@ -107,7 +107,10 @@ pub(super) fn blocked_port(node: &Node) -> Option<(&str, u16)> {
 
 /// VXLAN has no authentication, so the command admits only the swarm's nodes.
 pub(super) fn open_port_advice(tables: &Tables, port: u16) -> String {
-    let advice = format!("Allow UDP port {port} between the nodes, in their firewalls and the provider's.");
+    let advice = format!(
+        "Allow UDP port {port} between the nodes, in their firewalls and the provider's, and check with ping that \
+         they have routes to each other."
+    );
     let mut addresses = Vec::new();
     for node in tables.nodes() {
         if let Ok(address) = node.data_path_address.parse::<IpAddr>() {

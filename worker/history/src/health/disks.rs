@@ -47,14 +47,14 @@ impl DiskTrends {
     }
 }
 
-/// Returns the disk's entry for the report, or `None` if it has enough space. `previous` is its entry in the last
+/// Returns the disk's entry for the report, or `None` if it has enough space and inodes. `previous` is its entry in the last
 /// report.
 fn report_entry(disk: &Disk, trend: &VecDeque<u64>, previous: Option<&FillingDisk>) -> Option<FillingDisk> {
     // A disk that is already reported gets wider thresholds, so that it does not flap in and out of the report.
     let margin = if previous.is_some() { DISK_MARGIN } else { 1.0 };
     let free = disk.available_bytes as f64;
     let size = disk.bytes as f64;
-    if free >= size * FILLING_DISK_FREE_SHARE * margin {
+    if free >= size * FILLING_DISK_FREE_SHARE * margin && !disk.lacks_inodes() {
         return None;
     }
 
@@ -67,7 +67,7 @@ fn report_entry(disk: &Disk, trend: &VecDeque<u64>, previous: Option<&FillingDis
     let is_soon = |hours: Option<u32>| hours.is_some_and(|hours| f64::from(hours) < FILLING_DISK_HOURS * margin);
     let is_full_soon = is_soon(hours_left);
     let is_low = free < (size * LOW_DISK_FREE_SHARE).min(LOW_DISK_FREE_BYTES) * margin;
-    if !is_full_soon && !is_low {
+    if !is_full_soon && !is_low && !disk.lacks_inodes() {
         return None;
     }
 

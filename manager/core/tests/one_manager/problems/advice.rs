@@ -110,7 +110,9 @@ fn only_the_build_cache_is_pruned_without_a_prompt() {
         },
     });
     expect(&mut swarm, "out of space", "shoal builder prune -f");
-    assert_eq!(swarm.announced()[0].problem.fix.matches(" -f").count(), 1);
+    // The only other forced command needs a container's ID, so nobody can paste it unread.
+    let fix = swarm.announced()[0].problem.fix.replace("shoal rm -f ID", "");
+    assert_eq!(fix.matches(" -f").count(), 1);
 }
 
 #[test]

@@ -109,11 +109,13 @@ fn only_a_hang_gets_a_restart_first() {
         });
         swarm.report(report);
         expect(&mut swarm, cause, command);
-        assert!(
-            swarm.announced()[0]
-                .problem
-                .fix
-                .contains("`shoal service update --force web`")
+        // A restart does not renew a task's certificate, and would close the connections that still work.
+        let advises_restart = fault != ProbeFault::Connection;
+        let fix = swarm.announced()[0].problem.fix.clone();
+        assert_eq!(
+            fix.contains("`shoal service update --force web`"),
+            advises_restart,
+            "{fix}"
         );
     }
 }

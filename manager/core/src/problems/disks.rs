@@ -1,0 +1,119 @@
+//! Reports a node's full and filling disks, and decides which services they can affect.
+//!
+//! A node names the disk of its data root by that directory, and any other by its mount point.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use shoal_proto::model::{FillingDisk, HealthReport, NodeId, Rule, TaskSpec};
+
+use super::check::{Check, Observations};
+use crate::names::name_list;
+use crate::predicates::is_live;
+use crate::store::Tables;
+use crate::store::mounts::{data_paths, writes_local_data};
+
+/// Only the build cache is removed without a prompt. An untagged image may exist nowhere else.
+const FREE_SPACE: &str = "On that host, `shoal builder prune -f` removes unused build cache, and \
+    `shoal system df -v` shows what uses the space. `shoal image prune` removes unused untagged images, even if no \
+    other host has them. If that is not enough, limit large logs, move a service to another node, or enlarge the disk. \
+    If a task's container is large, shoal rm -f ID deletes its own files, and a new task gets its named volumes.";
+
+/// No prune frees what services have written.
+const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what uses the space, and `du` does for a \
+    host path. If it is a service's data, enlarge the disk, delete files that the service does not need, or move it to \
+    another node. Otherwise limit large logs, or remove unused build cache with `shoal builder prune -f`. \
+    `shoal image prune` removes unused untagged images, even if no other host has them. If a task's container is \
+    large, shoal rm -f ID deletes its own files, and a new task gets its named volumes.";
+
+const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, delete files there, however small. In its \
+    mount point, `du --inodes -xS . | sort -n | tail` lists the directories with the most files.";
+
+/// A disk that is less full than this has room in bytes. It is below the 95% of a full disk, because reports lag.
+const ROOMY_DISK_PERCENT: u8 = 90;
+
+/// A node reports a disk that is less full than this only for its lack of inodes.
+const FILLING_DISK_PERCENT_MIN: u8 = 50;
+
+/// Returns whether a task with this spec may write to one of the disks that the node reports. Every task uses the data
+/// root, but only some use the disk of a host path.
+pub(super) fn may_affect(tables: &Tables, observed: &Observations, node: NodeId, spec: &TaskSpec) -> bool {
+    let Some(report) = observed.reports.get(&node) else {
+        return true;
+    };
+    let has_path_on =
+        |spec: &TaskSpec, disk: &FillingDisk| data_paths(spec).any(|path| Path::new(path).starts_with(&disk.path));
+    let is_only_of_others = |disk: &FillingDisk| {
+        !has_path_on(spec, disk) && tables.node_tasks(node).any(|task| has_path_on(&task.spec, disk))
+    };
+    report.filling_disks.is_empty() || !report.filling_disks.iter().all(is_only_of_others)
+}
+
+/// It names no service, so any stack's viewers may read it.
+pub(super) fn space_advice(tables: &Tables, node: NodeId) -> &'static str {
+    if tables.node_tasks(node).any(|task| writes_local_data(&task.spec)) {
+        FREE_DATA_SPACE
+    } else {
+        FREE_SPACE
+    }
+}
+
+/// Adds the finding, and names the services whose data may be on the disk.
+fn add_problem(check: &mut Check<'_>, node: NodeId, rule: Rule, title: &str, cause: &str, fix: &str) {
+    let tables = check.tables;
+    let mut names = BTreeSet::new();
+    for task in tables.node_tasks(node) {
+        if is_live(task)
+            && writes_local_data(&task.spec)
+            && may_affect(tables, check.observed, node, &task.spec)
+            && let Some(service) = tables.service(task.service)
+        {
+            names.insert(service.spec.name.clone());
+        }
+    }
+    let finding = check.add(rule, title, cause, fix);
+    if !names.is_empty() {
+        let names = name_list(names.into_iter().collect());
+        finding.add_texts(&format!("The node has the data of {names}."), "");
+    }
+}
+
+/// The node does not say whether it lacks bytes or inodes, but its report has each disk's use of bytes.
+pub(super) fn add_full_disk(check: &mut Check<'_>, node: NodeId, name: &str) {
+    let mut cause =
+        "A disk that holds the node's data is nearly out of space or inodes, so its tasks may fail to write."
+            .to_owned();
+    let mut inode_advice = "`df -i` shows whether inodes have run out.";
+    if let Some(report) = check.observed.reports.get(&node) {
+        let fullest = report.filling_disks.iter().max_by_key(|disk| disk.used_percent);
+        if let Some(disk) = fullest {
+            cause += &format!(" The disk of {} is {}% full.", disk.path, disk.used_percent);
+            if disk.used_percent < ROOMY_DISK_PERCENT {
+                cause += " It had free space at the last report, so inodes are the likely cause.";
+                inode_advice = FREE_INODES;
+            }
+        }
+    }
+    let title = format!("Node {name} has a full disk");
+    let fix = format!("{} {inode_advice}", space_advice(check.tables, node));
+    add_problem(check, node, Rule::DiskFull, &title, &cause, &fix);
+}
+
+pub(super) fn check_filling(check: &mut Check<'_>, node: NodeId, report: &HealthReport, name: &str) {
+    let mut disks = report.filling_disks.iter();
+    let Some(disk) = disks.find(|disk| disk.used_percent >= FILLING_DISK_PERCENT_MIN) else {
+        return;
+    };
+    let outlook = disk
+        .hours_left
+        .map(|hours| format!(", and will be full in about {} h", hours.max(1)));
+    let cause = format!(
+        "The disk of {} is {}% full{}.",
+        disk.path,
+        disk.used_percent,
+        outlook.unwrap_or_default()
+    );
+    let title = format!("A disk of node {name} is filling up");
+    let fix = space_advice(check.tables, node);
+    add_problem(check, node, Rule::DiskFillingUp, &title, &cause, fix);
+}
