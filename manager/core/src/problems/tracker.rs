@@ -265,7 +265,10 @@ impl Tracker {
             // For these rules, `since` is the time of the last exit.
             let is_about_exits = matches!(finding.problem.rule, Rule::CrashLoop | Rule::OutOfMemory);
             let has_exited_since = |end: ProblemEnd| is_about_exits && finding.problem.since > end.at + EXITS_LINGER;
-            if cleared.is_some_and(|end| !has_exited_since(end)) {
+            // An error rate alone counts old requests, and has a longer delay.
+            let is_site_down = finding.problem.rule == Rule::RouteErrors && finding.delay == ROUTE_DOWN_DELAY;
+            let has_stayed_down = |end: ProblemEnd| is_site_down && now > end.at + ROUTE_DOWN_DELAY;
+            if cleared.is_some_and(|end| !has_exited_since(end) && !has_stayed_down(end)) {
                 finding.cause = Some(earlier.clone());
             } else {
                 entry.counts_from = now;
@@ -460,9 +463,13 @@ impl Tracker {
             let fits = entry.written.is_some() || has_room(&key.subject, entry.finding.problem.severity, open_count);
             if let Some(end) = entry.cleared {
                 let quiet = quiet_period(tables, &key, &active_causes);
-                let is_over = now.since(end.at) >= quiet || entry.ends_early(tables, cause, now);
+                let is_quiet = now.since(end.at) >= quiet;
+                let is_over = is_quiet || entry.ends_early(tables, cause, now);
                 if is_over && !is_new_leader {
                     steps.extend(entry.records().map(|written| written.step(tables, Some(end), now)));
+                    if !is_quiet {
+                        self.restart_delay_of_routes(&key, now);
+                    }
                     continue;
                 }
             } else if may_write
@@ -492,6 +499,16 @@ impl Tracker {
             self.entries.insert(key, entry);
         }
         steps
+    }
+
+    /// Starts the delay of the routes' errors again when their cause ends early, as with the removal of a lost node.
+    /// Their error rate may only count the requests from before the repair.
+    fn restart_delay_of_routes(&mut self, cause: &Key, now: Timestamp) {
+        for (key, entry) in &mut self.entries {
+            if key.family == Rule::RouteErrors && entry.finding.cause.as_ref() == Some(cause) {
+                entry.counts_from = now;
+            }
+        }
     }
 
     /// Returns the direct and indirect causes of the problems whose conditions hold.

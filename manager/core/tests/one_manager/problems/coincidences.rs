@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use shoal_manager_core::Input;
-use shoal_proto::model::{ActorKind, FailingRoute, HealthReport, Rule, ServiceSpec, TaskReport, TaskState, TaskStatus};
+use shoal_proto::model::{
+    ActorKind, ControlRequest, FailingRoute, FillingDisk, HealthReport, Mount, MountKind, NodePressure, Rule,
+    ServiceSpec, TaskReport, TaskState, TaskStatus,
+};
 
 use super::super::host::{SESSION, node};
 use super::causes::expect;
-use super::{SITE, Swarm, in_stack, on_manager, on_worker, service, shop, with_routes};
+use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_manager, on_worker, service, shop, with_routes, worker};
 
 fn site(image: &str, replicas: u64) -> ServiceSpec {
     with_routes(&[SITE], in_stack("shop", "web", service(image, replicas)))
@@ -226,4 +229,89 @@ fn a_site_that_fails_again_while_its_node_is_recovering_gets_its_own_message() {
     swarm.wait(100);
     let rules: Vec<Rule> = swarm.announced().iter().map(|record| record.problem.rule).collect();
     assert_eq!(rules, [Rule::NodeDown, Rule::RouteErrors]);
+}
+
+#[test]
+fn the_full_disk_of_another_service_hides_no_outage() {
+    for (full_path, messages) in [("/srv", 2), ("/var/lib/shoal", 1)] {
+        let mut swarm = shop();
+        let mut files = on_worker(in_stack("blog", "files", service("files", 1)));
+        let kind = MountKind::Bind {
+            source: "/srv/files".to_owned(),
+            options: Default::default(),
+        };
+        files.task.container.mounts.push(Mount::new(kind, "/data"));
+        swarm.create(files);
+        swarm.host.input(Input::Shortage {
+            node: worker(),
+            session: WORKER_SESSION,
+            shortage: NodePressure {
+                disk_space: true,
+                ..NodePressure::default()
+            },
+        });
+        swarm.report(HealthReport {
+            filling_disks: vec![FillingDisk {
+                path: full_path.to_owned(),
+                used_percent: 100,
+                hours_left: None,
+            }],
+            ..HealthReport::default()
+        });
+        swarm.fail_routes(&[SITE]);
+        swarm.wait(100);
+        assert_eq!(swarm.announced().len(), messages, "{full_path}");
+    }
+}
+
+#[test]
+fn a_site_that_stays_down_after_its_node_has_returned_gets_its_own_message() {
+    let mut swarm = shop();
+    swarm.is_worker_up = false;
+    swarm.wait(20);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(100);
+    swarm.revive_worker();
+    swarm.report(HealthReport::default());
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(120);
+    swarm.assert_outage("Node two is down");
+    swarm.wait(120);
+    assert_eq!(swarm.announced().len(), 2);
+}
+
+#[test]
+fn the_error_rate_that_a_removed_node_leaves_gets_no_message() {
+    let report_rate = |swarm: &mut Swarm| {
+        let route = FailingRoute {
+            service: "shop_web".to_owned(),
+            url: SITE.to_owned(),
+            error_percent: 91,
+            is_down: false,
+        };
+        swarm.host.input(Input::Health {
+            node: node(),
+            session: SESSION,
+            report: HealthReport {
+                failing_routes: vec![route],
+                ..HealthReport::default()
+            },
+        });
+    };
+    let mut swarm = shop();
+    swarm.is_worker_up = false;
+    swarm.wait(20);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(400);
+    swarm.assert_outage("Node two is down");
+    report_rate(&mut swarm);
+    swarm.send(ControlRequest::RemoveService {
+        reference: "shop_db".to_owned(),
+    });
+    swarm.send(ControlRequest::RemoveNode {
+        reference: "two".to_owned(),
+        force: true,
+    });
+    swarm.wait(60);
+    assert!(swarm.announced().is_empty(), "{:#?}", swarm.announced());
 }
