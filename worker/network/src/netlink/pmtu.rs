@@ -49,6 +49,8 @@ pub struct PathSocket {
     icmp_senders: [Option<IcmpSender>; 2],
     /// The `ip_forward_use_pmtu` sysctl, which applies path MTUs to forwarded IPv4 packets too.
     forward_use_pmtu: File,
+    /// The `tcp_mtu_probing` sysctl, which makes TCP try smaller segments when large ones get no reply.
+    tcp_mtu_probing: File,
 }
 
 /// Sends ICMP errors to the local kernel.
@@ -78,11 +80,16 @@ impl PathSocket {
         let forward_use_pmtu = File::options()
             .write(true)
             .open("/proc/sys/net/ipv4/ip_forward_use_pmtu")?;
+        let tcp_mtu_probing = File::options()
+            .read(true)
+            .write(true)
+            .open("/proc/sys/net/ipv4/tcp_mtu_probing")?;
         Ok(Self {
             vxlan,
             datagrams,
             icmp_senders,
             forward_use_pmtu,
+            tcp_mtu_probing,
         })
     }
 
@@ -114,10 +121,22 @@ impl PathSocket {
         // ICMP error from the VXLAN interface would count as part of the client's connection, and the NAT rules would
         // forward it to the task instead.
         self.forward_use_pmtu.write_all_at(b"1", 0)?;
+        self.enable_tcp_mtu_probing()?;
         let sender = self.icmp_senders[usize::from(host.is_ipv6())].as_ref();
         sender
             .ok_or(io::ErrorKind::Unsupported)?
             .send_too_big(SocketAddr::new(host, self.vxlan.port), mtu)
+    }
+
+    /// The link that drops large packets to other hosts may also drop the proxy's responses to visitors, whose paths
+    /// are not probed. Keeps any other setting than "off".
+    fn enable_tcp_mtu_probing(&self) -> io::Result<()> {
+        let mut setting = [0];
+        self.tcp_mtu_probing.read_exact_at(&mut setting, 0)?;
+        if &setting == b"0" {
+            self.tcp_mtu_probing.write_all_at(b"1", 0)?;
+        }
+        Ok(())
     }
 }
 

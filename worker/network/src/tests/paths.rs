@@ -194,5 +194,9 @@ async fn the_kernel_learns_the_path_mtu() {
             );
             tokio::task::yield_now().await;
         }
+        let probing = within(&from.namespace, || {
+            std::fs::read_to_string("/proc/sys/net/ipv4/tcp_mtu_probing").unwrap()
+        });
+        assert_eq!(probing, "1\n");
     }
 }
