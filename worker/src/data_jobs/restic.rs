@@ -35,6 +35,9 @@ const INHERITED: [&str; 6] = [
 /// check` names the damage first and the repair last.
 const LINES_KEPT: usize = 4;
 
+/// Marks a line in which restic reports a failed request that it repeats.
+const RETRY_NOTICE: &str = "returned error, retrying after";
+
 /// Shorter secrets are not hidden in errors. Replacing them would garble the message, and so reveal them.
 const HIDDEN_SECRET_BYTES_MIN: usize = 12;
 
@@ -162,12 +165,10 @@ impl Restic {
 
     /// Makes one message of a failure's summary and restic's error output. It hides the repository's secrets.
     fn describe(&self, summary: String, errors: VecDeque<String>) -> String {
-        let text = errors
-            .into_iter()
-            .map(error_message)
-            .collect::<Vec<_>>()
-            .join(" ")
-            .replace(char::is_control, " ");
+        let mut messages: Vec<String> = errors.into_iter().map(error_message).collect();
+        // One retry shows the storage's answer as well as a dozen.
+        messages.dedup_by(|later, earlier| later.contains(RETRY_NOTICE) && earlier.contains(RETRY_NOTICE));
+        let text = messages.join(" ").replace(char::is_control, " ");
         let mut text = match text.rsplit_once("Fatal: ") {
             Some(("", fatal)) => format!("restic: {fatal}"),
             Some((details, fatal)) => format!("restic: {fatal}: {}", details.trim_end()),
