@@ -7,9 +7,9 @@ use std::path::Path;
 use shoal_api::types::ServiceSpec;
 use shoal_syntax::label::{self, HOME_PATHS_ON};
 
-use crate::directory::Directory;
+use crate::directory::{Directory, normalize};
 use crate::disk::Found;
-use crate::facts::Input;
+use crate::facts::{Input, claims_of};
 use crate::path_kinds::is_socket_or_device;
 use crate::spec::{binds, source_path};
 
@@ -23,19 +23,18 @@ pub(super) fn set_label(spec: &mut ServiceSpec, input: Input<'_>) {
     };
     let is_on_node = input.swarm.client_node.as_ref() == Some(node);
     let project = input.disk.resolve(&Directory::of(input.stack).path);
-    let earlier = match input.swarm.deployed(&spec.name) {
-        Some(deployed) => label::entries(&deployed.labels, PROJECT_BINDS_LABEL),
-        None => Vec::new(),
-    };
+    let deployed = input.swarm.deployed(&spec.name);
     let mut sources = BTreeSet::new();
     for mount in binds(spec).filter(|mount| !mount.read_only && !mount.source.contains(',')) {
         let path = input.disk.resolve(&source_path(mount));
         let is_data = if is_on_node && path.starts_with(&project) {
             // A restore replaces the directory, which must not happen to the whole checkout.
             path != project && is_directory(&path, input)
-        } else {
+        } else if let Some(deployed) = deployed {
             // The path may be in another checkout, which this client cannot examine.
-            earlier.contains(&mount.source.as_str())
+            label::entries(&deployed.labels, PROJECT_BINDS_LABEL).contains(&mount.source.as_str())
+        } else {
+            is_claimed_directory(&source_path(mount), input)
         };
         if is_data {
             sources.insert(mount.source.as_str());
@@ -45,6 +44,20 @@ pub(super) fn set_label(spec: &mut ServiceSpec, input: Input<'_>) {
     if !list.is_empty() {
         spec.labels.insert(PROJECT_BINDS_LABEL.to_owned(), list);
     }
+}
+
+/// Returns whether an earlier release has bound one of the project's directories at `source`. After `down`, only the
+/// claim remembers that, and this checkout shows whether the path is a directory.
+fn is_claimed_directory(source: &Path, input: Input<'_>) -> bool {
+    let directory = Directory::of(input.stack);
+    let Some(claim) = claims_of(input, &directory).own() else {
+        return false;
+    };
+    claim.bound.iter().any(|(claimed, bound)| {
+        let path = normalize(&directory.path.join(claimed));
+        let is_below_project = path.starts_with(&directory.path) && path != directory.path;
+        bound == source && is_below_project && is_directory(&path, input)
+    })
 }
 
 /// A missing path counts, because it is created as a directory.

@@ -179,6 +179,11 @@ fn only_the_written_directories_of_the_project_are_marked_for_backups() {
     let mut world = World::on_node();
     world.up(services);
     assert_eq!(world.spec("db").labels["shoal-project-binds"], "/p/shop/data");
+
+    world.down();
+    world.swarm.client_node = None;
+    world.up(services);
+    assert_eq!(world.spec("db").labels["shoal-project-binds"], "/p/shop/data");
 }
 
 #[test]
