@@ -215,6 +215,9 @@ fn the_directories_of_a_project_are_backed_up_and_other_paths_are_named() {
     );
     let point = backup_record(&swarm).unwrap().backup.clone().unwrap();
     assert_eq!(point.trees.len(), 2, "{point:?}");
+    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup");
+    let outcome = &backup_record(&swarm).unwrap().outcomes[&Activity::Restore];
+    assert_has(&outcome.details.warning, "/media of db was not restored");
 }
 
 #[test]

@@ -114,6 +114,20 @@ impl<'a> BackedUpSlot<'a> {
         ))
     }
 
+    /// Returns a warning if a restore has left out a host path that a member writes. The backup may hold it, if the
+    /// labels have changed since.
+    pub(super) fn path_left_out(&self, switch: &Switch) -> Option<String> {
+        if switch.cause != SwitchCause::Restore {
+            return None;
+        }
+        let (spec, mount) = self.unlisted_binds(is_written).into_iter().next()?;
+        Some(format!(
+            "{} of {} was not restored: if the backup has it, list it in that service's label {SNAPSHOT_BINDS} and \
+             restore again, or else list it in {SNAPSHOT_SKIP}",
+            mount.target, spec.name
+        ))
+    }
+
     /// Returns the members' bind mounts that are neither copied nor skipped, and whose source `matters`.
     fn unlisted_binds(&self, matters: fn(&ServiceSpec, &str) -> bool) -> Vec<(&ServiceSpec, &Mount)> {
         let mut skipped_sources = Vec::new();
@@ -241,9 +255,12 @@ fn display_name(tree: &Tree) -> &str {
 /// That is true for a path that it writes. For a path that it only reads, it is true only under `shoal compose`; other
 /// services fail over without such a path, and get a warning.
 fn needs_copy(spec: &ServiceSpec, source: &str) -> bool {
-    let is_written = data_paths(&spec.task).any(|path| path == source);
     let is_of_compose = spec.task.container.labels.contains_key(COMPOSE_CONTAINER);
-    is_written || (is_of_compose && is_read_at_home(spec, source))
+    is_written(spec, source) || (is_of_compose && is_read_at_home(spec, source))
+}
+
+fn is_written(spec: &ServiceSpec, source: &str) -> bool {
+    data_paths(&spec.task).any(|path| path == source)
 }
 
 fn is_read_at_home(spec: &ServiceSpec, source: &str) -> bool {

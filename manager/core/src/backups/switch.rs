@@ -585,6 +585,7 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
         made_by_old_swarm(draft, switch),
         left_on_source(draft, switch),
         draft.slot.not_restored(switch),
+        draft.slot.path_left_out(switch),
         draft.slot.read_from_new_node(switch),
     ]);
     let details = DataJobSuccess {
