@@ -26,7 +26,7 @@ impl Plan {
             Some(LocalNodeState::Active) => (
                 "already in another swarm",
                 "to use that swarm from here, run `shoal context connect HOST`, and enlarge it with `shoal node add`; to \
-                 free the host, retire it there",
+                 free the host, retire it there; on a worker of a swarm that is lost, run `shoal swarm leave`",
             ),
             Some(LocalNodeState::Locked) => ("a locked manager of a swarm", "run `shoal swarm unlock` on it"),
             Some(LocalNodeState::Pending) => ("its daemon is still starting", "run the command again"),
