@@ -220,6 +220,7 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
     let mut warnings = Vec::new();
     if revision.origin == RevisionOrigin::Deploy {
         warnings.extend(changes().filter_map(|(before, after)| canary_warning(tables, before?, after)));
+        warnings.extend(route_guards::lost_host_warnings(tables, &changes().collect::<Vec<_>>()));
         if revision.policy.is_atomic
             && !revision.policy.keeps_secrets
             && let Some(secrets) = advance::reverted_secrets(tables, entries())

@@ -1,9 +1,13 @@
 //! Finds the *guards* that a rollback undoes. A guard is a label that restricts who can use a service's routes, or how.
+//! It also finds the hosts that a release leaves without a route.
+
+use std::collections::BTreeSet;
 
 use shoal_proto::model::{Route, ServiceSpec};
 use shoal_syntax::label::{self, RouteOption};
 
 use crate::labels::routes::effective_routes;
+use crate::store::Tables;
 
 const GUARDS: [&str; 8] = [
     label::ROUTE_ALLOW,
@@ -80,6 +84,28 @@ fn removed_guarded_route<'a>(current: &'a ServiceSpec, earlier: Option<&ServiceS
     let key = current.labels.keys().find(|key| restricts_access(key))?;
     let route = missing_routes(current, earlier).into_iter().next()?;
     Some((route, key))
+}
+
+/// Warns of each host that a release's changed services leave without any route, as after a wrong variable. No alert
+/// would follow, because a host without a route is not watched.
+pub(super) fn lost_host_warnings(tables: &Tables, changes: &[(Option<&ServiceSpec>, &ServiceSpec)]) -> Vec<String> {
+    let hosts_of = |spec: &ServiceSpec| effective_routes(spec).routes.into_iter().map(|route| route.host);
+    let mut lost: BTreeSet<String> = changes
+        .iter()
+        .filter_map(|(before, _)| *before)
+        .flat_map(hosts_of)
+        .collect();
+    for host in changes.iter().flat_map(|(_, after)| hosts_of(after)) {
+        lost.remove(&host);
+    }
+    let is_changed = |name: &str| changes.iter().any(|(_, after)| after.name == name);
+    lost.retain(|host| {
+        tables
+            .host_services(host)
+            .all(|(service, ..)| is_changed(&service.spec.name))
+    });
+    let warning = |host| format!("WARNING: this release removes the last route of {host}, so its visitors get errors");
+    lost.into_iter().map(warning).collect()
 }
 
 /// Returns the routes of `spec` whose host and path `other` lacks.
@@ -201,5 +227,21 @@ mod tests {
             );
             assert_eq!(lost_access_guard(&guarded, earlier.as_ref()).is_some(), is_removed);
         }
+    }
+
+    #[test]
+    fn only_a_host_that_no_service_keeps_has_a_warning() {
+        let with_route = |route: &str| ServiceSpec {
+            labels: [(label::ROUTE.to_owned(), route.to_owned())].into(),
+            ..ServiceSpec::default()
+        };
+        let [shop, staging] = ["shop.com:80", "staging.com:80"].map(with_route);
+        let warnings = lost_host_warnings(&Tables::default(), &[(Some(&shop), &staging)]);
+        assert!(
+            matches!(&warnings[..], [warning] if warning.contains("of shop.com,")),
+            "{warnings:?}"
+        );
+        let handed_over = [(Some(&shop), &staging), (None, &shop)];
+        assert!(lost_host_warnings(&Tables::default(), &handed_over).is_empty());
     }
 }
