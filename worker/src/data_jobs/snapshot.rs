@@ -221,8 +221,8 @@ pub(super) fn check_identities(job: &Job) -> Result<(), StepError> {
         return Err(StepError(match tree {
             Tree::Volume(_) => format!("volume {name} {}", VolumeFault::Replaced),
             Tree::Directory { path, .. } => format!(
-                "directory {path} {}: mount it, or use a restore or a failover; to go on with what is there now, run shoal \
-                 backup create, and for a standby copy, remove and add the label shoal.standby",
+                "directory {path} {}: stop the service, save what it has written there since, mount the disk, and start it \
+                 again, or use a restore or a failover; to go on with what is there now, run shoal backup create, and for a standby copy, remove and add the label shoal.standby",
                 VolumeFault::Replaced
             ),
         }));
