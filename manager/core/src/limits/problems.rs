@@ -42,6 +42,12 @@ pub(crate) const MAINTENANCE_RECOVERY: Duration = Duration::from_secs(90);
 /// The share of failed requests, in percent, from which a route counts as down.
 pub(crate) const ROUTE_DOWN_PERCENT: u8 = 50;
 
+/// A task that has run this long is taken for a server, which should not exit with 0 either.
+pub(crate) const LONG_RUN: Duration = Duration::from_mins(30);
+
+/// How long before a full disk is reported its effects may begin. Nodes measure their disks only now and then.
+pub(crate) const FULL_DISK_LAG: Duration = Duration::from_secs(45);
+
 /// How long a starting task may stay in one state before that is listed as a problem.
 pub(crate) const SLOW_START: Duration = Duration::from_mins(1);
 /// How long it may stay in one state before the problem is announced. Large images take minutes to download.

@@ -30,6 +30,7 @@ use crate::limits::{
 use crate::predicates::is_live;
 use crate::routes::{SignInFault, allowance_hint, find_sign_in, named_service};
 use crate::store::Tables;
+use crate::volumes::advice::for_damaged_files;
 
 /// The highest value that `shoal.route.probe-slow` accepts.
 const PROBE_SLOW_SECONDS_MAX: u64 = 300;
@@ -368,7 +369,17 @@ fn for_symptom(
             names.push(&other.spec.name);
         }
     }
-    unexplained(service, &names, fault)
+    let (cause, mut fix) = unexplained(service, &names, fault);
+    if matches!(fault, Some(ProbeFault::Status(_)) | None) {
+        // Only the stack's own backups are named.
+        let mut in_stack = needed_in_stack(tables, service, dependencies)
+            .into_iter()
+            .chain([service]);
+        if let Some(remedy) = in_stack.find_map(|other| for_damaged_files(tables, &other.spec.name, 1)) {
+            fix = format!("{fix} {}", sentence(&remedy));
+        }
+    }
+    (cause, fix)
 }
 
 /// Returns whether all of the service's tasks have exited with 0, and are not replaced.

@@ -303,6 +303,9 @@ impl AvailabilityRules<'_> {
         if check.availability().is_none() {
             self.check_tasks(check);
         }
+        if check.availability().is_none() && self.slots.has_quit && !self.service.skips_tasks() {
+            self.report_quit(check);
+        }
         self.check_progress(check);
     }
 
@@ -444,6 +447,18 @@ impl AvailabilityRules<'_> {
         has_no_task || self.service.previous_spec.is_some() || tasks.any(|task| task.status.state >= TaskState::Running)
     }
 
+    /// Reports a program that seems meant to keep running, such as a queue's worker that ends with its connection.
+    fn report_quit(&self, check: &mut Check<'_>) {
+        let name = self.name;
+        let title = format!("A task of service {name} has exited and is not restarted");
+        let cause = "It exited with code 0 after a long run, and its restart condition is on-failure.";
+        let fix = format!(
+            "If it should keep running, run `shoal service update --restart-condition any --force {name}`, and make \
+             that change in its Compose file too. If it is meant to end, make it a job."
+        );
+        check.add(Rule::ReplicasShort, &title, cause, &fix).delay = SLOW_START;
+    }
+
     /// Reports a routed service for which no task is even waiting to start.
     fn check_no_task(&self, check: &mut Check<'_>) {
         let Self { service, name, .. } = *self;
@@ -510,7 +525,10 @@ impl AvailabilityRules<'_> {
         let service = self.service;
         let servers = self.dependencies.servers_of(service);
         let mut advice = task_fixes::for_failed(tables, &service.spec, task, &servers);
-        let further = [remedies::more_processes(&service.spec), for_damaged_files(tables, task)];
+        let further = [
+            remedies::more_processes(&service.spec),
+            for_damaged_files(tables, &task.service_name, task.slot),
+        ];
         for remedy in further.into_iter().flatten() {
             advice = format!("{advice} {}", sentence(&remedy));
         }

@@ -9,7 +9,7 @@ use shoal_syntax::human::counted;
 
 use super::check::Key;
 use super::nodes::loss;
-use crate::limits::{BACKOFF_RESET_AFTER, CRASH_LOOP_WINDOW};
+use crate::limits::{BACKOFF_RESET_AFTER, CRASH_LOOP_WINDOW, LONG_RUN};
 use crate::names::node_name;
 use crate::predicates::{has_failed, has_run_for, is_current, is_live, is_lost, is_stopping, must_evacuate};
 use crate::reconcile::readiness::has_closed_route;
@@ -39,6 +39,8 @@ pub(super) struct Slots<'a> {
     pub(super) unready: usize,
     /// How many slots have a task that has exited with 0 and is not replaced.
     pub(super) completed: usize,
+    /// One of those tasks had run for long, and would have been replaced after a failure.
+    pub(super) has_quit: bool,
     /// Some slot runs a task that is not merely between two crashes.
     pub(super) has_steady_task: bool,
     pub(super) blocked: Vec<Blocked<'a>>,
@@ -149,6 +151,7 @@ impl<'a> Slots<'a> {
         let should_run = is_live(task) || has_ended_for_good;
         let has_completed = task.status.state == TaskState::Complete && !has_failed(task);
         self.completed += usize::from(has_completed);
+        self.has_quit |= has_completed && was_long_running(task);
         if !should_run || has_completed {
             return;
         }
@@ -182,6 +185,16 @@ impl<'a> Slots<'a> {
     pub(super) fn last_failed(&self) -> Option<&'a Task> {
         self.failed.iter().copied().max_by_key(|task| task.status.timestamp)
     }
+}
+
+/// Tells a server from a migration that is retried until it succeeds, which has the same restart condition.
+fn was_long_running(task: &Task) -> bool {
+    let run_time = task
+        .status
+        .running_since()
+        .map(|since| task.status.timestamp.since(since));
+    let is_retried = task.spec.restart.condition == RestartCondition::OnFailure;
+    is_retried && task.job_iteration.is_none() && run_time.is_some_and(|time| time >= LONG_RUN)
 }
 
 /// Returns the loss of the node for whose volume report the task waits. Only the task's error stores which that is.

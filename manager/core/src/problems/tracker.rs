@@ -25,8 +25,8 @@ use super::releases::{has_release_since, has_update_since};
 use super::shared_causes::{first_command, repair};
 use crate::alerts::{delay_cap, is_due, silenced_until, skip_unheard};
 use crate::limits::{
-    CAUSE_DEPTH_MAX, EXITS_LINGER, INCIDENT_WINDOW, PROBLEM_HISTORY, PROBLEM_LISTED_AFTER, PROBLEM_QUIET,
-    PROBLEM_RECORDS_MAX, PROBLEM_REWRITE_AFTER, PROBLEM_TAKEOVER, ROUTE_DOWN_DELAY,
+    CAUSE_DEPTH_MAX, EXITS_LINGER, FULL_DISK_LAG, INCIDENT_WINDOW, PROBLEM_HISTORY, PROBLEM_LISTED_AFTER,
+    PROBLEM_QUIET, PROBLEM_RECORDS_MAX, PROBLEM_REWRITE_AFTER, PROBLEM_TAKEOVER, ROUTE_DOWN_DELAY,
 };
 use crate::plan::Step;
 use crate::random::Random;
@@ -396,6 +396,9 @@ impl Tracker {
         let known = self.entries.get(key).map_or(finding, |known| &known.finding);
         let is_linked = known.cause.as_ref() == Some(&suspect.key);
         let since = known.problem.since;
+        if cause.problem.rule == Rule::DiskFull && cause.problem.since > since + FULL_DISK_LAG {
+            return false;
+        }
         let gap = since.since(cause.problem.since).max(cause.problem.since.since(since));
         // A service with a wrong health check can be unhealthy for weeks, and still serve.
         let may_serve = cause.problem.rule == Rule::ReplicasShort;

@@ -271,17 +271,17 @@ pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
     if remedies.is_empty() { None } else { Some(remedies) }
 }
 
-/// Says where to find a backup, for a task whose program keeps exiting. The latest backup may have the same damage, so
+/// Says where to find a backup, for a slot whose program exits or answers with errors. The latest backup may have the same damage, so
 /// the user must choose.
-pub(crate) fn for_damaged_files(tables: &Tables, task: &Task) -> Option<String> {
+pub(crate) fn for_damaged_files(tables: &Tables, service: &str, slot: u64) -> Option<String> {
     let stack_of = |name: &str| tables.service_named(name).map(|service| service.spec.stack());
-    let records = backup_records_of(tables, &task.service_name, task.slot);
+    let records = backup_records_of(tables, service, slot);
     let record = records
         .iter()
-        .find(|record| record.backup.is_some() && stack_of(&record.service) == stack_of(&task.service_name))?;
+        .find(|record| record.backup.is_some() && stack_of(&record.service) == stack_of(service))?;
     let subject = record.subject();
     Some(format!(
-        "if the logs say that its files are damaged, choose a time before that from `shoal backup ls {subject}`, and run \
+        "if the logs say that the data of {service} is damaged, choose a time before that from `shoal backup ls {subject}`, and run \
          shoal backup restore {subject} --at TIME, which sets the present files aside"
     ))
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ActorKind, ControlRequest, FailingRoute, FillingDisk, HealthReport, Mount, MountKind, NodePressure, Rule,
-    ServiceSpec, TaskReport, TaskState, TaskStatus,
+    ActorKind, ControlRequest, FailingRoute, FillingDisk, HealthReport, Mount, MountKind, NodePressure,
+    RestartCondition, Rule, ServiceSpec, TaskReport, TaskState, TaskStatus,
 };
 
 use super::super::host::{SESSION, node};
@@ -314,4 +314,24 @@ fn the_error_rate_that_a_removed_node_leaves_gets_no_message() {
     });
     swarm.wait(60);
     assert!(swarm.announced().is_empty(), "{:#?}", swarm.announced());
+}
+
+#[test]
+fn a_server_that_exits_with_0_is_announced_and_a_migration_is_not() {
+    for (seconds, messages) in [(100, 0), (1900, 1)] {
+        let mut swarm = Swarm::new();
+        let mut spec = on_manager(service("worker", 1));
+        spec.task.restart.condition = RestartCondition::OnFailure;
+        swarm.create(spec);
+        swarm.wait(seconds);
+        let task = swarm.host.plane.tables().tasks().next().unwrap().id;
+        let status = TaskStatus::new(TaskState::Complete, "", swarm.host.now);
+        swarm.host.input(Input::Reports {
+            node: node(),
+            session: SESSION,
+            reports: vec![TaskReport { task, status }],
+        });
+        swarm.wait(100);
+        assert_eq!(swarm.announced().len(), messages, "{:#?}", swarm.announced());
+    }
 }
