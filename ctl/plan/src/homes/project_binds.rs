@@ -30,7 +30,9 @@ pub(super) fn set_label(spec: &mut ServiceSpec, input: Input<'_>) {
         let is_data = if is_on_node && path.starts_with(&project) {
             // A restore replaces the directory, which must not happen to the whole checkout.
             path != project && is_directory(&path, input)
-        } else if let Some(deployed) = deployed {
+        } else if let Some(deployed) = deployed
+            && binds(deployed).any(|earlier| earlier.source == mount.source && !earlier.read_only)
+        {
             // The path may be in another checkout, which this client cannot examine.
             label::entries(&deployed.labels, PROJECT_BINDS_LABEL).contains(&mount.source.as_str())
         } else {
@@ -46,7 +48,7 @@ pub(super) fn set_label(spec: &mut ServiceSpec, input: Input<'_>) {
     }
 }
 
-/// Returns whether an earlier release has bound one of the project's directories at `source`. After `down`, only the
+/// Returns whether `source` lies in a path of the project that an earlier release has bound. After `down`, only the
 /// claim remembers that, and this checkout shows whether the path is a directory.
 fn is_claimed_directory(source: &Path, input: Input<'_>) -> bool {
     let directory = Directory::of(input.stack);
@@ -54,9 +56,12 @@ fn is_claimed_directory(source: &Path, input: Input<'_>) -> bool {
         return false;
     };
     claim.bound.iter().any(|(claimed, bound)| {
-        let path = normalize(&directory.path.join(claimed));
+        let Ok(rest) = source.strip_prefix(bound) else {
+            return false;
+        };
+        let path = normalize(&directory.path.join(claimed).join(rest));
         let is_below_project = path.starts_with(&directory.path) && path != directory.path;
-        bound == source && is_below_project && is_directory(&path, input)
+        is_below_project && is_directory(&path, input)
     })
 }
 

@@ -184,6 +184,10 @@ fn only_the_written_directories_of_the_project_are_marked_for_backups() {
     world.swarm.client_node = None;
     world.up(services);
     assert_eq!(world.spec("db").labels["shoal-project-binds"], "/p/shop/data");
+
+    world.put("/p/shop/data/pg", Found::Directory);
+    world.up("db: {volumes: ['./data/pg:/d']}");
+    assert_eq!(world.spec("db").labels["shoal-project-binds"], "/p/shop/data/pg");
 }
 
 #[test]
