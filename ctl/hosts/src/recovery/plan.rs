@@ -278,8 +278,10 @@ pub(super) fn outdated_state(listings: &Listings, until: Timestamp) -> Option<St
         .filter_map(|subject| backup_time(listings, subject, until))
         .max()?;
     let states = listings.get(SWARM)?.as_ref().ok()?;
+    // After `swarm resume`, this swarm adds its own.
     let next = states
         .iter()
+        .filter(|backup| backup.other_swarm || backup.swarm.is_empty())
         .map(|backup| backup.time)
         .filter(|time| *time > until)
         .min()?;
