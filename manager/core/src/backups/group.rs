@@ -12,6 +12,7 @@ use shoal_syntax::label::{self, COMPOSE_CONTAINER, SNAPSHOT_BINDS, SNAPSHOT_SKIP
 
 use crate::labels::backups::bind_source;
 use crate::limits::GROUP_TREES_MAX;
+use crate::names::name_list;
 use crate::store::mounts::{data_paths, paths_read_at_home};
 use crate::volumes::advice::forget_command;
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, has_path, has_tree, is_among, is_up};
@@ -120,18 +121,36 @@ impl<'a> BackedUpSlot<'a> {
         if switch.cause != SwitchCause::Restore {
             return None;
         }
-        let (spec, mount) = self.unlisted_binds(is_written).into_iter().next()?;
+        let mut specs: Vec<&ServiceSpec> = self.specs().collect();
+        if specs.is_empty() {
+            specs.extend(self.service.map(|service| &service.spec));
+        }
+        let mut paths = Vec::new();
+        for (spec, mount) in self.unlisted_binds_of(&specs, is_written) {
+            paths.push(format!("{} of {}", mount.target, spec.name));
+        }
+        if paths.is_empty() {
+            return None;
+        }
         Some(format!(
-            "{} of {} was not restored: if the backup has it, list it in that service's label {SNAPSHOT_BINDS} and \
-             restore again, or else list it in {SNAPSHOT_SKIP}",
-            mount.target, spec.name
+            "the restore left out {}: if the backup has such a path, list it in its service's label {SNAPSHOT_BINDS} \
+             and restore again, or else list it in {SNAPSHOT_SKIP}",
+            name_list(paths)
         ))
     }
 
     /// Returns the members' bind mounts that are neither copied nor skipped, and whose source `matters`.
     fn unlisted_binds(&self, matters: fn(&ServiceSpec, &str) -> bool) -> Vec<(&ServiceSpec, &Mount)> {
+        self.unlisted_binds_of(&self.specs().collect::<Vec<_>>(), matters)
+    }
+
+    fn unlisted_binds_of<'s>(
+        &self,
+        specs: &[&'s ServiceSpec],
+        matters: fn(&ServiceSpec, &str) -> bool,
+    ) -> Vec<(&'s ServiceSpec, &'s Mount)> {
         let mut skipped_sources = Vec::new();
-        for spec in self.specs() {
+        for &spec in specs {
             let skipped_paths = label::entries(&spec.labels, SNAPSHOT_SKIP);
             for mount in &spec.task.container.mounts {
                 if let Some(source) = skipped_paths.iter().find_map(|path| bind_source(mount, path)) {
@@ -141,7 +160,7 @@ impl<'a> BackedUpSlot<'a> {
         }
         let trees = self.trees();
         let mut unlisted = Vec::new();
-        for spec in self.specs() {
+        for &spec in specs {
             let copied_paths = label::entries(&spec.labels, SNAPSHOT_BINDS);
             for mount in &spec.task.container.mounts {
                 let MountKind::Bind { source, .. } = &mount.kind else {

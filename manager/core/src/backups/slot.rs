@@ -16,9 +16,9 @@ use crate::allowances::entry::check_labels_reach;
 use crate::names::display_name;
 use crate::predicates::is_live;
 use crate::store::Tables;
-use crate::store::mounts::{local_mounts, volume_name};
+use crate::store::mounts::{data_paths, local_mounts, overlap, volume_name};
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, check_node, has_path, has_tree, is_up};
-use crate::volumes::{advice, records};
+use crate::volumes::{advice, groups, records};
 
 impl<'a> BackedUpSlot<'a> {
     /// Returns whether a restore accepts a backup that lacks some trees. A group may have gained members since, and a
@@ -127,14 +127,56 @@ impl<'a> BackedUpSlot<'a> {
             .tables
             .node_tasks(node.id)
             .filter(|task| is_live(task) && is_other(task));
-        match others.find(|task| uses(self.tables, task, trees)) {
-            Some(task) => Err(format!(
+        if let Some(task) = others.find(|task| uses(self.tables, task, trees)) {
+            return Err(format!(
                 "task {} uses the same directory on {}",
                 task.name(),
                 display_name(node)
-            )),
-            None => Ok(()),
+            ));
         }
+        let Some((service, path)) = self.other_owner(node.id, trees) else {
+            return Ok(());
+        };
+        let remedy = if self.tables.service_named(service).is_some() {
+            "give one of the two another path".to_owned()
+        } else {
+            format!(
+                "give up that data with {}",
+                groups::forget_command(self.tables, service, node.id)
+            )
+        };
+        Err(format!(
+            "service {service} has its own data in {path} on {}: choose another node, or {remedy}",
+            display_name(node)
+        ))
+    }
+
+    /// Returns another service whose home is the node, and its path that overlaps one of the directories. It may be
+    /// stopped or removed. A recovery has its own rules for such paths.
+    fn other_owner(&self, node: NodeId, trees: &[Tree]) -> Option<(&'a str, &'a str)> {
+        let own = self.service?;
+        if self.is_held() {
+            return None;
+        }
+        let overlaps = |written: &&str| {
+            trees
+                .iter()
+                .any(|tree| matches!(tree, Tree::Directory { path, .. } if overlap(path, written)))
+        };
+        for home in self.tables.node_homes(node) {
+            let is_member = self.slots.members.contains(&home.service) || self.foreign.contains(&home.service);
+            if is_member || home.service == own.spec.name {
+                continue;
+            }
+            let found = match self.tables.service_named(&home.service) {
+                Some(other) => data_paths(&other.spec.task).find(overlaps),
+                None => home.paths.iter().map(String::as_str).find(overlaps),
+            };
+            if let Some(path) = found {
+                return Some((&home.service, path));
+            }
+        }
+        None
     }
 
     /// Returns the phase of the slot's move to another node, or `None` if no move is in progress.
