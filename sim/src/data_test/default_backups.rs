@@ -7,7 +7,7 @@ use shoal_proto::model::{
     SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec,
 };
 
-use super::backups::{RESTORE, assert_has, backup_record, labelled, perform, seconds, settle};
+use super::backups::{RESTORE, assert_has, backup_record, backup_request, labelled, perform, seconds, settle};
 use super::swarm::Swarm;
 
 const MASTER_SECRET: &str = "shoal.recovery-keys";
@@ -217,7 +217,7 @@ fn the_directories_of_a_project_are_backed_up_and_other_paths_are_named() {
     assert_eq!(point.trees.len(), 2, "{point:?}");
     assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup");
     let outcome = &backup_record(&swarm).unwrap().outcomes[&Activity::Restore];
-    assert_has(&outcome.details.warning, "/media of db was not restored");
+    assert_has(&outcome.details.warning, "the restore left out /media of db");
 }
 
 #[test]
@@ -274,4 +274,46 @@ fn the_state_follows_the_backup_of_an_updated_service_outside_a_stack() {
         let saved_at = |service, slot| Some(tables.backup_record_of(service, slot)?.backup.as_ref()?.at);
         saved_at("", 0) > saved_at("db", 1)
     });
+}
+
+#[test]
+fn a_removed_service_remembers_which_backup_its_restore_passed_over() {
+    let mut swarm = start(&[]);
+    wait_until_protected(&mut swarm);
+    swarm.run_for(seconds(5));
+    let good = backup_record(&swarm).unwrap().outcomes[&Activity::Backup].at;
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
+    let restore = BackupAction::Restore {
+        at: Some(good),
+        node: None,
+    };
+    perform(&mut swarm, restore, Activity::Restore);
+    let reference = "db".to_owned();
+    swarm.request(ControlRequest::RemoveService { reference }).unwrap();
+    swarm.run_for(seconds(30));
+    let record = swarm.tables().unwrap().backup_record_of("db", 1);
+    assert!(record.is_some_and(|record| record.rejected.is_some()), "{record:?}");
+}
+
+#[test]
+fn a_restore_does_not_replace_the_directory_of_another_stack() {
+    let mut swarm = start(&[("shoal.home", "true"), ("shoal-project-binds", "/srv/app/data")]);
+    swarm.update(|spec| spec.task.container.mounts.push(bind("/srv/app/data")));
+    wait_until_protected(&mut swarm);
+    let tables = swarm.tables().unwrap();
+    let home = tables.home_of("db").unwrap().node;
+    let other_node = tables.nodes().find(|node| node.id != home).unwrap().id;
+    let mut other = labelled(&[("shoal.home", "true"), ("com.docker.stack.namespace", "staging")]);
+    other.name = "staging_files".to_owned();
+    other.task.container.mounts = vec![bind("/srv/app")];
+    other.task.placement.constraints = vec![format!("node.id=={other_node}")];
+    let spec = Box::new(other);
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    swarm.run_until("it has a home", |tables| tables.home_of("staging_files").is_some());
+    let restore = BackupAction::Restore {
+        at: None,
+        node: Some(other_node.to_string()),
+    };
+    let refusal = backup_request(&mut swarm, restore).unwrap_err().message;
+    assert_has(&refusal, "service staging_files has its own data in /srv/app");
 }

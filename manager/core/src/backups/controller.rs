@@ -13,14 +13,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, BackupRecord, BackupRecordId, DataJob, DataJobId, DataJobReports, DataJobSuccess, DataWork, Meta, NodeId,
-    ServiceMode, SwitchStage, Timestamp,
+    RejectedBackups, ServiceMode, SwitchStage, Timestamp,
 };
 
 use super::draft::Draft;
 use super::slot::users_of;
 use super::{drill, schedule, standby, switch};
 use crate::labels::backups::is_requested;
-use crate::limits::{BACKED_UP_IMAGES_MAX, BACKED_UP_SLOTS_MAX, BACKUP_POLL, BATCH_WEIGHT, STATUS_TEXT_BYTES};
+use crate::limits::{
+    BACKED_UP_IMAGES_MAX, BACKED_UP_SLOTS_MAX, BACKUP_POLL, BATCH_WEIGHT, REJECTED_BACKUPS_KEPT, STATUS_TEXT_BYTES,
+};
 use crate::names::node_name;
 use crate::plan::Step;
 use crate::predicates::is_live;
@@ -279,7 +281,10 @@ fn is_obsolete(draft: &Draft<'_>) -> bool {
     // The record keeps the task waiting for a node that was lost while it had copies.
     let is_awaited = record.lost_at.is_some() && slot.service.is_some();
     let is_busy = !record.jobs.is_empty() || record.switch.is_some();
-    !is_wanted && !is_awaited && !is_busy && record.copies().next().is_none()
+    // After `down` and `up`, a recovery must still pass over the backups that a restore has rejected.
+    let is_recent = |rejected: RejectedBackups| draft.now < rejected.until + REJECTED_BACKUPS_KEPT;
+    let keeps_choice = slot.service.is_none() && !record.service.is_empty() && record.rejected.is_some_and(is_recent);
+    !is_wanted && !is_awaited && !is_busy && !keeps_choice && record.copies().next().is_none()
 }
 
 /// Removes the jobs that have ended or have lost a node, and acts on their results.
