@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use shoal_cluster_tests::{Client, Swarm, run, wait_for, wait_until_eq};
 
@@ -169,7 +169,9 @@ fn a_built_image_runs_on_every_node_without_a_registry() {
         .ok();
     assert_eq!(image_of(&swarm, "one"), format!("app:latest@{second}"));
     // A tag's time has only whole seconds.
-    std::thread::sleep(Duration::from_secs(1));
+    let current_second = || UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let tagged_by = current_second();
+    wait_until_eq("the next second", TIMEOUT, &true, || current_second() > tagged_by);
     swarm.cli_ok("service rollback -d one");
     swarm.cli_ok("service update -d --force one");
     assert_eq!(
