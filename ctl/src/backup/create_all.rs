@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use shoal_api::types::BackupStatus;
 use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
@@ -14,15 +15,16 @@ use crate::flags::WaitFlags;
 /// Backs up one service after the other. A failure does not stop the rest.
 pub(super) async fn run(client: &Client, wait: &WaitFlags) -> Result<(), Error> {
     let mut has_data_by_service: BTreeMap<String, bool> = BTreeMap::new();
-    for slot in fetch_status(client, None).await? {
+    let before = fetch_status(client, None).await?;
+    for slot in &before {
         if !slot.service.is_empty() && !slot.repository.is_empty() {
             let has_data = !slot.node.is_empty();
-            *has_data_by_service.entry(slot.service).or_default() |= has_data;
+            *has_data_by_service.entry(slot.service.clone()).or_default() |= has_data;
         }
     }
     let mut errors = Vec::new();
     for (service, has_data) in has_data_by_service {
-        match back_up(client, &service_path(&service), wait).await {
+        match back_up_replicas(client, &service, &before, wait).await {
             Ok(()) => {}
             Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
             // Such a service is tried too, because its first task may have just started.
@@ -33,6 +35,30 @@ pub(super) async fn run(client: &Client, wait: &WaitFlags) -> Result<(), Error> 
     errors.extend(back_up(client, SWARM_PATH, wait).await.err());
     errors.extend(coverage::report(client, wait.quiet).await.err());
     Error::all(errors)
+}
+
+/// Backs up a service, and then the replicas that this has left out because they were scaled away.
+async fn back_up_replicas(
+    client: &Client,
+    service: &str,
+    before: &[BackupStatus],
+    wait: &WaitFlags,
+) -> Result<(), Error> {
+    back_up(client, &service_path(service), wait).await?;
+    let replicas: Vec<&BackupStatus> = before.iter().filter(|slot| slot.service == service).collect();
+    if replicas.len() < 2 || wait.detach {
+        return Ok(());
+    }
+    let after = fetch_status(client, None).await?;
+    let last_attempt = |slot: &BackupStatus| slot.last.get("backup").map(|last| last.time);
+    for replica in replicas.into_iter().filter(|slot| !slot.node.is_empty()) {
+        let is_unchanged =
+            |slot: &BackupStatus| slot.subject == replica.subject && last_attempt(slot) == last_attempt(replica);
+        if after.iter().any(is_unchanged) {
+            back_up(client, &service_path(&replica.subject), wait).await?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn back_up(client: &Client, path: &str, wait: &WaitFlags) -> Result<(), Error> {
