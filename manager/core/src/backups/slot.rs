@@ -151,7 +151,7 @@ impl<'a> BackedUpSlot<'a> {
         ))
     }
 
-    /// Returns another service whose home is the node, and its path that overlaps one of the directories. It may be
+    /// Returns another service that has data on the node, and its path that overlaps one of the directories. It may be
     /// stopped or removed. A recovery has its own rules for such paths.
     fn other_owner(&self, node: NodeId, trees: &[Tree]) -> Option<(&'a str, &'a str)> {
         let own = self.service?;
@@ -163,17 +163,35 @@ impl<'a> BackedUpSlot<'a> {
                 .iter()
                 .any(|tree| matches!(tree, Tree::Directory { path, .. } if overlap(path, written)))
         };
-        for home in self.tables.node_homes(node) {
-            let is_member = self.slots.members.contains(&home.service) || self.foreign.contains(&home.service);
-            if is_member || home.service == own.spec.name {
-                continue;
-            }
+        let is_other = |name: &String| {
+            let is_member = self.slots.members.contains(name) || self.foreign.contains(name);
+            !is_member && *name != own.spec.name
+        };
+        for home in self.tables.node_homes(node).filter(|home| is_other(&home.service)) {
             let found = match self.tables.service_named(&home.service) {
                 Some(other) => data_paths(&other.spec.task).find(overlaps),
                 None => home.paths.iter().map(String::as_str).find(overlaps),
             };
             if let Some(path) = found {
                 return Some((&home.service, path));
+            }
+        }
+        // Without a home, a service's tasks and backups show where its data is.
+        let with_tasks = self
+            .tables
+            .node_tasks(node)
+            .filter(|task| is_live(task) && task.slot > 0);
+        let with_backups = self.tables.backup_records().filter(|record| record.home == Some(node));
+        let names = with_tasks
+            .map(|task| &task.service_name)
+            .chain(with_backups.map(|record| &record.service));
+        for other in names
+            .filter(|name| is_other(name))
+            .filter_map(|name| self.tables.service_named(name))
+        {
+            let mut paths = data_paths(&other.spec.task).filter(|path| *path != "/");
+            if let Some(path) = paths.find(overlaps) {
+                return Some((&other.spec.name, path));
             }
         }
         None
