@@ -302,7 +302,8 @@ fn a_restore_does_not_replace_the_directory_of_another_stack() {
     wait_until_protected(&mut swarm);
     let tables = swarm.tables().unwrap();
     let home = tables.home_of("db").unwrap().node;
-    let other_node = tables.nodes().find(|node| node.id != home).unwrap().id;
+    let other_worker = tables.nodes().find(|node| node.id != home && node.manager.is_none());
+    let other_node = other_worker.unwrap().id;
     let mut other = labelled(&[("shoal.home", "true"), ("com.docker.stack.namespace", "staging")]);
     other.name = "staging_files".to_owned();
     other.task.container.mounts = vec![bind("/srv/app")];
@@ -316,4 +317,25 @@ fn a_restore_does_not_replace_the_directory_of_another_stack() {
     };
     let refusal = backup_request(&mut swarm, restore).unwrap_err().message;
     assert_has(&refusal, "service staging_files has its own data in /srv/app");
+}
+
+#[test]
+fn a_restore_passes_over_the_backups_of_another_service_with_its_volume() {
+    let mut swarm = start(&[]);
+    swarm.allows_overlap = true;
+    wait_until_protected(&mut swarm);
+    let mut other = labelled(&[]);
+    other.name = "other".to_owned();
+    let home = backup_record(&swarm).unwrap().home.unwrap();
+    other.task.placement.constraints = vec![format!("node.id=={home}")];
+    let spec = Box::new(other);
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    swarm.run_for(seconds(60));
+    swarm.run_until("the other service has a later backup", |tables| {
+        let record = tables.backup_record_of("other", 1);
+        record.is_some_and(|record| record.backup.is_some())
+    });
+    perform(&mut swarm, RESTORE, Activity::Restore);
+    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
+    assert!(record.rejected.is_some(), "{record:?}");
 }

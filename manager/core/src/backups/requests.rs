@@ -36,12 +36,22 @@ pub(crate) fn list(
 ) -> Result<ControlReply, ControlError> {
     let records = match reference {
         Some(reference) => find(tables, reference)?,
-        None => tables.backup_records().collect(),
+        None => tables
+            .backup_records()
+            .filter(|record| !only_remembers_restore(tables, record))
+            .collect(),
     };
     let views = records
         .into_iter()
         .map(|record| view::view(tables, reports, record, now));
     Ok(ControlReply::BackupRecords(views.collect()))
+}
+
+/// Returns whether the record is of a removed service, and stays only for the backups that its restore passed over.
+fn only_remembers_restore(tables: &Tables, record: &BackupRecord) -> bool {
+    let is_removed = !record.service.is_empty() && tables.service_named(&record.service).is_none();
+    let is_idle = record.jobs.is_empty() && record.switch.is_none() && record.copies().next().is_none();
+    is_removed && is_idle && record.repository.is_none() && record.rejected.is_some()
 }
 
 /// Returns the records that `SERVICE[.SLOT]` names. An empty reference names the swarm's own state.

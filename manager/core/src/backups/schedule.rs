@@ -37,9 +37,11 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
     let is_default = |location: Option<&String>| location.is_some_and(|location| location.ends_with(&ending));
     let is_copy = draft.tables.is_paused() && is_default(old_location) && is_default(new_location);
     if new_location != old_location && !is_copy {
-        // The record outlives its service only while the last backup is one that a restore has passed over.
+        // The record outlives its service unless its last backup is known, and no restore has passed over that one.
         let is_removed = draft.slot.service.is_none() && !draft.record.service.is_empty();
-        if is_removed && !lost::has_rejected_last_backup(&draft.record) {
+        let last = draft.record.outcomes.get(&Activity::Backup);
+        let is_last_known = last.is_some_and(|last| last.details.backup.is_some());
+        if is_removed && is_last_known && !lost::has_rejected_last_backup(&draft.record) {
             draft.record.rejected = None;
         }
         draft.record.backup = None;

@@ -35,7 +35,7 @@ use crate::store::mounts::local_mounts;
 use crate::store::{PendingState, Slot};
 use crate::versions::can_store;
 use crate::volumes::advice::{self, restore_remedy};
-use crate::volumes::backed_up::{BackedUpSlot, has_tree, is_part_of, is_up};
+use crate::volumes::backed_up::{BackedUpSlot, has_path, has_tree, is_part_of, is_up};
 use crate::volumes::changes::successor;
 use crate::volumes::groups::Group;
 use crate::volumes::records::home_name;
@@ -399,6 +399,7 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     let trees = &switch.point.trees;
     let target = switch.to.node;
     let source = draft.record.home.filter(|home| *home != target);
+    let sharers = sharers_outside_group(draft, trees);
     stop_users(draft, trees, source, target);
     move_records(draft, trees, target);
     if draft.slot.slots.is_group()
@@ -427,6 +428,14 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
         let steps = other.finish();
         draft.steps.extend(steps);
     }
+    if rejected.is_some() && is_by_user {
+        for record in sharers {
+            let mut other = draft.other(record);
+            other.record.rejected = rejected;
+            let steps = other.finish();
+            draft.steps.extend(steps);
+        }
+    }
     if switch.cause == SwitchCause::Restore {
         draft.record.backup = Some(switch.point.clone());
     }
@@ -434,6 +443,26 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
         stage: SwitchStage::Committed,
         ..switch
     });
+}
+
+/// Returns the records of other replicas and services whose last backups hold one of the trees, without being in the
+/// slot's group.
+fn sharers_outside_group<'a>(draft: &Draft<'a>, trees: &[Tree]) -> Vec<&'a Arc<BackupRecord>> {
+    let in_group = draft.slot.other_records(&draft.record);
+    let is_restored = |tree: &Tree| match tree {
+        Tree::Volume(name) => has_tree(trees, name),
+        Tree::Directory { path, .. } => has_path(trees.iter(), path),
+    };
+    let mut sharers = Vec::new();
+    for record in draft.tables.backup_records() {
+        let is_other = record.id != draft.record.id && in_group.iter().all(|member| member.id != record.id);
+        let is_on_home = record.home.is_some() && record.home == draft.record.home;
+        let mut held = record.backup.iter().flat_map(|point| &point.trees);
+        if is_other && is_on_home && held.any(is_restored) {
+            sharers.push(record);
+        }
+    }
+    sharers
 }
 
 /// Returns the backups that the switch passes over, if it is a restore that may pass over any.
