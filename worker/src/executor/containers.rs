@@ -176,7 +176,7 @@ impl Containers for TaskContainers {
         let assignments = Arc::clone(&self.assignments.borrow());
         let recorded_volumes = local_volumes::recorded_names(&request.task, &assignments);
         self.check_volumes(&recorded_volumes, &assignments).await?;
-        host_paths::check(&request.task).await?;
+        host_paths::check(&request.task, &self.data_root).await?;
         let confinement = Confinement::from_labels(&request.task.service_labels);
         let kept_layer = kept_layer(&request.task, &assignments);
         let mut spec = container_spec(request).map_err(|error| fatal(&error))?;

@@ -1,16 +1,25 @@
-//! Keeps a task from starting on an empty directory in place of a host path whose disk is not mounted.
+//! Keeps a task from starting on another directory in place of a host path whose disk is not mounted.
 //!
-//! A user may delete a host path on purpose, so its absence alone proves nothing. `/etc/fstab` tells the two apart.
+//! A user may delete a host path on purpose, so its absence alone proves nothing. Two sources say that a path belongs
+//! on a disk: `/etc/fstab`, and a record of the mount point on which a task has last used it.
 
-use std::fs;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use sha2::{Digest, Sha256};
 use shoal_fs::mount_table::{self, MountEntry};
+use shoal_fs::state_file::{self, Durability};
 use shoal_proto::model::{MountKind, Task};
 use shoal_spawn::spawn_blocking;
 use shoal_worker_core::{Failure, FailureKind};
 
 use super::failure::temporary;
+
+/// The directory in the data root that has one record for each host path on a disk of its own. A record contains only
+/// the mount point.
+const RECORDS: &str = "host-disks";
 
 /// Returns the sources of the task's writable bind mounts and bind volumes.
 pub(crate) fn written_paths(task: &Task) -> Vec<PathBuf> {
@@ -31,20 +40,22 @@ pub(crate) fn written_paths(task: &Task) -> Vec<PathBuf> {
 }
 
 /// Returns a [`FailureKind::Early`] failure, so that the task waits, if one of its host paths lacks its disk.
-pub(super) async fn check(task: &Task) -> Result<(), Failure> {
+pub(super) async fn check(task: &Task, data_root: &Path) -> Result<(), Failure> {
     let paths = written_paths(task);
     if paths.is_empty() {
         return Ok(());
     }
+    let records = data_root.join(RECORDS);
     let checking = spawn_blocking(move || {
         let fstab = fs::read("/etc/fstab").unwrap_or_default();
         let mounts = mount_table::read().map_err(|error| temporary(&error))?;
-        check_paths(&paths, &String::from_utf8_lossy(&fstab), &mounts)
+        check_fstab(&paths, &String::from_utf8_lossy(&fstab), &mounts)?;
+        paths.iter().try_for_each(|path| check_record(path, &records, &mounts))
     });
     checking.await.map_err(|error| temporary(&error))?
 }
 
-fn check_paths(paths: &[PathBuf], fstab: &str, mounts: &[MountEntry]) -> Result<(), Failure> {
+fn check_fstab(paths: &[PathBuf], fstab: &str, mounts: &[MountEntry]) -> Result<(), Failure> {
     for point in mount_table::missing_points(fstab, mounts) {
         // The kernel lists a mount point without its links.
         let point = without_links(&point);
@@ -53,18 +64,77 @@ fn check_paths(paths: &[PathBuf], fstab: &str, mounts: &[MountEntry]) -> Result<
         }
         let lacks_disk = |path: &&PathBuf| without_links(path).starts_with(&point) && has_no_files(path);
         if let Some(path) = paths.iter().find(lacks_disk) {
-            let message = format!(
-                "the task waits for the disk of host path {}: mount its disk at {}, or remove that line from /etc/fstab",
-                path.display(),
-                point.display()
-            );
-            return Err(Failure {
-                message,
-                kind: FailureKind::Early,
-            });
+            return Err(waiting(path, &point, "or remove that line from /etc/fstab"));
         }
     }
     Ok(())
+}
+
+/// Fails if the path was last used on a disk that is not mounted now, and otherwise records its disk. Files at the path
+/// make no difference, because a disk is often mounted over the directory from which its data was copied.
+fn check_record(path: &Path, records: &Path, mounts: &[MountEntry]) -> Result<(), Failure> {
+    let name = shoal_syntax::hex::encode(Sha256::digest(path.as_os_str().as_encoded_bytes()));
+    let record = records.join(&name[..16]);
+    let recorded = match fs::read(&record) {
+        Ok(bytes) => Some(PathBuf::from(OsString::from_vec(bytes))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(temporary(&error)),
+    };
+    let disk = disk_of(path, mounts);
+    if disk == recorded.as_deref() {
+        return Ok(());
+    }
+    // A path that is on an unrelated or an inner mount now has been given another disk.
+    if let Some(recorded) = &recorded
+        && disk.is_none_or(|disk| recorded.starts_with(disk))
+        && !mounts.iter().any(|mount| mount.point == *recorded)
+    {
+        let alternative = format!(
+            "and add it to /etc/fstab; to go on without the data on that disk, delete {} on the task's node",
+            record.display()
+        );
+        return Err(waiting(path, recorded, &alternative));
+    }
+    if let Err(error) = write_record(&record, disk) {
+        // A full disk must not keep a task from starting. The next start tries again.
+        tracing::warn!(path = %path.display(), %error, "failed to record the disk of a host path");
+    }
+    Ok(())
+}
+
+/// Returns the mount point of the path's file system, unless that is the root or keeps nothing across a reboot.
+fn disk_of<'a>(path: &Path, mounts: &'a [MountEntry]) -> Option<&'a Path> {
+    let resolved = without_links(path);
+    let mount = resolved
+        .ancestors()
+        .find_map(|ancestor| mounts.iter().find(|mount| mount.point == ancestor))?;
+    let is_in_memory = matches!(mount.file_system.as_str(), "tmpfs" | "ramfs" | "devtmpfs");
+    if is_in_memory || mount.point == Path::new("/") {
+        return None;
+    }
+    Some(&mount.point)
+}
+
+fn write_record(record: &Path, disk: Option<&Path>) -> io::Result<()> {
+    let Some(disk) = disk else {
+        return fs::remove_file(record);
+    };
+    if let Some(records) = record.parent() {
+        fs::create_dir_all(records)?;
+        shoal_fs::sync_parent(records)?;
+    }
+    state_file::replace(record, disk.as_os_str().as_encoded_bytes(), Durability::Synced)
+}
+
+fn waiting(path: &Path, point: &Path, alternative: &str) -> Failure {
+    Failure {
+        message: format!(
+            "the task waits for the disk of host path {}: mount its disk at {}, {alternative}",
+            path.display(),
+            point.display()
+        ),
+        kind: FailureKind::Early,
+    }
 }
 
 /// Resolves the links in the part of the path that exists.
@@ -94,7 +164,7 @@ mod tests {
         let point = directory.path().display();
         let paths = [directory.path().join("db")];
         let fstab = format!("/dev/sdb {point}/ ext4 nofail 0 2");
-        let waits = |fstab: &str, mountinfo: &str| check_paths(&paths, fstab, &mount_table::parse(mountinfo)).is_err();
+        let waits = |fstab: &str, mountinfo: &str| check_fstab(&paths, fstab, &mount_table::parse(mountinfo)).is_err();
         assert!(waits(&fstab, ""));
         assert!(!waits(&fstab, &format!("1 0 8:1 / {point} rw - ext4 /dev/sdb rw")));
         assert!(!waits(&format!("#{fstab}"), ""));
@@ -105,9 +175,49 @@ mod tests {
         let elsewhere = tempfile::tempdir().unwrap();
         let link = elsewhere.path().join("link");
         std::os::unix::fs::symlink(&paths[0], &link).unwrap();
-        assert!(check_paths(&[link], &fstab, &[]).is_err());
+        assert!(check_fstab(&[link], &fstab, &[]).is_err());
 
         fs::write(paths[0].join("rows"), "").unwrap();
         assert!(!waits(&fstab, ""));
+    }
+
+    /// Checks `/nowhere/disk/db` while the root and these file systems, given with their types, are mounted.
+    fn check_with(records: &Path, mounted: &[(&str, &str)]) -> Result<(), Failure> {
+        let mut mountinfo = "1 0 8:1 / / rw - ext4 /dev/sda rw\n".to_owned();
+        for (point, file_system) in mounted {
+            mountinfo += &format!("2 1 8:2 / {point} rw - {file_system} /dev/sdb rw\n");
+        }
+        check_record(Path::new("/nowhere/disk/db"), records, &mount_table::parse(mountinfo))
+    }
+
+    #[test]
+    fn a_path_waits_for_its_last_disk_until_the_user_deletes_the_record() {
+        let root = tempfile::tempdir().unwrap();
+        let records = root.path().join(RECORDS);
+        check_with(&records, &[]).unwrap();
+        assert!(!records.exists());
+        check_with(&records, &[("/nowhere/disk", "ext4")]).unwrap();
+
+        assert!(check_with(&records, &[("/nowhere", "ext4")]).is_err());
+        let failure = check_with(&records, &[]).unwrap_err();
+        assert_eq!(failure.kind, FailureKind::Early);
+        assert!(failure.message.contains("mount its disk at /nowhere/disk,"));
+        check_with(&records, &[("/nowhere/disk", "xfs")]).unwrap();
+
+        let (_, advice) = failure.message.split_once(" delete ").unwrap();
+        fs::remove_file(advice.split(' ').next().unwrap()).unwrap();
+        check_with(&records, &[]).unwrap();
+    }
+
+    #[test]
+    fn a_path_waits_neither_for_a_replaced_disk_nor_for_a_tmpfs() {
+        let root = tempfile::tempdir().unwrap();
+        let records = root.path().join(RECORDS);
+        check_with(&records, &[("/nowhere/disk", "tmpfs")]).unwrap();
+        check_with(&records, &[]).unwrap();
+
+        check_with(&records, &[("/nowhere/disk", "ext4")]).unwrap();
+        check_with(&records, &[("/nowhere/disk/db", "ext4")]).unwrap();
+        assert!(check_with(&records, &[("/nowhere/disk", "ext4")]).is_err());
     }
 }
