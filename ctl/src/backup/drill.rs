@@ -17,7 +17,7 @@ pub(crate) struct DrillArgs {
     #[arg(value_name = "SERVICE[.SLOT]")]
     service: Option<String>,
     /// Shell command that must succeed in the container (default: the label shoal.backup.drill-command, or the health check)
-    #[arg(long, value_name = "command", requires = "service", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "command", value_parser = NonEmptyStringValueParser::new())]
     command: Option<String>,
     #[command(flatten)]
     wait: WaitFlags,
@@ -26,6 +26,12 @@ pub(crate) struct DrillArgs {
 pub(super) async fn run(args: DrillArgs, client: &Client) -> Result<(), Error> {
     let services = match args.service {
         Some(service) => BTreeSet::from([service]),
+        None if args.command.is_some() => {
+            return Err(Error::usage(
+                "--command requires a service",
+                "name the service in whose container it runs, as in `shoal backup drill SERVICE --command ...`",
+            ));
+        }
         None => services_with_backups(client).await?,
     };
     let mut errors = Vec::new();
