@@ -111,6 +111,14 @@ fn valid_leaf(secret: &SecretOrConfig, now: Timestamp) -> Result<Leaf, String> {
             date(leaf.not_after)
         ));
     }
+    if let Some(at) = leaf.issuer_not_after
+        && at <= now
+    {
+        return Err(format!(
+            "the certificate of its issuer expired at {}: supply a current chain",
+            date(at)
+        ));
+    }
     if leaf.not_before > now + CERTIFICATE_CLOCK_SKEW {
         return Err(format!(
             "the certificate is not valid before {}: supply it then",

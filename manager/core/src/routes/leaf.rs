@@ -21,6 +21,9 @@ pub struct Leaf {
     names: Vec<String>,
     pub(crate) not_before: Timestamp,
     pub(crate) not_after: Timestamp,
+    /// When the certificate of its issuer expires, if the chain has that. Certificates further up may be cross-signatures
+    /// that clients do not need.
+    pub(crate) issuer_not_after: Option<Timestamp>,
     /// A public CA issued it, and the chain lacks the issuer's certificate. Public CAs never sign with a root, so
     /// clients need that certificate. A private CA may do so, and its chains are not judged.
     pub(crate) lacks_intermediate: bool,
@@ -49,10 +52,16 @@ impl Leaf {
         let chain = chain.unwrap_or_default();
         let der = chain.first().ok_or("it has no valid chain in PEM")?;
         let (_, parsed) = parse_x509_certificate(der).map_err(|error| format!("invalid certificate: {error}"))?;
-        let is_issuer = |other: &CertificateDer<'_>| {
-            parse_x509_certificate(other).is_ok_and(|(_, other)| other.subject().as_raw() == parsed.issuer().as_raw())
-        };
-        let lacks_intermediate = is_public(&parsed) && !chain.iter().any(is_issuer);
+        let timestamp = |time: ASN1Time| Timestamp(time.timestamp().saturating_mul(1_000_000_000));
+        let mut issuer_not_after = None;
+        for other in &chain {
+            if let Ok((_, other)) = parse_x509_certificate(other)
+                && other.subject().as_raw() == parsed.issuer().as_raw()
+            {
+                issuer_not_after = issuer_not_after.max(Some(timestamp(other.validity().not_after)));
+            }
+        }
+        let lacks_intermediate = is_public(&parsed) && issuer_not_after.is_none();
         let mut names = Vec::new();
         let alternative_names: &[GeneralName<'_>] = match parsed.subject_alternative_name() {
             Ok(Some(extension)) => extension.value.general_names.as_slice(),
@@ -63,7 +72,6 @@ impl Leaf {
                 names.push(name.escape_debug().to_string());
             }
         }
-        let timestamp = |time: ASN1Time| Timestamp(time.timestamp().saturating_mul(1_000_000_000));
         let not_before = timestamp(parsed.validity().not_before);
         let not_after = timestamp(parsed.validity().not_after);
         Ok(Self {
@@ -71,6 +79,7 @@ impl Leaf {
             names,
             not_before,
             not_after,
+            issuer_not_after,
             lacks_intermediate,
         })
     }
@@ -89,13 +98,20 @@ impl Leaf {
             .is_ok_and(|leaf| rustls::client::verify_server_name(&leaf, &name).is_ok())
     }
 
-    /// Returns when the certificate expires.
+    /// Returns whether the certificate of its issuer expires first.
+    pub(crate) fn outlives_issuer(&self) -> bool {
+        self.issuer_not_after.is_some_and(|at| at < self.not_after)
+    }
+
+    /// Returns when the certificate expires, or that of its issuer if that is earlier.
     ///
     /// # Errors
     /// Fails with a message for the user if the certificate is for other hosts.
     pub fn expiry_for(&self, host: &str) -> Result<Timestamp, String> {
         if self.covers(host) {
-            Ok(self.not_after)
+            Ok(self
+                .issuer_not_after
+                .map_or(self.not_after, |at| at.min(self.not_after)))
         } else if self.names.is_empty() {
             Err(format!(
                 "the certificate has no subject alternative name for {host}, and clients ignore its common name"

@@ -99,12 +99,17 @@ pub fn certificate_status(
             let secret = secret?;
             let leaf = parse(secret);
             is_incomplete = leaf.as_ref().is_ok_and(|leaf| leaf.lacks_intermediate);
+            let outlives_issuer = leaf.as_ref().is_ok_and(Leaf::outlives_issuer);
             let expiry = leaf.and_then(|leaf| leaf.expiry_for(host));
             let name = &secret.spec.name;
             let remedy = format!("run `shoal secret update {name} FILE`, where FILE has the new PEM chain and its key");
             problem.clear();
             repair = match &expiry {
                 Err(error) => Some(Repair::new(&format!("secret {name}: {error}"), &remedy)),
+                Ok(at) if *at < now + CERTIFICATE_EXPIRY_NOTICE && outlives_issuer => Some(Repair::new(
+                    "the certificate of its issuer expires first, and Shoal does not renew that",
+                    &remedy,
+                )),
                 Ok(at) if *at < now + CERTIFICATE_EXPIRY_NOTICE => {
                     Some(Repair::new("Shoal does not renew it", &remedy))
                 }

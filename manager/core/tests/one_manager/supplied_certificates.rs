@@ -7,7 +7,7 @@ use shoal_manager_core::routes::certificates::starting_point;
 use shoal_manager_core::routes::{Leaf, certificate_status};
 use shoal_proto::model::{
     CertificateSubject, ControlRequest, Id, Issued, Release, ReleasePolicy, ReleaseTarget, RevisionId, RouteKey,
-    RouteRecord, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, StackSpecs,
+    RouteRecord, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, StackSpecs, Timestamp,
 };
 
 use super::host::{TestHost, web};
@@ -187,4 +187,36 @@ fn a_public_certificate_without_its_intermediate_has_a_problem() {
         let status = certificate_status(host.plane.tables(), "a.com", host.now, &mut parse).unwrap();
         assert_eq!(status.problem.contains("fullchain.pem"), is_incomplete, "{status:?}");
     }
+}
+
+#[test]
+fn a_certificate_expires_with_its_intermediate() {
+    let mut ca = CertificateParams::default();
+    ca.distinguished_name.push(DnType::CommonName, "intermediate");
+    let ca_key = KeyPair::generate().unwrap();
+    let mut valid_until = |year: i32| {
+        ca.not_after = date_time_ymd(year, 1, 1);
+        ca.self_signed(&ca_key).unwrap().pem()
+    };
+    let [expired, expiring, renewed] = [1990, 2040, 2060].map(&mut valid_until);
+    let mut params = CertificateParams::new(["a.com".to_owned()]).unwrap();
+    params.not_after = date_time_ymd(2060, 1, 1);
+    let key = KeyPair::generate().unwrap();
+    let leaf = params.signed_by(&key, &Issuer::new(ca, ca_key)).unwrap().pem();
+    let in_2050 = Timestamp(date_time_ymd(2050, 1, 1).unix_timestamp() * 1_000_000_000);
+    let status_with = |chain: &str| {
+        let mut host = swarm();
+        put(&mut host, "tls", &format!("{leaf}{chain}{}", key.serialize_pem())).unwrap();
+        create(&mut host, "web", "a.com:80 shoal.route.certificate=tls").map(|_| {
+            let mut parse = |secret: &SecretOrConfig| Leaf::parse(secret.spec.data.reveal());
+            certificate_status(host.plane.tables(), "a.com", in_2050, &mut parse).unwrap()
+        })
+    };
+
+    let refusal = format!("{:?}", status_with(&expired).unwrap_err());
+    assert!(refusal.contains("its issuer expired at 1990"), "{refusal}");
+    let status = status_with(&expiring).unwrap();
+    assert_eq!(status.state, "expired");
+    assert!(status.problem.contains("its issuer"), "{status:?}");
+    assert_eq!(status_with(&(expired + &renewed)).unwrap().state, "valid");
 }
