@@ -633,7 +633,10 @@ impl AvailabilityRules<'_> {
             (None, Some(run)) => job::outcome(check.tables, service, run),
             _ => last_run(service).map(|end| end.outcome),
         };
-        let is_retrying = |task: &Task| is_live(task) && !task.status.state.is_terminal() && task.failures > 1;
+        let is_retrying = |task: &Task| {
+            let is_retry = is_live(task) && !task.status.state.is_terminal() && task.failures > 1;
+            is_retry && !self.slots.failed.is_empty()
+        };
         let mut tasks = check.tables.service_tasks(service.id);
         // `slots` has only the failures of the current spec.
         let precedes_update = outcome == Some(RunOutcome::Failed) && self.slots.failed.is_empty();

@@ -16,13 +16,14 @@ use shoal_proto::model::{
 
 use crate::limits::PLAN_STEPS;
 use crate::plan::{Plan, Step};
-use crate::predicates::{initial_desired_state, is_eligible, is_live, is_stopped, is_stuck};
+use crate::predicates::{initial_desired_state, is_current, is_eligible, is_live, is_stopped, is_stuck};
 use crate::store::{Slot, Tables};
 
 /// Plans the changes for a replicated job. Slots are numbered from 1.
 #[must_use]
 pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64, total: u64) -> Plan {
     let mut plan = clean_up_old_runs(tables, service);
+    replace_outdated_retries(tables, service, &mut plan);
     if is_stuck(tables, service) || awaits_old_run(tables, service) {
         return plan;
     }
@@ -51,6 +52,7 @@ pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64
 #[must_use]
 pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
     let mut plan = clean_up_old_runs(tables, service);
+    replace_outdated_retries(tables, service, &mut plan);
     let may_create = !awaits_old_run(tables, service);
     for run in service.active_iterations() {
         for node in tables.nodes() {
@@ -173,6 +175,31 @@ fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
         }
     }
     plan
+}
+
+/// Replaces the tasks that wait to retry a scheduled run with an earlier spec. The update may have repaired the job,
+/// and such a task would only fail again and delay the next run.
+fn replace_outdated_retries(tables: &Tables, service: &Service, plan: &mut Plan) {
+    if service.cron_state.is_none() {
+        return;
+    }
+    for task in tables.service_tasks(service.id) {
+        let is_waiting_retry = task.failures > 0 && task.desired == TaskState::Ready;
+        let is_active = || service.active_iterations().any(|run| task.job_iteration == Some(run));
+        if !is_waiting_retry || !is_active() || is_current(tables, service, task) {
+            continue;
+        }
+        plan.push(Step::SetDesired {
+            task: task.id,
+            state: TaskState::Shutdown,
+        });
+        plan.push(Step::Create {
+            service: service.id,
+            slot: Slot::of(task),
+            run: task.job_iteration,
+            desired: initial_desired_state(service, TaskState::Complete),
+        });
+    }
 }
 
 /// Returns whether a task that belongs to no active execution may still be running.

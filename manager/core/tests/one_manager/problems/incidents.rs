@@ -83,6 +83,23 @@ fn raising_the_limit_of_a_killed_job_sends_no_second_message() {
 }
 
 #[test]
+fn an_update_replaces_the_waiting_retry_of_a_scheduled_run() {
+    let mut swarm = Swarm::new();
+    let mut spec = labelled("schedule", "0 0 1 1 *", job("leak"));
+    spec.task.resources.limits.memory_bytes = 64 << 20;
+    swarm.create(spec);
+    edit_web(&mut swarm, |spec| spec.task.force_update = 1);
+    swarm.wait(200);
+    edit_web(&mut swarm, |spec| "works".clone_into(&mut spec.task.container.image));
+    swarm.wait(3);
+    let tables = swarm.host.plane.tables();
+    let state = tables.service_named("web").unwrap().cron_state.as_ref().unwrap();
+    assert!(state.runs.iter().all(|run| run.end.is_some()), "{state:?}");
+    swarm.wait(90);
+    assert_eq!(swarm.announced().len(), 1);
+}
+
+#[test]
 fn neither_a_raised_limit_nor_an_update_during_the_incident_is_blamed() {
     let mut swarm = Swarm::new();
     let mut spec = probed(service("web", 1));
