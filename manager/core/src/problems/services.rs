@@ -510,7 +510,7 @@ impl AvailabilityRules<'_> {
         if spec.mode.is_job() || (is_paused && !rollbacks::was_only_restarted(self.service)) {
             return advice;
         }
-        task_fixes::with_end_of_backoff(self.name, &advice)
+        task_fixes::with_end_of_backoff(spec, &advice)
     }
 
     /// Returns whether the task should keep running, but its restart policy does not replace it.

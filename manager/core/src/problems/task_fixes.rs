@@ -14,6 +14,7 @@ use crate::names::node_name;
 use crate::plan::tasks::new_task;
 use crate::reconcile::compose::HOST_WENT_DOWN;
 use crate::reconcile::scheduler::evaluate_filters;
+use crate::store::mounts::data_paths;
 use crate::store::{Slot, Tables};
 
 /// Returns the fix for a task that its node's state keeps from starting.
@@ -178,11 +179,16 @@ pub(super) fn with_restart(spec: &ServiceSpec, task: &Task, advice: &str) -> Str
 }
 
 /// Completes the fix for a task whose replacement waits for a restart delay.
-pub(super) fn with_end_of_backoff(name: &str, advice: &str) -> String {
+pub(super) fn with_end_of_backoff(spec: &ServiceSpec, advice: &str) -> String {
+    let name = &spec.name;
     if has_retry(advice, name) {
         return advice.to_owned();
     }
-    format!("{advice} After a repair, `shoal service update --force {name}` ends the restart backoff.")
+    let mut fix = format!("{advice} After a repair, `shoal service update --force {name}` ends the restart backoff.");
+    if data_paths(&spec.task).next().is_some() {
+        fix += " To repair the disk of a host path, stop the service first, because a waiting task keeps it mounted.";
+    }
+    fix
 }
 
 /// Returns the fix for a task whose program runs, but is not ready yet. The managers do not know an image's own check.
