@@ -164,7 +164,20 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
             }
         }
     }
+    mark_directories(job);
     Ok(())
+}
+
+/// Lets the backups of the published directories continue, although those have new identities.
+fn mark_directories(job: &Job) {
+    for tree in job.trees() {
+        if let Tree::Directory { path, .. } = tree
+            && let Err(error) = job.volumes().mark_restored(Path::new(path))
+        {
+            // A full disk must not keep the task from starting. The next backup then asks the user.
+            tracing::warn!(path, %error, "failed to record that a directory was restored");
+        }
+    }
 }
 
 /// Renames `data` to `destination`, and keeps what was there under a name with `suffix`.

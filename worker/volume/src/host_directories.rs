@@ -8,7 +8,7 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,9 @@ pub(super) struct Directory {
     pub(super) born: DataIdentity,
     inode: u64,
     is_mount_root: bool,
+    /// A restore or a failover has put it there, so it continues the data of the directory that it replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_restored: bool,
 }
 
 impl Directory {
@@ -44,6 +47,7 @@ impl Directory {
             born: DataIdentity(if has_birth_time { born } else { 0 }),
             inode: found.stx_ino,
             is_mount_root: found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
+            is_restored: false,
         })
     }
 
@@ -63,8 +67,7 @@ impl Volumes {
     /// Fails if the directory is missing, or the file that describes it cannot be read.
     pub fn identify_directory(&self, path: &Path) -> Result<DataIdentity, VolumeError> {
         let found = Directory::examine(path).map_err(|error| VolumeError::file("read", path, error))?;
-        let name = shoal_syntax::hex::encode(Sha256::digest(path.as_os_str().as_encoded_bytes()));
-        let file = self.root().join(KNOWN_DIRECTORIES).join(name);
+        let file = self.file_of(path);
         let known = read(&file).map_err(|error| VolumeError::file("read", &file, error))?;
         if let Some(known) = known
             && known.born == found.born
@@ -81,6 +84,33 @@ impl Volumes {
             tracing::warn!(path = %path.display(), %error, "failed to record which directory is at the path");
         }
         Ok(found.born)
+    }
+
+    /// Records that a restore or a failover has put the present directory at this path.
+    ///
+    /// # Errors
+    /// Fails if the directory is missing, or the record cannot be written.
+    pub fn mark_restored(&self, path: &Path) -> Result<(), VolumeError> {
+        let mut found = Directory::examine(path).map_err(|error| VolumeError::file("read", path, error))?;
+        found.is_restored = true;
+        let file = self.file_of(path);
+        self.remember(&file, found)
+            .map_err(|error| VolumeError::file("write", &file, error))
+    }
+
+    /// Returns whether [`Self::mark_restored`] was called for the directory with this path and identity.
+    ///
+    /// # Errors
+    /// Fails if the file that describes the directory cannot be read.
+    pub fn is_restored(&self, path: &Path, identity: DataIdentity) -> Result<bool, VolumeError> {
+        let file = self.file_of(path);
+        let known = read(&file).map_err(|error| VolumeError::file("read", &file, error))?;
+        Ok(known.is_some_and(|known| known.is_restored && known.born == identity))
+    }
+
+    fn file_of(&self, path: &Path) -> PathBuf {
+        let name = shoal_syntax::hex::encode(Sha256::digest(path.as_os_str().as_encoded_bytes()));
+        self.root().join(KNOWN_DIRECTORIES).join(name)
     }
 
     fn remember(&self, file: &Path, found: Directory) -> io::Result<()> {
@@ -101,7 +131,6 @@ fn read(file: &Path) -> io::Result<Option<Directory>> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
     use std::time::UNIX_EPOCH;
 
     use rustix::mount::{UnmountFlags, mount_bind, unmount};
@@ -171,6 +200,23 @@ mod tests {
         assert_eq!(while_mounted(&point, &point, identify), born);
         assert_ne!(while_mounted(&disk, &point, identify), born);
         assert_eq!(identify(), born);
+    }
+
+    #[test]
+    fn only_the_marked_directory_counts_as_restored() {
+        let root = tempfile::tempdir().unwrap();
+        let (disk, point, born) = create_in_one_tick(root.path());
+        let volumes = Volumes::open(root.path()).unwrap();
+        let is_restored = || {
+            let identity = volumes.identify_directory(&point).unwrap();
+            volumes.is_restored(&point, identity).unwrap()
+        };
+
+        assert!(!is_restored());
+        volumes.mark_restored(&point).unwrap();
+        assert!(is_restored());
+        assert!(!while_mounted(&disk, &point, is_restored));
+        assert_eq!(volumes.identify_directory(&point).unwrap(), born);
     }
 
     #[test]
