@@ -24,7 +24,7 @@ use time::OffsetDateTime;
 use tokio::process::Command;
 
 use super::copies::{LockedDirectory, Manifest};
-use super::history::{self, BackupEntry, KEPT, MANUAL, SCHEDULED, TAG};
+use super::history::{self, BackupEntry, DIRECTORY, KEPT, MANUAL, Part, SCHEDULED, SERIES, TAG};
 use super::job::{ExportedState, Job};
 use super::publish;
 use super::restic::Restic;
@@ -130,8 +130,8 @@ fn stats(job: &Job, restic: &Restic, selection: &str) -> Result<Size, StepError>
     })
 }
 
-/// Backs up the job's subject. Unless `may_begin_series` is set, it fails if there are earlier backups and all
-/// belong to other series, as after a volume was deleted and recreated.
+/// Backs up the job's subject. Unless `may_begin_series` is set, it fails if the earlier backups are of
+/// other data, as after a volume was deleted and recreated.
 pub(super) fn create(job: &Job, may_begin_series: bool, is_scheduled: bool) -> Result<DataJobSuccess, StepError> {
     let restic = restic(job)?;
     let backup = BackupRun {
@@ -191,7 +191,12 @@ impl BackupRun<'_> {
         let time = shoal_engine::events::now();
         let ExportedState { cluster, state, images } = self.job.wait(export())?.map_err(StepError)?;
         let mut success = DataJobSuccess::default();
-        let series = self.series_tags([cluster], &mut success)?;
+        let series = vec![format!("{SERIES}{cluster}")];
+        let part = Part {
+            identity: cluster,
+            is_restored: false,
+        };
+        self.check_series(&[part], &mut success)?;
         let files = match images {
             Some(images) => Some(StateFiles::create(self.job, &state, &images, &mut success)?),
             None => None,
@@ -271,35 +276,35 @@ impl BackupRun<'_> {
         self.upload_with_retention(upload, success)
     }
 
-    /// Returns the tags that name the identities of a slot's trees.
+    /// Returns the tags that name the identities of a slot's trees, and checks them against the earlier backups.
     fn slot_series_tags(&self, source: &Source, success: &mut DataJobSuccess) -> Result<Vec<String>, StepError> {
-        let identity_of = |tree: &Tree| format!("{:x}", source.manifest.identities[tree.name()].0);
-        // A directory gets a new identity in a restore or a failover, so directories define the series only if the slot
-        // has no volume.
-        let defines_series = |tree: &Tree| matches!(tree, Tree::Volume(_)) || source.manifest.volumes.is_empty();
-        let (defining, directories): (Vec<&Tree>, Vec<&Tree>) =
-            self.job.trees().iter().partition(|tree| defines_series(tree));
-        let mut tags = self.series_tags(defining.into_iter().map(identity_of), success)?;
-        for directory in directories {
-            tags.push(format!("directory-{}", identity_of(directory)));
+        let mut tags = Vec::new();
+        let mut parts = Vec::new();
+        for tree in self.job.trees() {
+            let identity = source.manifest.identities[tree.name()];
+            let mut prefix = SERIES;
+            let mut is_restored = false;
+            if let Tree::Directory { path, .. } = tree {
+                is_restored = self.job.volumes().is_restored(Path::new(path), identity)?;
+                // Earlier releases compare only the series, and expect it to survive a restore if there is a volume.
+                if !source.manifest.volumes.is_empty() {
+                    prefix = DIRECTORY;
+                }
+            }
+            let identity = format!("{:x}", identity.0);
+            tags.push(format!("{prefix}{identity}"));
+            parts.push(Part { identity, is_restored });
         }
+        self.check_series(&parts, success)?;
         Ok(tags)
     }
 
-    /// Returns the series tags for these identities. Fails if they would begin a new series without the user's request.
-    fn series_tags(
-        &self,
-        identities: impl IntoIterator<Item = String>,
-        success: &mut DataJobSuccess,
-    ) -> Result<Vec<String>, StepError> {
-        let tags: Vec<String> = identities
-            .into_iter()
-            .map(|identity| format!("series-{identity}"))
-            .collect();
-        let subject = &self.job.assignment.subject;
-        if self.earlier.is_empty() || self.earlier.iter().any(|earlier| history::continues(&tags, earlier)) {
-            return Ok(tags);
+    /// Fails if these parts would begin a new series without the user's request.
+    fn check_series(&self, parts: &[Part], success: &mut DataJobSuccess) -> Result<(), StepError> {
+        if history::continues(parts, &self.earlier) {
+            return Ok(());
         }
+        let subject = &self.job.assignment.subject;
         if !self.may_begin_series {
             return Err(StepError(format!(
                 "the repository's backups of {subject} are of other data: restore one, or run shoal backup create once to go on with this data"
@@ -308,7 +313,7 @@ impl BackupRun<'_> {
         if !self.is_scheduled {
             success.warn("the earlier backups are of other data, so restoring one of them now needs --at");
         }
-        Ok(tags)
+        Ok(())
     }
 
     /// Uploads the snapshot, and applies retention if it is scheduled.

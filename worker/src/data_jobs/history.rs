@@ -24,7 +24,8 @@ pub(super) const WITH_IMAGES: &str = "images";
 
 const SWARM: &str = "swarm-";
 const BYTES: &str = "bytes-";
-const SERIES: &str = "series-";
+pub(super) const SERIES: &str = "series-";
+pub(super) const DIRECTORY: &str = "directory-";
 
 /// One backup in a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +73,11 @@ impl BackupEntry {
         self.tags.iter().any(|candidate| candidate == tag)
     }
 
+    fn identities(&self) -> impl Iterator<Item = &str> {
+        let tags = self.tags.iter();
+        tags.filter_map(|tag| tag.strip_prefix(SERIES).or_else(|| tag.strip_prefix(DIRECTORY)))
+    }
+
     fn value(&self, prefix: &str) -> Option<&str> {
         self.tags.iter().find_map(|tag| tag.strip_prefix(prefix))
     }
@@ -85,12 +91,25 @@ pub(super) fn bytes_tag(bytes: u64) -> String {
     format!("{BYTES}{bytes}")
 }
 
-/// Returns whether a backup with these series tags continues an earlier one. Volumes may have been added or removed, but
-/// not replaced.
-pub(super) fn continues(series: &[String], earlier: &BackupEntry) -> bool {
-    let none_was_added = series.iter().all(|tag| earlier.has(tag));
-    let mut earlier_series = earlier.tags.iter().filter(|tag| tag.starts_with(SERIES));
-    let none_was_removed = earlier_series.all(|tag| series.contains(tag));
+/// A volume or a directory that is about to be backed up.
+pub(super) struct Part {
+    /// In hexadecimal, as in the tags.
+    pub(super) identity: String,
+    /// A directory gets a new identity in a restore or a failover, and still continues its backups.
+    pub(super) is_restored: bool,
+}
+
+/// Returns whether a backup of these parts continues the earlier ones, which are sorted oldest first. Parts may have been
+/// added or removed since the last backup, or restored from any, but not replaced by other data.
+pub(super) fn continues(parts: &[Part], earlier: &[BackupEntry]) -> bool {
+    let Some(last) = earlier.last() else { return true };
+    let is_known = |part: &Part| {
+        let mut known = earlier.iter().flat_map(BackupEntry::identities);
+        part.is_restored || known.any(|identity| identity == part.identity)
+    };
+    let is_present = |identity: &str| parts.iter().any(|part| part.identity == identity);
+    let none_was_added = parts.iter().all(is_known);
+    let none_was_removed = last.identities().all(is_present);
     none_was_added || none_was_removed
 }
 
@@ -176,6 +195,30 @@ mod tests {
             tags: tags.split(' ').map(str::to_owned).collect(),
         };
         (0..).zip(all).map(entry).collect()
+    }
+
+    #[test]
+    fn a_backup_continues_unless_a_part_was_replaced() {
+        // A capital letter is a restored directory.
+        for (earlier, present, expected) in [
+            (&[][..], "a", true),
+            (&["series-a"], "b", false),
+            (&["series-a"], "ab", true),
+            (&["series-a series-b"], "a", true),
+            (&["series-a", "series-b"], "a", true),
+            (&["series-a", "series-a series-b"], "ac", false),
+            (&["series-a directory-d"], "ae", false),
+            (&["series-a directory-d"], "aE", true),
+            (&["series-a directory-d"], "bE", false),
+            (&["series-d"], "E", true),
+        ] {
+            let part = |letter: char| Part {
+                identity: letter.to_lowercase().to_string(),
+                is_restored: letter.is_uppercase(),
+            };
+            let parts: Vec<Part> = present.chars().map(part).collect();
+            assert_eq!(continues(&parts, &backups(earlier)), expected, "{earlier:?}, {present}");
+        }
     }
 
     #[test]
