@@ -21,6 +21,8 @@ struct ResolvedPath<'a> {
     target: &'a Path,
     has_files: bool,
     backed_up_at: Option<Timestamp>,
+    /// When the path last had that backup's files: at the backup, or at a restore before the loss.
+    current_at: Option<Timestamp>,
     /// The next round would restore it.
     is_due: bool,
 }
@@ -64,11 +66,16 @@ pub(super) async fn check(
                 .iter()
                 .all(|part| start_empty.contains(&part.name) && can_give_up(status, part));
             let is_awaited = data.state == RecoveredDataState::Missing && !data.subject.is_empty();
+            let backed_up_at = backup_time(listings, &data.subject, status.until);
+            let earlier_restore = data
+                .rejected
+                .filter(|rejected| Some(rejected.after) == backed_up_at && rejected.until < status.began_at);
             paths.push(ResolvedPath {
                 data,
                 target: Path::new(target),
                 has_files: content == "files",
-                backed_up_at: backup_time(listings, &data.subject, status.until),
+                backed_up_at,
+                current_at: earlier_restore.map(|rejected| rejected.until).or(backed_up_at),
                 is_due: is_awaited && !is_given_up && !is_lacking(listings, data, status.until),
             });
         }
@@ -118,7 +125,7 @@ fn conflicts(path: &ResolvedPath<'_>, other: &ResolvedPath<'_>) -> bool {
         // The leader gives these paths different hosts, or reports that it cannot.
         return false;
     }
-    let is_newer = other.backed_up_at.is_some() && path.backed_up_at > other.backed_up_at;
+    let is_newer = other.current_at.is_some() && path.current_at > other.current_at;
     // The outer backup may lack the inner files, if they were on another file system.
     let contains_other = other.target.starts_with(path.target);
     other.data.state == RecoveredDataState::Restored && path.has_files && (contains_other || !is_newer)
@@ -186,11 +193,13 @@ mod tests {
     use super::*;
 
     fn resolved<'a>(data: &'a RecoveredData, target: &'a str, second: i64) -> ResolvedPath<'a> {
+        let time = Timestamp(time::OffsetDateTime::from_unix_timestamp(second).unwrap());
         ResolvedPath {
             data,
             target: Path::new(target),
             has_files: true,
-            backed_up_at: Some(Timestamp(time::OffsetDateTime::from_unix_timestamp(second).unwrap())),
+            backed_up_at: Some(time),
+            current_at: Some(time),
             is_due: data.state == RecoveredDataState::Missing,
         }
     }

@@ -1,16 +1,14 @@
 //! Builds the *data jobs* in a worker's assignments: its work on backups, restores and standby copies. A node has a
 //! repository's credentials only during a job that needs them.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
-
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     BackupRecord, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, LostDataState, NodeId,
     RecoveryLimits, Repository, SnapshotOptions, Tree,
 };
 use shoal_syntax::label::{BACKUP_SECRET, BACKUP_TO};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::credentials;
 use super::drill;
@@ -81,8 +79,7 @@ fn recovery_limits(tables: &Tables, record: &BackupRecord, job: &DataJob) -> Opt
         DataWork::Restore { at, .. } => at,
         _ => None,
     };
-    // The recovery's hints print its time, of which a request keeps only whole seconds.
-    let is_by_recovery = at.is_some_and(|at| at <= recovery.until && recovery.until.since(at) < Duration::from_secs(1));
+    let is_by_recovery = at.is_some_and(|at| lost::is_time_of(recovery, at));
     let mut rejected = record.rejected;
     if !is_by_recovery && at.zip(rejected).is_some_and(|(at, rejected)| rejected.contains(at)) {
         // The user asks for one of them.

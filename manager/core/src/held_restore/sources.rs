@@ -7,7 +7,9 @@ use shoal_proto::model::{Activity, BackupRecord, LostData, LostDataState, Timest
 
 use crate::store::Tables;
 use crate::volumes::backed_up::{BackedUpSlot, paths_in};
-use crate::volumes::lost::{awaits_later_backup, backed_up_at, holders, is_in_backup, is_rejected, was_tried};
+use crate::volumes::lost::{
+    awaits_later_backup, backed_up_at, holders, is_in_backup, is_rejected, last_backup_at, was_tried,
+};
 
 /// Returns the record whose backups should hold the data. Of several, it prefers, in this order:
 ///
@@ -17,19 +19,22 @@ use crate::volumes::lost::{awaits_later_backup, backed_up_at, holders, is_in_bac
 /// 4. The later backup of the data, the later backup at all, and then more trees.
 pub(super) fn source<'a>(tables: &'a Tables, data: &LostData) -> Option<&'a Arc<BackupRecord>> {
     holders(tables, data).into_iter().max_by_key(|record| {
-        let has_lacked_it = has_succeeded(record) && backed_up_at(record, data).is_none();
+        let has_lacked_it = has_succeeded(record) && backed_up_at(tables, record, data).is_none();
         let is_chosen = was_tried(record) && !has_lacked_it && !awaits_later_backup(tables, record, data);
         let trees = BackedUpSlot::new(tables, record).trees();
         let mut restored_at = None;
-        if data.state == LostDataState::Restored && has_succeeded(record) && backed_up_at(record, data).is_some() {
+        if data.state == LostDataState::Restored
+            && has_succeeded(record)
+            && backed_up_at(tables, record, data).is_some()
+        {
             restored_at = record.outcomes.get(&Activity::Restore).map(|outcome| outcome.at);
         }
         (
             restored_at,
             !is_rejected(record),
             is_chosen,
-            backed_up_at(record, data),
-            last_backup_at(record),
+            backed_up_at(tables, record, data),
+            last_backup_at(tables, record),
             trees.len(),
         )
     })
@@ -38,10 +43,6 @@ pub(super) fn source<'a>(tables: &'a Tables, data: &LostData) -> Option<&'a Arc<
 pub(super) fn has_succeeded(record: &BackupRecord) -> bool {
     let outcome = record.outcomes.get(&Activity::Restore);
     outcome.is_some_and(|outcome| outcome.failures == 0)
-}
-
-fn last_backup_at(record: &BackupRecord) -> Option<Timestamp> {
-    record.backup.as_ref().map(|point| point.at)
 }
 
 /// Returns the ID of the record's last known backup, if that lacks the data.
@@ -63,7 +64,7 @@ pub(super) fn awaits_older_backup(
 ) -> bool {
     holders(tables, part)
         .into_iter()
-        .filter(|other| !has_succeeded(other) && last_backup_at(other) < last_backup_at(record))
+        .filter(|other| !has_succeeded(other) && last_backup_at(tables, other) < last_backup_at(tables, record))
         .any(|older| {
             let mut needed = missing.iter().filter_map(|data| source(tables, data));
             needed.any(|other| other.id == older.id)
@@ -86,7 +87,7 @@ pub(super) fn restore_order(
             .iter()
             .any(|part| part.node == other.node && Path::new(&part.name).starts_with(&other.name))
     });
-    Some((containing.count(), last_backup_at(record), trees.len()))
+    Some((containing.count(), last_backup_at(tables, record), trees.len()))
 }
 
 /// Returns whether a restore is in progress for one of the data's users.

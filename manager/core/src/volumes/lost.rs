@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use shoal_proto::model::{Activity, BackupRecord, LostData, LostDataState, NodeId, Switch, Timestamp, Tree};
+use shoal_proto::model::{
+    Activity, BackupRecord, LostData, LostDataState, NodeId, SwarmRecovery, Switch, Timestamp, Tree,
+};
 
 use super::backed_up::{BackedUpSlot, has_path, has_tree, is_linked};
 use crate::plan::Step;
@@ -70,17 +73,33 @@ fn holds(tables: &Tables, record: &BackupRecord, data: &LostData) -> bool {
     is_in_backup(data, record, &BackedUpSlot::new(tables, record).trees())
 }
 
-/// Returns the time of the record's last known backup, if that has the data and no restore has passed over it. The
-/// repository may have later ones.
-pub(crate) fn backed_up_at(record: &BackupRecord, data: &LostData) -> Option<Timestamp> {
-    let point = record.backup.as_ref()?;
-    if is_rejected(record) {
-        return None;
+/// Returns the time of the record's last known backup. The repository may have later ones.
+///
+/// A backup that was restored before the recovery counts from that restore. It then wins over the backups that other
+/// services had made of the replaced data, and those still bring back the rest of their data.
+pub(crate) fn last_backup_at(tables: &Tables, record: &BackupRecord) -> Option<Timestamp> {
+    let made_at = record.backup.as_ref()?.at;
+    if let Some(rejected) = record.rejected
+        && rejected.after == made_at
+        && tables
+            .recovery()
+            .is_some_and(|recovery| rejected.until < recovery.began_at)
+    {
+        return Some(rejected.until);
     }
-    is_in_backup(data, record, &point.trees).then_some(point.at)
+    Some(made_at)
 }
 
-/// Returns whether a restore of another member of the group has passed over the record's last backup.
+/// Like [`last_backup_at`], if that backup has the data and no restore has passed over it.
+pub(crate) fn backed_up_at(tables: &Tables, record: &BackupRecord, data: &LostData) -> Option<Timestamp> {
+    let point = record.backup.as_ref()?;
+    if is_rejected(record) || !is_in_backup(data, record, &point.trees) {
+        return None;
+    }
+    last_backup_at(tables, record)
+}
+
+/// Returns whether a restore of another user of the data has passed over the record's last backup.
 pub(crate) fn is_rejected(record: &BackupRecord) -> bool {
     let last = record.backup.as_ref().zip(record.rejected);
     last.is_some_and(|(point, rejected)| rejected.contains(point.at))
@@ -93,6 +112,12 @@ pub(crate) fn has_rejected_last_backup(record: &BackupRecord) -> bool {
     backup
         .zip(record.rejected)
         .is_some_and(|((_, at), rejected)| rejected.contains(*at))
+}
+
+/// Returns whether a restore up to `at` is the recovery's own. Its hints print its time, of which a request keeps only
+/// whole seconds.
+pub(crate) fn is_time_of(recovery: &SwarmRecovery, at: Timestamp) -> bool {
+    at <= recovery.until && recovery.until.since(at) < Duration::from_secs(1)
 }
 
 /// Returns whether the recovery has restored a directory of an old node that is or contains this path.
@@ -116,7 +141,7 @@ pub(crate) fn awaits_later_backup(tables: &Tables, record: &BackupRecord, data: 
     }
     holders(tables, data)
         .into_iter()
-        .filter(|other| !was_tried(other) && backed_up_at(other, data) > backed_up_at(record, data))
+        .filter(|other| !was_tried(other) && backed_up_at(tables, other, data) > backed_up_at(tables, record, data))
         .any(|later| in_use(tables).any(|part| holds(tables, record, part) && !holds(tables, later, part)))
 }
 
