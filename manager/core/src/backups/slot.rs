@@ -9,7 +9,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     BackupRecord, CONFINED, DataJob, DataWork, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, Task,
-    TaskId, TaskState, Timestamp, Tree,
+    TaskId, TaskSpec, TaskState, Timestamp, Tree,
 };
 
 use crate::allowances::entry::check_labels_reach;
@@ -134,6 +134,13 @@ impl<'a> BackedUpSlot<'a> {
                 display_name(node)
             ));
         }
+        if let Some((replica, path)) = self.idle_replica_on(node.id, trees) {
+            return Err(format!(
+                "replica {} has its own data in {path} on {}: choose another node",
+                replica.subject(),
+                display_name(node)
+            ));
+        }
         let Some((service, path)) = self.other_owner(node.id, trees) else {
             return Ok(());
         };
@@ -151,6 +158,20 @@ impl<'a> BackedUpSlot<'a> {
         ))
     }
 
+    /// Returns another replica of the service whose home is the node, and its path that overlaps one of the
+    /// directories. It may have been scaled away.
+    fn idle_replica_on(&self, node: NodeId, trees: &[Tree]) -> Option<(&'a BackupRecord, &'a str)> {
+        let own = self.service?;
+        if self.is_held() || self.slots.is_group() {
+            return None;
+        }
+        let path = written_paths(&own.spec.task).find(|written| overlaps_a_directory(trees, written))?;
+        // The node is not this slot's home, so a record with that home is another slot's.
+        let mut records = self.tables.service_backup_records(&own.spec.name);
+        let replica = records.find(|record| record.home == Some(node))?;
+        Some((replica, path))
+    }
+
     /// Returns another service that has data on the node, and its path that overlaps one of the directories. It may be
     /// stopped or removed. A recovery has its own rules for such paths.
     fn other_owner(&self, node: NodeId, trees: &[Tree]) -> Option<(&'a str, &'a str)> {
@@ -158,18 +179,14 @@ impl<'a> BackedUpSlot<'a> {
         if self.is_held() {
             return None;
         }
-        let overlaps = |written: &&str| {
-            trees
-                .iter()
-                .any(|tree| matches!(tree, Tree::Directory { path, .. } if overlap(path, written)))
-        };
+        let overlaps = |written: &&str| overlaps_a_directory(trees, written);
         let is_other = |name: &String| {
             let is_member = self.slots.members.contains(name) || self.foreign.contains(name);
             !is_member && *name != own.spec.name
         };
         for home in self.tables.node_homes(node).filter(|home| is_other(&home.service)) {
             let found = match self.tables.service_named(&home.service) {
-                Some(other) => data_paths(&other.spec.task).find(overlaps),
+                Some(other) => written_paths(&other.spec.task).find(overlaps),
                 None => home.paths.iter().map(String::as_str).find(overlaps),
             };
             if let Some(path) = found {
@@ -189,8 +206,7 @@ impl<'a> BackedUpSlot<'a> {
             .filter(|name| is_other(name))
             .filter_map(|name| self.tables.service_named(name))
         {
-            let mut paths = data_paths(&other.spec.task).filter(|path| *path != "/");
-            if let Some(path) = paths.find(overlaps) {
+            if let Some(path) = written_paths(&other.spec.task).find(overlaps) {
                 return Some((&other.spec.name, path));
             }
         }
@@ -216,6 +232,23 @@ fn waits_for(work: &DataWork, running: &DataWork, has_retention: bool) -> bool {
 /// Returns whether an assigned task mounts one of the trees on its node.
 pub(super) fn uses(tables: &Tables, task: &Task, trees: &[Tree]) -> bool {
     mounts_a_tree(tables, task, trees, Access::Any)
+}
+
+/// Returns whether replacing the trees requires a restart of the task. One that writes through a mount of a parent
+/// directory may have files open, and would go on writing to those that were set aside.
+pub(super) fn is_disturbed_by(tables: &Tables, task: &Task, trees: &[Tree]) -> bool {
+    uses(tables, task, trees) || written_paths(&task.spec).any(|written| overlaps_a_directory(trees, written))
+}
+
+/// Returns the host paths that a task writes to, through bind mounts or through volumes that bind them.
+fn written_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
+    let volumes = local_mounts(spec).filter(|mount| mount.is_writable);
+    data_paths(spec).chain(volumes.filter_map(|mount| mount.device.map(String::as_str)))
+}
+
+fn overlaps_a_directory(trees: &[Tree], written: &str) -> bool {
+    let overlaps = |tree: &Tree| matches!(tree, Tree::Directory { path, .. } if overlap(path, written));
+    written != "/" && trees.iter().any(overlaps)
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -251,7 +284,7 @@ pub(crate) fn is_withheld(tables: &Tables, task: &Task) -> bool {
     is_unstarted
         && tables
             .node_data_jobs(node)
-            .any(|(_, job)| job.work.renames_trees() && uses(tables, task, &job.trees))
+            .any(|(_, job)| job.work.renames_trees() && is_disturbed_by(tables, task, &job.trees))
 }
 
 /// Returns whether the task's slot or its group has a standby copy, complete or not.
