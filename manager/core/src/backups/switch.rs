@@ -15,14 +15,15 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, BackupRecord, DataJobSuccess, DataWork, Move, NodeId, NodeState, RejectedBackups, Switch, SwitchCause,
-    SwitchStage, Task, TaskState, Timestamp, Tree, VolumeRecord,
+    Activity, Availability, BackupRecord, DataJobSuccess, DataWork, Move, NodeId, NodeState, RejectedBackups, Switch,
+    SwitchCause, SwitchStage, Task, TaskState, Timestamp, Tree, VolumeRecord,
 };
 
 use super::draft::Draft;
 use super::first_backup;
 use super::risk::age;
-use super::slot::{lost_at, unreachable_home, uses};
+use super::sharers;
+use super::slot::{is_disturbed_by, lost_at, unreachable_home, uses};
 use super::standby::check_fit;
 use super::switch_error::SwitchError;
 use crate::limits::DATA_JOB_BACKOFF;
@@ -35,7 +36,7 @@ use crate::store::mounts::local_mounts;
 use crate::store::{PendingState, Slot};
 use crate::versions::can_store;
 use crate::volumes::advice::{self, restore_remedy};
-use crate::volumes::backed_up::{BackedUpSlot, has_path, has_tree, is_part_of, is_up};
+use crate::volumes::backed_up::{BackedUpSlot, has_tree, is_part_of, is_up};
 use crate::volumes::changes::successor;
 use crate::volumes::groups::Group;
 use crate::volumes::records::home_name;
@@ -328,6 +329,21 @@ pub(super) fn on_last_sync(draft: &mut Draft<'_>, error: Option<String>) {
     }
 }
 
+/// Handles the end of the job that downloads the last backup up to `at`.
+pub(super) fn on_downloaded(draft: &mut Draft<'_>, at: Option<Timestamp>, details: &DataJobSuccess) {
+    on_prepared(draft, details);
+    // The commit cannot tell a user's choice from a recovery's own restore. It follows at once, because a held service
+    // has no task to stop.
+    if let Some(recovery) = draft.tables.recovery()
+        && draft.slot.is_held()
+        && at.is_some_and(|at| !lost::is_time_of(recovery, at))
+        && let Some((_, after)) = details.backup
+    {
+        let until = draft.now;
+        draft.record.rejected = Some(RejectedBackups { after, until });
+    }
+}
+
 /// Handles the end of the job that downloads or checks the copy. Only now is the time of a restored backup known.
 pub(super) fn on_prepared(draft: &mut Draft<'_>, details: &DataJobSuccess) {
     let Some(switch) = &mut draft.record.switch else { return };
@@ -399,7 +415,12 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     let trees = &switch.point.trees;
     let target = switch.to.node;
     let source = draft.record.home.filter(|home| *home != target);
-    let sharers = sharers_outside_group(draft, trees);
+    let rejected = passed_over(draft, &switch);
+    // A recovery chooses among the backups of shared data itself, and may need another one next.
+    let is_by_user = !draft.slot.is_held();
+    if is_by_user {
+        sharers::follow_switch(draft, &switch, rejected);
+    }
     stop_users(draft, trees, source, target);
     move_records(draft, trees, target);
     if draft.slot.slots.is_group()
@@ -413,12 +434,9 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     // Publishing moves the data out of the copy, and this deletes the manifest that remains.
     draft.discard(switch.to);
     retire_old_copies(draft, &switch);
-    let rejected = passed_over(draft, &switch);
     if rejected.is_some() {
         draft.record.rejected = rejected;
     }
-    // A recovery chooses among the members' backups itself, and may need another one next.
-    let is_by_user = !draft.slot.is_held();
     for record in draft.slot.other_records(&draft.record) {
         let mut other = draft.other(record);
         if rejected.is_some() && is_by_user {
@@ -428,14 +446,6 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
         let steps = other.finish();
         draft.steps.extend(steps);
     }
-    if rejected.is_some() && is_by_user {
-        for record in sharers {
-            let mut other = draft.other(record);
-            other.record.rejected = rejected;
-            let steps = other.finish();
-            draft.steps.extend(steps);
-        }
-    }
     if switch.cause == SwitchCause::Restore {
         draft.record.backup = Some(switch.point.clone());
     }
@@ -443,26 +453,6 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
         stage: SwitchStage::Committed,
         ..switch
     });
-}
-
-/// Returns the records of other replicas and services whose last backups hold one of the trees, without being in the
-/// slot's group.
-fn sharers_outside_group<'a>(draft: &Draft<'a>, trees: &[Tree]) -> Vec<&'a Arc<BackupRecord>> {
-    let in_group = draft.slot.other_records(&draft.record);
-    let is_restored = |tree: &Tree| match tree {
-        Tree::Volume(name) => has_tree(trees, name),
-        Tree::Directory { path, .. } => has_path(trees.iter(), path),
-    };
-    let mut sharers = Vec::new();
-    for record in draft.tables.backup_records() {
-        let is_other = record.id != draft.record.id && in_group.iter().all(|member| member.id != record.id);
-        let is_on_home = record.home.is_some() && record.home == draft.record.home;
-        let mut held = record.backup.iter().flat_map(|point| &point.trees);
-        if is_other && is_on_home && held.any(is_restored) {
-            sharers.push(record);
-        }
-    }
-    sharers
 }
 
 /// Returns the backups that the switch passes over, if it is a restore that may pass over any.
@@ -488,8 +478,10 @@ fn stop_users(draft: &mut Draft<'_>, trees: &[Tree], source: Option<NodeId>, tar
     let is_member = |task: &Task| slots.is_group() && slots.has_task(task);
     let nodes = source.into_iter().chain([target]);
     let tasks = nodes.flat_map(|node| tables.node_tasks(node));
+    // Only the target's directories are renamed.
+    let is_disturbed = |task: &Task| task.node == Some(target) && is_disturbed_by(tables, task, trees);
     let users = tasks
-        .filter(|task| uses(tables, task, trees) || is_member(task))
+        .filter(|task| uses(tables, task, trees) || is_disturbed(task) || is_member(task))
         .collect();
     stop_tasks(draft, users);
 }
@@ -612,7 +604,9 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
     draft.record.switch = None;
     let warning = advice::join([
         made_by_old_swarm(draft, switch),
+        target_takes_no_tasks(draft, switch),
         left_on_source(draft, switch),
+        sharers::warning(draft, switch),
         draft.slot.not_restored(switch),
         draft.slot.path_left_out(switch),
         draft.slot.read_from_new_node(switch),
@@ -641,6 +635,19 @@ fn made_by_old_swarm(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
         return None;
     }
     Some("the old swarm may have made this backup after it was replaced: see shoal backup ls".to_owned())
+}
+
+/// Warns if the data is now on a node that is drained or paused.
+fn target_takes_no_tasks(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let node = draft.tables.node(switch.to.node)?;
+    if node.spec.availability == Availability::Active {
+        return None;
+    }
+    Some(format!(
+        "node {} takes no new tasks, so the service may wait: see shoal explain {}",
+        node_name(draft.tables, node.id),
+        draft.record.service
+    ))
 }
 
 /// Names the volumes that stayed on the source, although their users have followed a shared volume to the target.

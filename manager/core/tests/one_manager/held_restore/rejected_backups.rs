@@ -75,6 +75,57 @@ fn recoveries_pass_over_the_later_backups_of_every_member_after_a_restore() {
 }
 
 #[test]
+fn a_restore_of_a_shared_volume_leaves_another_service_its_own_data() {
+    let mut old = old_swarm(|db, files| {
+        files.labels.clone_from(&db.labels);
+        files.task.container.mounts.extend([volume("rows"), volume("own")]);
+    });
+    for name in ["db", "static"] {
+        complete_backup(&mut old, name, &DataJobSuccess::default());
+    }
+    let download = DataJobSuccess {
+        backup: Some((String::new(), Timestamp(1))),
+        ..DataJobSuccess::default()
+    };
+    restore_db(&mut old, &Ok(download.clone()));
+    let mut host = recover(old, false);
+    assert_eq!(source_of(&mut host, "own"), ("static.1".to_owned(), None));
+    assert_eq!(source_of(&mut host, "rows").0, "db.1");
+
+    for name in ["static", "db"] {
+        assert!(!assigned(&host).contains(&"static"));
+        restore(&mut host, &[]);
+        assert!(host.plane.tables().backup_record_of(name, 1).unwrap().switch.is_some());
+        for _download_then_publication in 0..2 {
+            report_jobs(&mut host, name, new_node(), &Ok(download.clone()));
+            advance(&mut host);
+        }
+    }
+    assert!(assigned(&host).contains(&"static"));
+}
+
+#[test]
+fn a_user_s_restore_of_a_held_service_is_remembered() {
+    let mut host = recover(old_swarm(|db, _| db.task.placement.constraints.clear()), false);
+    let good = Timestamp(1);
+    let action = BackupAction::Restore {
+        at: Some(good),
+        node: None,
+    };
+    request_action(&mut host, "db", action).unwrap();
+    let download = DataJobSuccess {
+        backup: Some((String::new(), good)),
+        ..DataJobSuccess::default()
+    };
+    for _download_then_publication in 0..2 {
+        advance(&mut host);
+        report_jobs(&mut host, "db", new_node(), &Ok(download.clone()));
+    }
+    advance(&mut host);
+    assert_eq!(source_of(&mut host, "rows").1.unwrap().after, good);
+}
+
+#[test]
 fn a_recovery_of_the_latest_backups_rejects_none() {
     let mut host = recover(group_with_two_repositories(), false);
     restore(&mut host, &[]);

@@ -1,0 +1,99 @@
+//! Finds the users of a switch's data that are not in the slot's group: services without a home, and other replicas.
+//!
+//! A *switch* is a restore or a failover, a *tree* is a volume or a host directory that is copied, and the *home* is the
+//! node with the current data.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{BackupRecord, NodeId, RejectedBackups, Switch, Task, Tree};
+
+use super::draft::Draft;
+use super::slot::{is_disturbed_by, uses};
+use crate::names::node_name;
+use crate::predicates::is_live;
+use crate::volumes::backed_up::{has_path, has_tree};
+use crate::volumes::records::home_name;
+
+/// Updates the records whose last backups hold data that the switch replaces. It must run before the home changes.
+///
+/// A record that holds nothing else follows the data, and passes over the same backups. One with other data still needs
+/// its later backups, so a recovery restores those first.
+pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {
+    let trees = &switch.point.trees;
+    let is_replaced = |tree: &Tree| match tree {
+        Tree::Volume(name) => has_tree(trees, name),
+        Tree::Directory { path, .. } => has_path(trees.iter(), path),
+    };
+    for record in records_on_home(draft) {
+        let Some(point) = &record.backup else { continue };
+        if !point.trees.iter().any(is_replaced) {
+            continue;
+        }
+        let mut other = draft.other(record);
+        if point.trees.iter().all(is_replaced) {
+            if other.record.home != Some(switch.to.node) && !other.slot.slots.is_group() {
+                other.set_home(Some(switch.to.node));
+            }
+            if rejected.is_some() {
+                other.record.rejected = rejected;
+            }
+        }
+        if let Some(backup) = &mut other.record.backup {
+            for tree in point.trees.iter().filter(|tree| is_replaced(tree)) {
+                backup.identities.remove(tree.name());
+            }
+        }
+        let steps = other.finish();
+        draft.steps.extend(steps);
+    }
+}
+
+/// Returns the records outside the slot's group that have the same home.
+fn records_on_home<'a>(draft: &Draft<'a>) -> Vec<&'a Arc<BackupRecord>> {
+    let in_group = draft.slot.other_records(&draft.record);
+    let mut found = Vec::new();
+    for record in draft.tables.backup_records() {
+        let is_other = record.id != draft.record.id && in_group.iter().all(|member| member.id != record.id);
+        if is_other && record.home.is_some() && record.home == draft.record.home {
+            found.push(record);
+        }
+    }
+    found
+}
+
+/// Warns of the other users of the directories that a switch has brought to another node. It names no service, because
+/// the user may not be allowed to see it.
+pub(super) fn warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let tables = draft.tables;
+    let target = switch.to.node;
+    // A recovery's plan has its own warnings about such paths.
+    let source = switch
+        .from
+        .filter(|source| *source != target && !draft.slot.is_held())?;
+    let has_followed = |task: &Task| {
+        let record = tables.backup_record_of(&task.service_name, task.slot);
+        record.is_some_and(|record| record.home == Some(target))
+    };
+    let others_on = |node: NodeId| {
+        let tasks = tables.node_tasks(node);
+        tasks.filter(|task| !draft.slot.slots.has_task(task) && !has_followed(task))
+    };
+    for tree in &switch.point.trees {
+        let Tree::Directory { path, .. } = tree else { continue };
+        let trees = std::slice::from_ref(tree);
+        if others_on(source).any(|task| task.slot > 0 && uses(tables, task, trees)) {
+            return Some(format!(
+                "another service or replica has used {path} on {}, and does not follow it: constrain that one to {}",
+                home_name(tables, source),
+                node_name(tables, target)
+            ));
+        }
+        if others_on(target).any(|task| is_live(task) && is_disturbed_by(tables, task, trees)) {
+            return Some(format!(
+                "another service on {} can write to {path}; any files that were there are now in {path}.set-aside-TIME",
+                node_name(tables, target)
+            ));
+        }
+    }
+    None
+}
