@@ -3,12 +3,13 @@
 use shoal_manager_core::backups::{repository, unprotected, warnings};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, Repository,
-    SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec,
+    Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, Repository,
+    SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, TaskState,
 };
 
 use super::backups::{RESTORE, assert_has, backup_record, backup_request, labelled, perform, seconds, settle};
 use super::swarm::Swarm;
+use crate::network::HostId;
 
 const MASTER_SECRET: &str = "shoal.recovery-keys";
 const DEFAULT: &[(&str, &str)] = &[
@@ -276,8 +277,8 @@ fn the_state_follows_the_backup_of_an_updated_service_outside_a_stack() {
     });
 }
 
-#[test]
-fn a_removed_service_remembers_which_backup_its_restore_passed_over() {
+/// Returns a swarm in which a restore of `db` has just passed over its last backup.
+fn after_restore_of_earlier_backup() -> Swarm {
     let mut swarm = start(&[]);
     wait_until_protected(&mut swarm);
     swarm.run_for(seconds(5));
@@ -288,6 +289,94 @@ fn a_removed_service_remembers_which_backup_its_restore_passed_over() {
         node: None,
     };
     perform(&mut swarm, restore, Activity::Restore);
+    swarm
+}
+
+#[test]
+fn a_restore_s_choice_outlasts_a_pause_of_the_backups() {
+    let mut swarm = after_restore_of_earlier_backup();
+    set_swarm_labels(&mut swarm, &[]);
+    swarm.run_for(seconds(30));
+    set_swarm_labels(&mut swarm, DEFAULT);
+    swarm.run_for(seconds(5));
+    assert!(backup_record(&swarm).unwrap().rejected.is_some());
+}
+
+#[test]
+fn a_member_keeps_its_role_when_its_group_is_created_again() {
+    let member = [("shoal.home", "true")];
+    let mut swarm = start(&member);
+    swarm.allows_overlap = true;
+    wait_until_protected(&mut swarm);
+    create(&mut swarm, "cron", &member).unwrap();
+    swarm.run_for(seconds(10));
+    for name in ["db", "cron"] {
+        let reference = name.to_owned();
+        swarm.request(ControlRequest::RemoveService { reference }).unwrap();
+    }
+    swarm.run_for(seconds(30));
+    for name in ["cron", "db"] {
+        create(&mut swarm, name, &member).unwrap();
+    }
+    wait_until_protected(&mut swarm);
+    let records = swarm.tables().unwrap().backup_records();
+    let with_backups = records.filter(|record| record.backup.is_some() && record.slot == 1);
+    let names: Vec<&str> = with_backups.map(|record| record.service.as_str()).collect();
+    assert_eq!(names, ["db"]);
+}
+
+#[test]
+fn a_restore_restarts_a_task_that_writes_through_a_parent_directory() {
+    let mut swarm = start(&[("shoal.snapshot.binds", "/srv/app/data")]);
+    swarm.update(|spec| spec.task.container.mounts.push(bind("/srv/app/data")));
+    wait_until_protected(&mut swarm);
+    let home = backup_record(&swarm).unwrap().home.unwrap();
+    let mut parent = labelled(&[]);
+    parent.name = "parent".to_owned();
+    parent.task.container.mounts = vec![bind("/srv/app")];
+    parent.task.placement.constraints = vec![format!("node.id=={home}")];
+    let spec = Box::new(parent);
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    let running_task = |swarm: &mut Swarm| {
+        swarm.run_for(seconds(20));
+        let mut tasks = swarm.tables().unwrap().tasks();
+        let task = tasks.find(|task| task.service_name == "parent" && task.status.state == TaskState::Running);
+        task.unwrap().id
+    };
+    let before = running_task(&mut swarm);
+    perform(&mut swarm, RESTORE, Activity::Restore);
+    assert_ne!(running_task(&mut swarm), before);
+}
+
+#[test]
+fn a_service_that_shares_only_a_directory_follows_it_to_another_node() {
+    let labels = [("shoal.snapshot.binds", "/srv/shared")];
+    let mut swarm = start(&labels);
+    swarm.update(|spec| spec.task.container.mounts = vec![bind("/srv/shared")]);
+    swarm.run_for(seconds(30));
+    let home = backup_record(&swarm).unwrap().home.unwrap();
+    let tables = swarm.tables().unwrap();
+    let other_worker = tables.nodes().find(|node| node.id != home && node.manager.is_none());
+    let target = other_worker.unwrap().id;
+    let mut other = tables.service_named("db").unwrap().spec.clone();
+    other.name = "other".to_owned();
+    other.task.placement.constraints = vec![format!("node.id=={home}")];
+    let spec = Box::new(other);
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    swarm.run_for(seconds(90));
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
+    let restore = BackupAction::Restore {
+        at: None,
+        node: Some(target.to_string()),
+    };
+    perform(&mut swarm, restore, Activity::Restore);
+    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
+    assert_eq!(record.home, Some(target));
+}
+
+#[test]
+fn a_removed_service_remembers_which_backup_its_restore_passed_over() {
+    let mut swarm = after_restore_of_earlier_backup();
     let reference = "db".to_owned();
     swarm.request(ControlRequest::RemoveService { reference }).unwrap();
     swarm.run_for(seconds(30));
@@ -295,8 +384,8 @@ fn a_removed_service_remembers_which_backup_its_restore_passed_over() {
     assert!(record.is_some_and(|record| record.rejected.is_some()), "{record:?}");
 }
 
-#[test]
-fn a_restore_does_not_replace_the_directory_of_another_stack() {
+/// Returns the error of a restore of `db` on another node, where a service with these labels has data at an outer path.
+fn refusal_beside(labels: &[(&str, &str)]) -> String {
     let mut swarm = start(&[("shoal.home", "true"), ("shoal-project-binds", "/srv/app/data")]);
     swarm.update(|spec| spec.task.container.mounts.push(bind("/srv/app/data")));
     wait_until_protected(&mut swarm);
@@ -304,19 +393,39 @@ fn a_restore_does_not_replace_the_directory_of_another_stack() {
     let home = tables.home_of("db").unwrap().node;
     let other_worker = tables.nodes().find(|node| node.id != home && node.manager.is_none());
     let other_node = other_worker.unwrap().id;
-    let mut other = labelled(&[("shoal.home", "true"), ("com.docker.stack.namespace", "staging")]);
+    let mut other = labelled(labels);
     other.name = "staging_files".to_owned();
     other.task.container.mounts = vec![bind("/srv/app")];
     other.task.placement.constraints = vec![format!("node.id=={other_node}")];
     let spec = Box::new(other);
     swarm.request(ControlRequest::CreateService { spec }).unwrap();
-    swarm.run_until("it has a home", |tables| tables.home_of("staging_files").is_some());
+    swarm.run_for(seconds(10));
     let restore = BackupAction::Restore {
         at: None,
         node: Some(other_node.to_string()),
     };
-    let refusal = backup_request(&mut swarm, restore).unwrap_err().message;
-    assert_has(&refusal, "service staging_files has its own data in /srv/app");
+    backup_request(&mut swarm, restore).unwrap_err().message
+}
+
+#[test]
+fn a_restore_does_not_replace_the_directory_of_another_service() {
+    let with_home = [("shoal.home", "true"), ("com.docker.stack.namespace", "staging")];
+    for labels in [&with_home[..], &[]] {
+        let refusal = refusal_beside(labels);
+        assert_has(&refusal, "service staging_files has its own data in /srv/app");
+    }
+}
+
+#[test]
+fn a_restore_on_a_drained_node_warns_that_the_service_waits() {
+    let mut swarm = start(&[]);
+    wait_until_protected(&mut swarm);
+    let home = backup_record(&swarm).unwrap().home.unwrap();
+    let host = swarm.world.hosts.iter().position(|host| host.node == home).unwrap();
+    assert!(swarm.set_availability(HostId(host), Availability::Drain));
+    perform(&mut swarm, RESTORE, Activity::Restore);
+    let outcome = &backup_record(&swarm).unwrap().outcomes[&Activity::Restore];
+    assert_has(&outcome.details.warning, "takes no new tasks");
 }
 
 #[test]

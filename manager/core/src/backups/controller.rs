@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, BackupRecord, BackupRecordId, DataJob, DataJobId, DataJobReports, DataJobSuccess, DataWork, Meta, NodeId,
-    RejectedBackups, ServiceMode, SwitchStage, Timestamp,
+    ServiceMode, SwitchStage, Timestamp,
 };
 
 use super::draft::Draft;
@@ -21,7 +21,8 @@ use super::slot::users_of;
 use super::{drill, schedule, standby, switch};
 use crate::labels::backups::is_requested;
 use crate::limits::{
-    BACKED_UP_IMAGES_MAX, BACKED_UP_SLOTS_MAX, BACKUP_POLL, BATCH_WEIGHT, REJECTED_BACKUPS_KEPT, STATUS_TEXT_BYTES,
+    BACKED_UP_IMAGES_MAX, BACKED_UP_SLOTS_MAX, BACKUP_POLL, BATCH_WEIGHT, RECORDS_WITH_REMOVED_MAX,
+    REMOVED_RECORD_KEPT, STATUS_TEXT_BYTES,
 };
 use crate::names::node_name;
 use crate::plan::Step;
@@ -187,7 +188,11 @@ fn advance_record(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timesta
 
 fn track_idleness(draft: &mut Draft<'_>) {
     let slot = &draft.slot;
-    let is_idle = slot.service.is_some() && !slot.slots.is_group() && !slot.has_live_task();
+    if slot.service.is_none() {
+        // `follow_labels` has set the time of the removal, if that matters.
+        return;
+    }
+    let is_idle = !slot.slots.is_group() && !slot.has_live_task();
     if !is_idle {
         draft.record.idle_since = None;
     } else if can_store(draft.tables, FormatVersion::V17) {
@@ -281,10 +286,24 @@ fn is_obsolete(draft: &Draft<'_>) -> bool {
     // The record keeps the task waiting for a node that was lost while it had copies.
     let is_awaited = record.lost_at.is_some() && slot.service.is_some();
     let is_busy = !record.jobs.is_empty() || record.switch.is_some();
-    // After `down` and `up`, a recovery must still pass over the backups that a restore has rejected.
-    let is_recent = |rejected: RejectedBackups| draft.now < rejected.until + REJECTED_BACKUPS_KEPT;
-    let keeps_choice = slot.service.is_none() && !record.service.is_empty() && record.rejected.is_some_and(is_recent);
-    !is_wanted && !is_awaited && !is_busy && !keeps_choice && record.copies().next().is_none()
+    !is_wanted && !is_awaited && !is_busy && record.copies().next().is_none() && !is_remembered(draft)
+}
+
+/// Returns whether an unwanted record stays, in case its service is created again or its backups are turned on again.
+fn is_remembered(draft: &Draft<'_>) -> bool {
+    let record = &draft.record;
+    let is_removed = draft.slot.service.is_none() && !record.service.is_empty();
+    if !is_removed
+        && (record.service.is_empty() || default_backups::is_enabled(draft.tables) || record.repository.is_some())
+    {
+        return false;
+    }
+    let is_recent = |at: Timestamp| draft.now < at + REMOVED_RECORD_KEPT;
+    // A recovery must still pass over the backups that a restore has rejected.
+    let keeps_choice = record.rejected.is_some_and(|rejected| is_recent(rejected.until));
+    // If another member of its group made the backups then, they would go to an empty repository.
+    let keeps_role = is_removed && record.idle_since.is_some_and(is_recent);
+    keeps_choice || (keeps_role && draft.tables.backup_records().count() <= RECORDS_WITH_REMOVED_MAX)
 }
 
 /// Removes the jobs that have ended or have lost a node, and acts on their results.

@@ -19,6 +19,7 @@ use shoal_syntax::label::{BACKUP_TO, STANDBY};
 use super::assignments::repository;
 use super::draft::Draft;
 use super::{drill, schedule, standby, switch, view};
+use crate::labels::backups::is_requested;
 use crate::limits::DATA_JOBS_MAX;
 use crate::lookup::{find_node, find_service, split_slot};
 use crate::names::{name_list, truncate_middle};
@@ -38,7 +39,7 @@ pub(crate) fn list(
         Some(reference) => find(tables, reference)?,
         None => tables
             .backup_records()
-            .filter(|record| !only_remembers_restore(tables, record))
+            .filter(|record| !is_only_remembered(tables, record))
             .collect(),
     };
     let views = records
@@ -47,11 +48,16 @@ pub(crate) fn list(
     Ok(ControlReply::BackupRecords(views.collect()))
 }
 
-/// Returns whether the record is of a removed service, and stays only for the backups that its restore passed over.
-fn only_remembers_restore(tables: &Tables, record: &BackupRecord) -> bool {
-    let is_removed = !record.service.is_empty() && tables.service_named(&record.service).is_none();
+/// Returns whether the record stays only in case its slot gets backups again.
+fn is_only_remembered(tables: &Tables, record: &BackupRecord) -> bool {
     let is_idle = record.jobs.is_empty() && record.switch.is_none() && record.copies().next().is_none();
-    is_removed && is_idle && record.repository.is_none() && record.rejected.is_some()
+    if !is_idle || record.repository.is_some() || record.service.is_empty() {
+        return false;
+    }
+    match tables.service_named(&record.service) {
+        Some(service) => record.rejected.is_some() && !is_requested(&service.spec.labels),
+        None => true,
+    }
 }
 
 /// Returns the records that `SERVICE[.SLOT]` names. An empty reference names the swarm's own state.

@@ -37,12 +37,16 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
     let is_default = |location: Option<&String>| location.is_some_and(|location| location.ends_with(&ending));
     let is_copy = draft.tables.is_paused() && is_default(old_location) && is_default(new_location);
     if new_location != old_location && !is_copy {
-        // The record outlives its service unless its last backup is known, and no restore has passed over that one.
-        let is_removed = draft.slot.service.is_none() && !draft.record.service.is_empty();
+        // A restore's choice outlasts the backups unless the last one is known, and the restore has not passed over it.
         let last = draft.record.outcomes.get(&Activity::Backup);
         let is_last_known = last.is_some_and(|last| last.details.backup.is_some());
-        if is_removed && is_last_known && !lost::has_rejected_last_backup(&draft.record) {
+        if new_location.is_none() && is_last_known && !lost::has_rejected_last_backup(&draft.record) {
             draft.record.rejected = None;
+        }
+        if draft.slot.service.is_none() && !draft.record.service.is_empty() {
+            let made_default_backups = is_default(old_location) && draft.record.slot == 1;
+            let is_kept = made_default_backups && can_store(draft.tables, FormatVersion::V17);
+            draft.record.idle_since = is_kept.then_some(draft.now);
         }
         draft.record.backup = None;
         draft.forget(Activity::Backup);

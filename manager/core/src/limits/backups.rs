@@ -68,5 +68,10 @@ pub(crate) const DRILL_COMMAND_BYTES: usize = 4 << 10;
 /// The maximum size of a drill's secrets and configs together. They are sent in one message, with the job.
 pub(crate) const DRILL_SECRET_BYTES: usize = 2 << 20;
 
-/// How long a removed service's record remembers that a restore has passed over its last backup.
-pub(crate) const REJECTED_BACKUPS_KEPT: Duration = Duration::from_hours(30 * 24);
+/// How long a removed service's record remembers that it made default backups, or that a restore has passed over its
+/// last backup.
+pub(crate) const REMOVED_RECORD_KEPT: Duration = Duration::from_hours(30 * 24);
+
+/// Beyond this many backup records, none stays only for a removed service's default backups. That leaves half of the
+/// records to the services that exist.
+pub(crate) const RECORDS_WITH_REMOVED_MAX: usize = 500;

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use shoal_proto::model::{
     AutoscaleSettings, CONFINED, Labels, Mount, SecretOrConfig, SecretOrConfigKind, ServiceMode, ServiceSpec, TaskSpec,
-    Tree,
+    Timestamp, Tree,
 };
 use shoal_syntax::backup_keys::MASTER_SECRET;
 use shoal_syntax::label::{
@@ -182,15 +182,35 @@ fn stands_in_for(tables: &Tables, other: &ServiceSpec, spec: &ServiceSpec) -> bo
 }
 
 /// Orders the members of a group. The lowest makes the backups, and stays the lowest when a plain member is added.
-fn rank<'a>(tables: &Tables, spec: &'a ServiceSpec) -> ([bool; 4], &'a str) {
+fn rank<'a>(tables: &Tables, spec: &'a ServiceSpec) -> Rank<'a> {
     let record = tables.backup_record_of(&spec.name, 1);
-    let drawbacks = [
-        !has_adjustments(spec),
-        spec.labels.contains_key(CONFINED),
-        record.is_none_or(|record| record.backup.is_none()),
-        !has_data(&spec.task, &spec.labels),
-    ];
-    (drawbacks, spec.name.as_str())
+    let service = tables.service_named(&spec.name);
+    let mut earlier_role_since = Timestamp(i64::MAX);
+    if let Some((record, service)) = record.zip(service)
+        && record.meta.created_at < service.meta.created_at
+    {
+        earlier_role_since = record.meta.created_at;
+    }
+    Rank {
+        lacks_adjustments: !has_adjustments(spec),
+        is_confined: spec.labels.contains_key(CONFINED),
+        lacks_backup: record.is_none_or(|record| record.backup.is_none()),
+        earlier_role_since,
+        lacks_data: !has_data(&spec.task, &spec.labels),
+        name: &spec.name,
+    }
+}
+
+/// The fields are compared in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank<'a> {
+    lacks_adjustments: bool,
+    is_confined: bool,
+    lacks_backup: bool,
+    /// Since when it made the backups before it was removed and created again, or the end of time if it did not.
+    earlier_role_since: Timestamp,
+    lacks_data: bool,
+    name: &'a str,
 }
 
 fn backed_up_trees<'a>(tables: &'a Tables, spec: &ServiceSpec) -> &'a [Tree] {
