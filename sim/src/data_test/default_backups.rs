@@ -4,7 +4,7 @@ use shoal_manager_core::backups::{repository, unprotected, warnings};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, Repository,
-    SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, TaskState,
+    SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec,
 };
 
 use super::backups::{RESTORE, assert_has, backup_record, backup_request, labelled, perform, seconds, settle};
@@ -323,29 +323,6 @@ fn a_member_keeps_its_role_when_its_group_is_created_again() {
     let with_backups = records.filter(|record| record.backup.is_some() && record.slot == 1);
     let names: Vec<&str> = with_backups.map(|record| record.service.as_str()).collect();
     assert_eq!(names, ["db"]);
-}
-
-#[test]
-fn a_restore_restarts_a_task_that_writes_through_a_parent_directory() {
-    let mut swarm = start(&[("shoal.snapshot.binds", "/srv/app/data")]);
-    swarm.update(|spec| spec.task.container.mounts.push(bind("/srv/app/data")));
-    wait_until_protected(&mut swarm);
-    let home = backup_record(&swarm).unwrap().home.unwrap();
-    let mut parent = labelled(&[]);
-    parent.name = "parent".to_owned();
-    parent.task.container.mounts = vec![bind("/srv/app")];
-    parent.task.placement.constraints = vec![format!("node.id=={home}")];
-    let spec = Box::new(parent);
-    swarm.request(ControlRequest::CreateService { spec }).unwrap();
-    let running_task = |swarm: &mut Swarm| {
-        swarm.run_for(seconds(20));
-        let mut tasks = swarm.tables().unwrap().tasks();
-        let task = tasks.find(|task| task.service_name == "parent" && task.status.state == TaskState::Running);
-        task.unwrap().id
-    };
-    let before = running_task(&mut swarm);
-    perform(&mut swarm, RESTORE, Activity::Restore);
-    assert_ne!(running_task(&mut swarm), before);
 }
 
 #[test]

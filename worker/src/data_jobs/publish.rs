@@ -9,14 +9,14 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use shoal_engine::{ContainerView, Owner};
+use shoal_engine::{ContainerView, MountPoint, Owner};
 use shoal_fs::{mount_table, remove_tree, rename_aside, sync_parent};
-use shoal_proto::model::Tree;
+use shoal_proto::model::{DataJobSuccess, Tree};
 use shoal_transfer::{Replica, copy_tree};
 
 use super::copies::{LockedDirectory, Manifest, at};
 use super::job::{Job, display_name};
-use super::snapshot::{is_inside, resolve};
+use super::snapshot::{is_inside, overlaps, resolve};
 use crate::connection::StepError;
 
 /// Checks that each directory among the trees can be replaced by a rename. It must have no mount point in it, and must
@@ -129,7 +129,7 @@ fn create_directories(path: &Path) -> io::Result<()> {
 
 /// Renames each tree of the copy into place, and keeps the data that was there under a name with `suffix`. It can be
 /// repeated after a crash.
-pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result<(), StepError> {
+pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result<DataJobSuccess, StepError> {
     let replica = Replica::open(copy.path.clone())?;
     let manifest = Manifest::of(&replica)?;
     for tree in job.trees() {
@@ -165,7 +165,35 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
         }
     }
     mark_directories(job);
-    Ok(())
+    let mut success = DataJobSuccess::default();
+    for tree in job.trees() {
+        if let Some(warning) = parent_warning(job, tree, suffix) {
+            success.warn(&warning);
+        }
+    }
+    Ok(success)
+}
+
+/// Warns if a running container mounts a parent of a directory that was set aside. It is not restarted, because it may
+/// be a job, or a tool such as a file manager that keeps nothing open.
+fn parent_warning(job: &Job, tree: &Tree, suffix: &str) -> Option<String> {
+    let Tree::Directory { path, .. } = tree else {
+        return None;
+    };
+    let root = resolve(Path::new(path));
+    let old = root.with_added_extension(suffix);
+    if !old.exists() {
+        return None;
+    }
+    let can_write = |mount: &MountPoint| mount.writable && overlaps(job.volumes(), mount, &root);
+    let mut containers = job.resources.engine.list().into_iter();
+    let view = containers.find(|view| view.state.is_running() && view.record.mounts.iter().any(can_write))?;
+    Some(format!(
+        "container {} can write to {path} through a parent directory, and may still use the old files in {}: if it uses \
+         them, stop it, and repeat the command",
+        view.record.name,
+        old.display()
+    ))
 }
 
 /// Lets the backups of the published directories continue, although those have new identities.

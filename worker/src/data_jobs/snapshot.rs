@@ -328,7 +328,7 @@ pub(super) fn is_inside(volumes: &Volumes, mount: &MountPoint, root: &Path) -> b
 
 /// Returns whether a mount's source is inside the resolved directory `root`, or contains it. The wide mounts of
 /// monitoring tools do not count: `/`, and for a volume any directory that contains the data root.
-fn overlaps(volumes: &Volumes, mount: &MountPoint, root: &Path) -> bool {
+pub(super) fn overlaps(volumes: &Volumes, mount: &MountPoint, root: &Path) -> bool {
     let Some(source) = host_source(volumes, mount) else {
         return false;
     };

@@ -342,6 +342,11 @@ fn is_follow_up(job: &DataJob) -> bool {
 }
 
 fn on_result(draft: &mut Draft<'_>, job: DataJob, result: Result<DataJobSuccess, String>, wall: Timestamp) {
+    if let (Ok(details), DataWork::Publish { .. }) = (&result, &job.work)
+        && !details.warning.is_empty()
+    {
+        draft.publication_warning = Some(details.warning.clone());
+    }
     let Some(activity) = job.work.activity() else { return };
     let error = result.clone().err();
     match (result, &job.work) {

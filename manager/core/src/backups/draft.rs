@@ -33,6 +33,8 @@ pub(super) struct Draft<'a> {
     pub(super) record: BackupRecord,
     /// The changes to tasks and volume records that go with it.
     pub(super) steps: Vec<Step>,
+    /// The warning of a job that has just published a copy. The switch ends in the same pass, and reports it.
+    pub(super) publication_warning: Option<String>,
     random: &'a mut Random,
 }
 
@@ -58,6 +60,7 @@ impl<'a> Draft<'a> {
             now,
             record,
             steps: Vec::new(),
+            publication_warning: None,
             random,
         };
         if draft.record.home != home {

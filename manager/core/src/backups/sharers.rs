@@ -5,12 +5,11 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{BackupRecord, NodeId, RejectedBackups, Switch, Task, Tree};
+use shoal_proto::model::{BackupRecord, RejectedBackups, Switch, Task, Tree};
 
 use super::draft::Draft;
-use super::slot::{is_disturbed_by, uses};
+use super::slot::reaches;
 use crate::names::node_name;
-use crate::predicates::is_live;
 use crate::volumes::backed_up::{has_path, has_tree};
 use crate::volumes::records::home_name;
 
@@ -61,8 +60,8 @@ fn records_on_home<'a>(draft: &Draft<'a>) -> Vec<&'a Arc<BackupRecord>> {
     found
 }
 
-/// Warns of the other users of the directories that a switch has brought to another node. It names no service, because
-/// the user may not be allowed to see it.
+/// Warns if a directory that a switch has brought to another node has other users on the old one. It names no service,
+/// because the user may not be allowed to see it.
 pub(super) fn warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let tables = draft.tables;
     let target = switch.to.node;
@@ -74,23 +73,15 @@ pub(super) fn warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
         let record = tables.backup_record_of(&task.service_name, task.slot);
         record.is_some_and(|record| record.home == Some(target))
     };
-    let others_on = |node: NodeId| {
-        let tasks = tables.node_tasks(node);
-        tasks.filter(|task| !draft.slot.slots.has_task(task) && !has_followed(task))
-    };
+    let has_stayed = |task: &Task| task.slot > 0 && !draft.slot.slots.has_task(task) && !has_followed(task);
     for tree in &switch.point.trees {
         let Tree::Directory { path, .. } = tree else { continue };
-        let trees = std::slice::from_ref(tree);
-        if others_on(source).any(|task| task.slot > 0 && uses(tables, task, trees)) {
+        let mut tasks = tables.node_tasks(source);
+        if tasks.any(|task| has_stayed(task) && reaches(tables, task, std::slice::from_ref(tree))) {
             return Some(format!(
-                "another service or replica has used {path} on {}, and does not follow it: constrain that one to {}",
+                "another service or replica has used {path} on {}, and does not get the files that are now on {}: give \
+                 services that share data the label shoal.home=true",
                 home_name(tables, source),
-                node_name(tables, target)
-            ));
-        }
-        if others_on(target).any(|task| is_live(task) && is_disturbed_by(tables, task, trees)) {
-            return Some(format!(
-                "another service on {} can write to {path}; any files that were there are now in {path}.set-aside-TIME",
                 node_name(tables, target)
             ));
         }

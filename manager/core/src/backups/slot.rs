@@ -234,9 +234,8 @@ pub(super) fn uses(tables: &Tables, task: &Task, trees: &[Tree]) -> bool {
     mounts_a_tree(tables, task, trees, Access::Any)
 }
 
-/// Returns whether replacing the trees requires a restart of the task. One that writes through a mount of a parent
-/// directory may have files open, and would go on writing to those that were set aside.
-pub(super) fn is_disturbed_by(tables: &Tables, task: &Task, trees: &[Tree]) -> bool {
+/// Returns whether the task mounts one of the trees, or can write to it through a mount of a parent directory.
+pub(super) fn reaches(tables: &Tables, task: &Task, trees: &[Tree]) -> bool {
     uses(tables, task, trees) || written_paths(&task.spec).any(|written| overlaps_a_directory(trees, written))
 }
 
@@ -261,8 +260,11 @@ enum Access {
 fn mounts_a_tree(tables: &Tables, task: &Task, trees: &[Tree], access: Access) -> bool {
     let Some(node) = task.node else { return false };
     let has_access = |is_writable: bool| is_writable || access == Access::Any;
-    let has_volume = local_mounts(&task.spec)
-        .any(|mount| has_access(mount.is_writable) && has_tree(trees, &mount.name_on(tables, task, node)));
+    let has_volume = local_mounts(&task.spec).any(|mount| {
+        let binds_a_directory = mount.device.is_some_and(|path| has_path(trees.iter(), path));
+        let is_tree = binds_a_directory || has_tree(trees, &mount.name_on(tables, task, node));
+        has_access(mount.is_writable) && is_tree
+    });
     let mut mounts = task.spec.container.mounts.iter();
     has_volume || mounts.any(|mount| has_access(!mount.read_only) && binds_a_tree(task, mount, trees))
 }
@@ -284,7 +286,7 @@ pub(crate) fn is_withheld(tables: &Tables, task: &Task) -> bool {
     is_unstarted
         && tables
             .node_data_jobs(node)
-            .any(|(_, job)| job.work.renames_trees() && is_disturbed_by(tables, task, &job.trees))
+            .any(|(_, job)| job.work.renames_trees() && uses(tables, task, &job.trees))
 }
 
 /// Returns whether the task's slot or its group has a standby copy, complete or not.

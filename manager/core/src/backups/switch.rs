@@ -23,7 +23,7 @@ use super::draft::Draft;
 use super::first_backup;
 use super::risk::age;
 use super::sharers;
-use super::slot::{is_disturbed_by, lost_at, unreachable_home, uses};
+use super::slot::{lost_at, unreachable_home, uses};
 use super::standby::check_fit;
 use super::switch_error::SwitchError;
 use crate::limits::DATA_JOB_BACKOFF;
@@ -478,10 +478,8 @@ fn stop_users(draft: &mut Draft<'_>, trees: &[Tree], source: Option<NodeId>, tar
     let is_member = |task: &Task| slots.is_group() && slots.has_task(task);
     let nodes = source.into_iter().chain([target]);
     let tasks = nodes.flat_map(|node| tables.node_tasks(node));
-    // Only the target's directories are renamed.
-    let is_disturbed = |task: &Task| task.node == Some(target) && is_disturbed_by(tables, task, trees);
     let users = tasks
-        .filter(|task| uses(tables, task, trees) || is_disturbed(task) || is_member(task))
+        .filter(|task| uses(tables, task, trees) || is_member(task))
         .collect();
     stop_tasks(draft, users);
 }
@@ -604,6 +602,7 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
     draft.record.switch = None;
     let warning = advice::join([
         made_by_old_swarm(draft, switch),
+        draft.publication_warning.take(),
         target_takes_no_tasks(draft, switch),
         left_on_source(draft, switch),
         sharers::warning(draft, switch),
