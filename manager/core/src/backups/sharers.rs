@@ -9,13 +9,15 @@ use shoal_proto::model::{BackupRecord, RejectedBackups, Switch, Task, Tree};
 
 use super::draft::Draft;
 use super::slot::reaches;
+use super::standby::check_fit;
 use crate::names::node_name;
+use crate::store::mounts::{file_paths, local_mounts};
 use crate::volumes::backed_up::{has_path, has_tree};
 use crate::volumes::records::home_name;
 
 /// Updates the records whose last backups hold data that the switch replaces. It must run before the home changes.
 ///
-/// A record that holds nothing else follows the data, and passes over the same backups. One with other data still needs
+/// A record that holds nothing else passes over the same backups, and follows the data if it can. One with other data still needs
 /// its later backups, so a recovery restores those first.
 pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {
     let trees = &switch.point.trees;
@@ -30,7 +32,7 @@ pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Op
         }
         let mut other = draft.other(record);
         if point.trees.iter().all(is_replaced) {
-            if other.record.home != Some(switch.to.node) && !other.slot.slots.is_group() {
+            if other.record.home != Some(switch.to.node) && can_follow(&other, switch) {
                 other.set_home(Some(switch.to.node));
             }
             if rejected.is_some() {
@@ -45,6 +47,18 @@ pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Op
         let steps = other.finish();
         draft.steps.extend(steps);
     }
+}
+
+/// Returns whether the slot can run on the switch's node, and finds all of its files there.
+fn can_follow(draft: &Draft<'_>, switch: &Switch) -> bool {
+    let slot = &draft.slot;
+    let trees = &switch.point.trees;
+    let Some((next, target)) = slot.next().zip(draft.tables.node(switch.to.node)) else {
+        return false;
+    };
+    let has_paths = file_paths(&next.spec).all(|path| has_path(trees.iter(), path.source));
+    let has_volumes = local_mounts(&next.spec).all(|mount| has_tree(trees, &mount.name(next)));
+    !slot.slots.is_group() && has_paths && has_volumes && check_fit(slot, target).is_ok()
 }
 
 /// Returns the records outside the slot's group that have the same home.
