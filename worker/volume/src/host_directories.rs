@@ -9,6 +9,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 use serde::{Deserialize, Serialize};
@@ -29,9 +30,9 @@ pub(super) struct Directory {
     pub(super) born: DataIdentity,
     inode: u64,
     is_mount_root: bool,
-    /// A restore or a failover has put it there, so it continues the data of the directory that it replaced.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_restored: bool,
+    /// When a restore or a failover put it there, in nanoseconds since 1970. It continues the data that it replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restored_at: Option<i64>,
 }
 
 impl Directory {
@@ -47,7 +48,7 @@ impl Directory {
             born: DataIdentity(if has_birth_time { born } else { 0 }),
             inode: found.stx_ino,
             is_mount_root: found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
-            is_restored: false,
+            restored_at: None,
         })
     }
 
@@ -92,20 +93,33 @@ impl Volumes {
     /// Fails if the directory is missing, or the record cannot be written.
     pub fn mark_restored(&self, path: &Path) -> Result<(), VolumeError> {
         let mut found = Directory::examine(path).map_err(|error| VolumeError::file("read", path, error))?;
-        found.is_restored = true;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        found.restored_at = i64::try_from(now.as_nanos()).ok();
         let file = self.file_of(path);
         self.remember(&file, found)
             .map_err(|error| VolumeError::file("write", &file, error))
     }
 
-    /// Returns whether [`Self::mark_restored`] was called for the directory with this path and identity.
+    /// Returns whether the directory with this path and identity was restored, by itself or inside another.
     ///
     /// # Errors
-    /// Fails if the file that describes the directory cannot be read.
+    /// Fails if a file that describes one of those directories cannot be read.
     pub fn is_restored(&self, path: &Path, identity: DataIdentity) -> Result<bool, VolumeError> {
-        let file = self.file_of(path);
-        let known = read(&file).map_err(|error| VolumeError::file("read", &file, error))?;
-        Ok(known.is_some_and(|known| known.is_restored && known.born == identity))
+        for ancestor in path.ancestors() {
+            let file = self.file_of(ancestor);
+            let known = read(&file).map_err(|error| VolumeError::file("read", &file, error))?;
+            let Some(known) = known else { continue };
+            let Some(restored_at) = known.restored_at else { continue };
+            let came_with_it = if ancestor == path {
+                identity == known.born
+            } else {
+                (known.born.0..=restored_at).contains(&identity.0)
+            };
+            if came_with_it {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn file_of(&self, path: &Path) -> PathBuf {
@@ -131,8 +145,6 @@ fn read(file: &Path) -> io::Result<Option<Directory>> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::UNIX_EPOCH;
-
     use rustix::mount::{UnmountFlags, mount_bind, unmount};
     use shoal_proto::model::Labels;
 
@@ -217,6 +229,13 @@ mod tests {
         assert!(is_restored());
         assert!(!while_mounted(&disk, &point, is_restored));
         assert_eq!(volumes.identify_directory(&point).unwrap(), born);
+
+        let inner = point.join("inner");
+        fs::create_dir(&inner).unwrap();
+        volumes.mark_restored(&point).unwrap();
+        let identity = volumes.identify_directory(&inner).unwrap();
+        assert!(volumes.is_restored(&inner, identity).unwrap());
+        assert!(!volumes.is_restored(&inner, DataIdentity(i64::MAX)).unwrap());
     }
 
     #[test]

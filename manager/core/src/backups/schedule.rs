@@ -168,7 +168,7 @@ fn schedule_backup(draft: &mut Draft<'_>, node: NodeId, wall: Timestamp) {
     let is_wanted = is_due || first_backup::is_due(draft) || first_backup::follows_restore(draft);
     if is_wanted && has_paused && draft.may_begin(Activity::Backup, BACKUP_BACKOFF) {
         let trees = draft.slot.trees_on(node);
-        let may_begin_series = may_begin_series(draft, &trees);
+        let may_begin_series = may_begin_series(draft, node, &trees);
         // The flag is part of format version 12, so it stays unset while a manager cannot read that version.
         let is_scheduled = can_store(draft.tables, FormatVersion::V12);
         draft.add_job(
@@ -186,12 +186,14 @@ fn schedule_backup(draft: &mut Draft<'_>, node: NodeId, wall: Timestamp) {
 ///
 /// Each volume and directory has an *identity*, which tells it from other data with the same name. A node refuses to
 /// continue a series of backups with another identity. A restore or a failover gives a directory a new identity and
-/// clears the recorded ones, so the next backup needs this exception. A volume keeps its identity, and does not.
-fn may_begin_series(draft: &Draft<'_>, trees: &[Tree]) -> bool {
+/// clears the recorded ones. Since format version 17, the node remembers that; an older one needs this exception.
+fn may_begin_series(draft: &Draft<'_>, node: NodeId, trees: &[Tree]) -> bool {
+    let node = draft.tables.node(node);
+    let is_old = node.is_some_and(|node| node.description.format_version < FormatVersion::V17);
     let last_backup = draft.record.backup.as_ref();
     let has_dropped_identities = last_backup.is_some_and(|point| point.identities.is_empty());
     let has_volumes = trees.iter().any(|tree| matches!(tree, Tree::Volume(_)));
-    has_dropped_identities && !has_volumes
+    is_old && has_dropped_identities && !has_volumes
 }
 
 /// Records a backup that has succeeded, which also proves that the repository works.
