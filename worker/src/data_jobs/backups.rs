@@ -340,7 +340,8 @@ impl BackupRun<'_> {
             self.job.wait(self.restic.query(retag))??;
             success.warn("the data has shrunk to half or less, so retention keeps the backup before this one for good");
         }
-        let time = upload.time;
+        // restic keeps whole seconds, and the managers compare this time with that of a restored backup.
+        let time = Timestamp(upload.time.0 - upload.time.0 % 1_000_000_000);
         let uploaded = self.upload(upload, &tags);
         // Apply retention even if the upload has failed, because the cause may be a full repository.
         if has_retention && let Err(StepError(reason)) = self.apply_retention(&tags) {
