@@ -318,11 +318,19 @@ fn a_member_keeps_its_role_when_its_group_is_created_again() {
     for name in ["cron", "db"] {
         create(&mut swarm, name, &member).unwrap();
     }
-    wait_until_protected(&mut swarm);
-    let records = swarm.tables().unwrap().backup_records();
-    let with_backups = records.filter(|record| record.backup.is_some() && record.slot == 1);
-    let names: Vec<&str> = with_backups.map(|record| record.service.as_str()).collect();
-    assert_eq!(names, ["db"]);
+    let assert_db_has_role = |swarm: &mut Swarm| {
+        wait_until_protected(swarm);
+        let records = swarm.tables().unwrap().backup_records();
+        let with_backups = records.filter(|record| record.backup.is_some() && record.slot == 1);
+        let names: Vec<&str> = with_backups.map(|record| record.service.as_str()).collect();
+        assert_eq!(names, ["db"]);
+    };
+    assert_db_has_role(&mut swarm);
+
+    set_swarm_labels(&mut swarm, &[]);
+    swarm.run_for(seconds(30));
+    set_swarm_labels(&mut swarm, DEFAULT);
+    assert_db_has_role(&mut swarm);
 }
 
 #[test]

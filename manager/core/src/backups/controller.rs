@@ -188,8 +188,8 @@ fn advance_record(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timesta
 
 fn track_idleness(draft: &mut Draft<'_>) {
     let slot = &draft.slot;
-    if slot.service.is_none() {
-        // `follow_labels` has set the time of the removal, if that matters.
+    if slot.service.is_none() || (slot.slots.is_group() && draft.record.backup.is_none()) {
+        // There, `follow_labels` sets the time.
         return;
     }
     let is_idle = !slot.slots.is_group() && !slot.has_live_task();
@@ -302,7 +302,7 @@ fn is_remembered(draft: &Draft<'_>) -> bool {
     // A recovery must still pass over the backups that a restore has rejected.
     let keeps_choice = record.rejected.is_some_and(|rejected| is_recent(rejected.until));
     // If another member of its group made the backups then, they would go to an empty repository.
-    let keeps_role = is_removed && record.idle_since.is_some_and(is_recent);
+    let keeps_role = (is_removed || draft.slot.slots.is_group()) && record.idle_since.is_some_and(is_recent);
     keeps_choice || (keeps_role && draft.tables.backup_records().count() <= RECORDS_WITH_REMOVED_MAX)
 }
 

@@ -55,7 +55,7 @@ fn is_only_remembered(tables: &Tables, record: &BackupRecord) -> bool {
         return false;
     }
     match tables.service_named(&record.service) {
-        Some(service) => record.rejected.is_some() && !is_requested(&service.spec.labels),
+        Some(service) => record.lost_at.is_none() && !is_requested(&service.spec.labels),
         None => true,
     }
 }

@@ -37,16 +37,15 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
     let is_default = |location: Option<&String>| location.is_some_and(|location| location.ends_with(&ending));
     let is_copy = draft.tables.is_paused() && is_default(old_location) && is_default(new_location);
     if new_location != old_location && !is_copy {
+        let were_default = is_default(old_location);
         // A restore's choice outlasts the backups unless the last one is known, and the restore has not passed over it.
         let last = draft.record.outcomes.get(&Activity::Backup);
         let is_last_known = last.is_some_and(|last| last.details.backup.is_some());
         if new_location.is_none() && is_last_known && !lost::has_rejected_last_backup(&draft.record) {
             draft.record.rejected = None;
         }
-        if draft.slot.service.is_none() && !draft.record.service.is_empty() {
-            let made_default_backups = is_default(old_location) && draft.record.slot == 1;
-            let is_kept = made_default_backups && can_store(draft.tables, FormatVersion::V17);
-            draft.record.idle_since = is_kept.then_some(draft.now);
+        if new_location.is_none() {
+            note_end_of_backups(draft, were_default);
         }
         draft.record.backup = None;
         draft.forget(Activity::Backup);
@@ -61,6 +60,18 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
         }
     }
     draft.record.repository = wanted;
+}
+
+/// Records since when a removed service or a member of a group has had no default backups. The record then stays, so
+/// that the same member gets them again.
+fn note_end_of_backups(draft: &mut Draft<'_>, were_default: bool) {
+    let record = &mut draft.record;
+    if draft.slot.service.is_some() && !draft.slot.slots.is_group() {
+        return;
+    }
+    let had_role = were_default && record.slot == 1 && (record.backup.is_some() || record.idle_since.is_some());
+    let is_kept = had_role && can_store(draft.tables, FormatVersion::V17);
+    record.idle_since = is_kept.then_some(draft.now);
 }
 
 /// Queues the check, the backup, the verification and the drill that are due by the wall clock.

@@ -68,7 +68,7 @@ pub(crate) const DRILL_COMMAND_BYTES: usize = 4 << 10;
 /// The maximum size of a drill's secrets and configs together. They are sent in one message, with the job.
 pub(crate) const DRILL_SECRET_BYTES: usize = 2 << 20;
 
-/// How long a removed service's record remembers that it made default backups, or that a restore has passed over its
+/// How long an unwanted record remembers that it made default backups, or that a restore has passed over its
 /// last backup.
 pub(crate) const REMOVED_RECORD_KEPT: Duration = Duration::from_hours(30 * 24);
 

@@ -184,18 +184,13 @@ fn stands_in_for(tables: &Tables, other: &ServiceSpec, spec: &ServiceSpec) -> bo
 /// Orders the members of a group. The lowest makes the backups, and stays the lowest when a plain member is added.
 fn rank<'a>(tables: &Tables, spec: &'a ServiceSpec) -> Rank<'a> {
     let record = tables.backup_record_of(&spec.name, 1);
-    let service = tables.service_named(&spec.name);
-    let mut earlier_role_since = Timestamp(i64::MAX);
-    if let Some((record, service)) = record.zip(service)
-        && record.meta.created_at < service.meta.created_at
-    {
-        earlier_role_since = record.meta.created_at;
-    }
+    // In a group, only a record that has made backups, and then had none for a while, has this time.
+    let with_earlier_role = record.filter(|record| record.idle_since.is_some());
     Rank {
         lacks_adjustments: !has_adjustments(spec),
         is_confined: spec.labels.contains_key(CONFINED),
         lacks_backup: record.is_none_or(|record| record.backup.is_none()),
-        earlier_role_since,
+        earlier_role_since: with_earlier_role.map_or(Timestamp(i64::MAX), |record| record.meta.created_at),
         lacks_data: !has_data(&spec.task, &spec.labels),
         name: &spec.name,
     }
@@ -207,7 +202,7 @@ struct Rank<'a> {
     lacks_adjustments: bool,
     is_confined: bool,
     lacks_backup: bool,
-    /// Since when it made the backups before it was removed and created again, or the end of time if it did not.
+    /// Since when it made the backups before those were turned off or it was removed, or else the end of time.
     earlier_role_since: Timestamp,
     lacks_data: bool,
     name: &'a str,
