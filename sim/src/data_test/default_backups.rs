@@ -413,13 +413,14 @@ fn a_restore_on_a_drained_node_warns_that_the_service_waits() {
     assert_has(&outcome.details.warning, "takes no new tasks");
 }
 
-#[test]
-fn a_restore_passes_over_the_backups_of_another_service_with_its_volume() {
+/// Restores `db` after the service `other`, which has its volume and these mounts, has made a later backup.
+fn after_restore_beside(mounts: Vec<Mount>) -> Swarm {
     let mut swarm = start(&[]);
     swarm.allows_overlap = true;
     wait_until_protected(&mut swarm);
     let mut other = labelled(&[]);
     other.name = "other".to_owned();
+    other.task.container.mounts.extend(mounts);
     let home = backup_record(&swarm).unwrap().home.unwrap();
     other.task.placement.constraints = vec![format!("node.id=={home}")];
     let spec = Box::new(other);
@@ -430,6 +431,26 @@ fn a_restore_passes_over_the_backups_of_another_service_with_its_volume() {
         record.is_some_and(|record| record.backup.is_some())
     });
     perform(&mut swarm, RESTORE, Activity::Restore);
+    swarm
+}
+
+#[test]
+fn a_restore_passes_over_the_backups_of_another_service_with_its_volume() {
+    let swarm = after_restore_beside(Vec::new());
     let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
     assert!(record.rejected.is_some(), "{record:?}");
+}
+
+#[test]
+fn a_service_that_also_has_its_own_volume_gets_a_new_backup_instead() {
+    let own = MountKind::Volume {
+        source: "own".to_owned(),
+        options: Default::default(),
+    };
+    let mut swarm = after_restore_beside(vec![Mount::new(own, "/own")]);
+    let restore = backup_record(&swarm).unwrap().rejected.unwrap();
+    swarm.run_for(seconds(30));
+    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
+    assert_eq!(record.rejected, None);
+    assert!(record.backup.as_ref().unwrap().at >= restore.until, "{record:?}");
 }

@@ -27,6 +27,7 @@ use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
+use crate::volumes::default_backups;
 
 /// Describes the records that `SERVICE[.SLOT]` names, or all records. An empty reference names the swarm's own state.
 pub(crate) fn list(
@@ -55,7 +56,10 @@ fn is_only_remembered(tables: &Tables, record: &BackupRecord) -> bool {
         return false;
     }
     match tables.service_named(&record.service) {
-        Some(service) => record.lost_at.is_none() && !is_requested(&service.spec.labels),
+        Some(service) => {
+            let has_copies = is_requested(&service.spec.labels) || default_backups::applies_to(tables, &service.spec);
+            !has_copies && record.lost_at.is_none()
+        }
         None => true,
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{BackupRecord, RejectedBackups, Switch, Task, Tree};
+use shoal_proto::model::{BackupRecord, RejectedBackups, Switch, Task, Timestamp, Tree};
 
 use super::draft::Draft;
 use super::slot::reaches;
@@ -18,7 +18,7 @@ use crate::volumes::records::home_name;
 /// Updates the records whose last backups hold data that the switch replaces. It must run before the home changes.
 ///
 /// A record that holds nothing else passes over the same backups, and follows the data if it can. One with other data still needs
-/// its later backups, so a recovery restores those first.
+/// its later backups, so a recovery restores those first. It gets a new backup, in case the slot is removed.
 pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {
     let trees = &switch.point.trees;
     let is_replaced = |tree: &Tree| match tree {
@@ -38,6 +38,9 @@ pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Op
             if rejected.is_some() {
                 other.record.rejected = rejected;
             }
+        } else if rejected.is_some_and(|rejected| rejected.contains(point.at)) {
+            // This makes a scheduled backup due at once.
+            other.record.scheduled_until = Timestamp(1);
         }
         if let Some(backup) = &mut other.record.backup {
             for tree in point.trees.iter().filter(|tree| is_replaced(tree)) {
