@@ -24,7 +24,7 @@ use time::OffsetDateTime;
 use tokio::process::Command;
 
 use super::copies::{LockedDirectory, Manifest};
-use super::history::{self, BackupEntry, DIRECTORY, KEPT, MANUAL, Part, SCHEDULED, SERIES, TAG};
+use super::history::{self, BackupEntry, DIRECTORY, KEPT, MANUAL, Part, PartKind, SCHEDULED, SERIES, TAG};
 use super::job::{ExportedState, Job};
 use super::publish;
 use super::restic::Restic;
@@ -194,7 +194,7 @@ impl BackupRun<'_> {
         let series = vec![format!("{SERIES}{cluster}")];
         let part = Part {
             identity: cluster,
-            is_restored: false,
+            kind: PartKind::Volume,
         };
         self.check_series(&[part], &mut success)?;
         let files = match images {
@@ -283,9 +283,13 @@ impl BackupRun<'_> {
         for tree in self.job.trees() {
             let identity = source.manifest.identities[tree.name()];
             let mut prefix = SERIES;
-            let mut is_restored = false;
+            let mut kind = PartKind::Volume;
             if let Tree::Directory { path, .. } = tree {
-                is_restored = self.job.volumes().is_restored(Path::new(path), identity)?;
+                kind = if self.job.volumes().is_restored(Path::new(path), identity)? {
+                    PartKind::RestoredDirectory
+                } else {
+                    PartKind::Directory
+                };
                 // Earlier releases compare only the series, and expect it to survive a restore if there is a volume.
                 if !source.manifest.volumes.is_empty() {
                     prefix = DIRECTORY;
@@ -293,7 +297,7 @@ impl BackupRun<'_> {
             }
             let identity = format!("{:x}", identity.0);
             tags.push(format!("{prefix}{identity}"));
-            parts.push(Part { identity, is_restored });
+            parts.push(Part { identity, kind });
         }
         self.check_series(&parts, success)?;
         Ok(tags)
@@ -301,7 +305,7 @@ impl BackupRun<'_> {
 
     /// Fails if these parts would begin a new series without the user's request.
     fn check_series(&self, parts: &[Part], success: &mut DataJobSuccess) -> Result<(), StepError> {
-        if history::continues(parts, &self.earlier) {
+        if history::continues(parts, &self.earlier, &self.restic.repository.swarm) {
             return Ok(());
         }
         let subject = &self.job.assignment.subject;

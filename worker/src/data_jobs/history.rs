@@ -95,17 +95,32 @@ pub(super) fn bytes_tag(bytes: u64) -> String {
 pub(super) struct Part {
     /// In hexadecimal, as in the tags.
     pub(super) identity: String,
-    /// A directory gets a new identity in a restore or a failover, and still continues its backups.
-    pub(super) is_restored: bool,
+    pub(super) kind: PartKind,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum PartKind {
+    /// It keeps its identity in a restore, so it may continue any earlier backup. So does the swarm's state.
+    Volume,
+    /// One that only an older backup has is outdated: it stayed behind when its data went to another node.
+    Directory,
+    /// It got a new identity in a restore or a failover.
+    RestoredDirectory,
 }
 
 /// Returns whether a backup of these parts continues the earlier ones, which are sorted oldest first. Parts may have been
-/// added or removed since the last backup, or restored from any, but not replaced by other data.
-pub(super) fn continues(parts: &[Part], earlier: &[BackupEntry]) -> bool {
-    let Some(last) = earlier.last() else { return true };
+/// added, removed or restored since the last backup, but not replaced by other data.
+pub(super) fn continues(parts: &[Part], earlier: &[BackupEntry], swarm: &str) -> bool {
+    let Some(last) = choose(earlier, swarm, None) else {
+        return true;
+    };
     let is_known = |part: &Part| {
-        let mut known = earlier.iter().flat_map(BackupEntry::identities);
-        part.is_restored || known.any(|identity| identity == part.identity)
+        let holds_it = |backup: &BackupEntry| backup.identities().any(|identity| identity == part.identity);
+        match part.kind {
+            PartKind::Volume => earlier.iter().any(holds_it),
+            PartKind::Directory => holds_it(last),
+            PartKind::RestoredDirectory => true,
+        }
     };
     let is_present = |identity: &str| parts.iter().any(|part| part.identity == identity);
     let none_was_added = parts.iter().all(is_known);
@@ -199,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_backup_continues_unless_a_part_was_replaced() {
-        // A capital letter is a restored directory.
+        // The letters d and e are directories, and E is a restored one.
         for (earlier, present, expected) in [
             (&[][..], "a", true),
             (&["series-a"], "b", false),
@@ -211,13 +226,24 @@ mod tests {
             (&["series-a directory-d"], "aE", true),
             (&["series-a directory-d"], "bE", false),
             (&["series-d"], "E", true),
+            (&["series-d"], "ad", true),
+            (&["series-d", "series-e"], "d", false),
+            (&["series-d swarm-main", "series-e swarm-test"], "d", true),
         ] {
             let part = |letter: char| Part {
                 identity: letter.to_lowercase().to_string(),
-                is_restored: letter.is_uppercase(),
+                kind: match letter {
+                    'd' | 'e' => PartKind::Directory,
+                    'E' => PartKind::RestoredDirectory,
+                    _ => PartKind::Volume,
+                },
             };
             let parts: Vec<Part> = present.chars().map(part).collect();
-            assert_eq!(continues(&parts, &backups(earlier)), expected, "{earlier:?}, {present}");
+            assert_eq!(
+                continues(&parts, &backups(earlier), "main"),
+                expected,
+                "{earlier:?}, {present}"
+            );
         }
     }
 
