@@ -1,7 +1,7 @@
 //! Keeps a task from starting on another directory in place of a host path whose disk is not mounted.
 //!
 //! A user may delete a host path on purpose, so its absence alone proves nothing. Two sources say that a path belongs
-//! on a disk: `/etc/fstab`, and a record of the mount point on which a task has last used it.
+//! on a disk: `/etc/fstab`, and a record of each mount point below which a task has written to a host path.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -17,8 +17,7 @@ use shoal_worker_core::{Failure, FailureKind};
 
 use super::failure::temporary;
 
-/// The directory in the data root that has one record for each host path on a disk of its own. A record contains only
-/// the mount point.
+/// The directory in the data root that has the records. Each is a file that contains only the mount point.
 const RECORDS: &str = "host-disks";
 
 /// Returns the sources of the task's writable bind mounts and bind volumes.
@@ -70,41 +69,53 @@ fn check_fstab(paths: &[PathBuf], fstab: &str, mounts: &[MountEntry]) -> Result<
     Ok(())
 }
 
-/// Fails if the path was last used on a disk that is not mounted now, and otherwise records its disk. Files at the path
-/// make no difference, because a disk is often mounted over the directory from which its data was copied.
+/// Fails if the path lies on a recorded disk that is not mounted, and otherwise records its disk. Files at the path make
+/// no difference, because a disk is often mounted over the directory from which its data was copied.
 fn check_record(path: &Path, records: &Path, mounts: &[MountEntry]) -> Result<(), Failure> {
-    let name = shoal_syntax::hex::encode(Sha256::digest(path.as_os_str().as_encoded_bytes()));
-    let record = records.join(&name[..16]);
-    let recorded = match fs::read(&record) {
-        Ok(bytes) => Some(PathBuf::from(OsString::from_vec(bytes))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(temporary(&error)),
-    };
-    let disk = disk_of(path, mounts);
-    if disk == recorded.as_deref() {
-        return Ok(());
+    let resolved = without_links(path);
+    let disk = disk_of(&resolved, mounts);
+    let mut is_recorded = false;
+    for (record, point) in read_records(records).map_err(|error| temporary(&error))? {
+        is_recorded |= disk == Some(&point);
+        let is_on_inner_disk = disk.is_some_and(|disk| disk.starts_with(&point));
+        if resolved.starts_with(&point) && !is_on_inner_disk && !mounts.iter().any(|mount| mount.point == point) {
+            let alternative = format!(
+                "and add it to /etc/fstab; to go on without the data on that disk, delete {} on the task's node",
+                record.display()
+            );
+            return Err(waiting(path, &point, &alternative));
+        }
     }
-    // A path that is on an unrelated or an inner mount now has been given another disk.
-    if let Some(recorded) = &recorded
-        && disk.is_none_or(|disk| recorded.starts_with(disk))
-        && !mounts.iter().any(|mount| mount.point == *recorded)
+    if !is_recorded
+        && let Some(disk) = disk
+        && let Err(error) = write_record(records, disk)
     {
-        let alternative = format!(
-            "and add it to /etc/fstab; to go on without the data on that disk, delete {} on the task's node",
-            record.display()
-        );
-        return Err(waiting(path, recorded, &alternative));
-    }
-    if let Err(error) = write_record(&record, disk) {
         // A full disk must not keep a task from starting. The next start tries again.
         tracing::warn!(path = %path.display(), %error, "failed to record the disk of a host path");
     }
     Ok(())
 }
 
+/// Returns the path of each record, and its mount point.
+fn read_records(records: &Path) -> io::Result<Vec<(PathBuf, PathBuf)>> {
+    let entries = match fs::read_dir(records) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut found = Vec::new();
+    for entry in entries {
+        let record = entry?.path();
+        // A temporary file has an extension.
+        if record.extension().is_none() {
+            let point = OsString::from_vec(fs::read(&record)?);
+            found.push((record, PathBuf::from(point)));
+        }
+    }
+    Ok(found)
+}
+
 /// Returns the mount point of the path's file system, unless that is the root or keeps nothing across a reboot.
-fn disk_of<'a>(path: &Path, mounts: &'a [MountEntry]) -> Option<&'a Path> {
-    let resolved = without_links(path);
+fn disk_of<'a>(resolved: &Path, mounts: &'a [MountEntry]) -> Option<&'a Path> {
     let mount = resolved
         .ancestors()
         .find_map(|ancestor| mounts.iter().find(|mount| mount.point == ancestor))?;
@@ -115,15 +126,12 @@ fn disk_of<'a>(path: &Path, mounts: &'a [MountEntry]) -> Option<&'a Path> {
     Some(&mount.point)
 }
 
-fn write_record(record: &Path, disk: Option<&Path>) -> io::Result<()> {
-    let Some(disk) = disk else {
-        return fs::remove_file(record);
-    };
-    if let Some(records) = record.parent() {
-        fs::create_dir_all(records)?;
-        shoal_fs::sync_parent(records)?;
-    }
-    state_file::replace(record, disk.as_os_str().as_encoded_bytes(), Durability::Synced)
+fn write_record(records: &Path, disk: &Path) -> io::Result<()> {
+    fs::create_dir_all(records)?;
+    shoal_fs::sync_parent(records)?;
+    let point = disk.as_os_str().as_encoded_bytes();
+    let name = shoal_syntax::hex::encode(Sha256::digest(point));
+    state_file::replace(&records.join(&name[..16]), point, Durability::Synced)
 }
 
 fn waiting(path: &Path, point: &Path, alternative: &str) -> Failure {
@@ -202,6 +210,7 @@ mod tests {
         let failure = check_with(&records, &[]).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Early);
         assert!(failure.message.contains("mount its disk at /nowhere/disk,"));
+        assert!(check_record(Path::new("/nowhere/disk/other/"), &records, &[]).is_err());
         check_with(&records, &[("/nowhere/disk", "xfs")]).unwrap();
 
         let (_, advice) = failure.message.split_once(" delete ").unwrap();
