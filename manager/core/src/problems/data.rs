@@ -25,6 +25,19 @@ use crate::volumes::{advice, default_backups, records};
 /// How many slots the advice for a recovery names. `shoal backup status` lists the others.
 const SLOTS_NAMED: usize = 3;
 
+/// The words with which restic reports that a storage has refused its credentials.
+const REFUSALS: [&str; 6] = [
+    "401 Unauthorized",
+    "403 Forbidden",
+    "Access Denied",
+    "access key",
+    "Access Key",
+    "signature we calculated",
+];
+
+const NEW_STORAGE_KEY: &str = "If the storage's key has changed, first repeat shoal backup enable with the new key in \
+    the environment, and with the same location and recovery file.";
+
 /// What checking the copies of one slot adds to [`Check::work`].
 const WORK_PER_BACKUP_RECORD: usize = 100;
 
@@ -346,7 +359,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     }
 }
 
-/// Names the secret with which the repository could not be opened. Each new version of the secret repeats that check.
+/// Names the secret with which the repository could not be opened. Each new version of the secret repeats the check.
 fn name_secret(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
     let Some(secret) = record
         .repository
@@ -359,8 +372,15 @@ fn name_secret(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
         .outcomes
         .get(&Activity::Check)
         .is_some_and(|last| last.failures > 0);
+    let is_refused = REFUSALS.iter().any(|words| finding.problem.cause.contains(words));
     // The swarm's recovery keys must not be overwritten on a guess.
-    if !has_failed || default_backups::is_master_secret(secret) {
+    if default_backups::is_master_secret(secret) {
+        if is_refused {
+            finding.add_texts("", NEW_STORAGE_KEY);
+        }
+        return;
+    }
+    if !has_failed && !is_refused {
         return;
     }
     let name = &secret.spec.name;
