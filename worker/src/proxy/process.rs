@@ -233,7 +233,7 @@ fn explain_port_conflict(port: u16, error: io::Error) -> io::Error {
         return error;
     }
     io::Error::other(format!(
-        "port {port} is taken by {}: stop that, or leave this node out with `shoal swarm update --proxy-nodes`",
+        "port {port} is taken by {}: stop that, or leave this node out with `shoal swarm update --proxy-nodes CONSTRAINT`",
         describe_holder(PortProtocol::Tcp, port)
     ))
 }

@@ -95,7 +95,11 @@ pub(super) fn add_full_disk(check: &mut Check<'_>, node: NodeId, name: &str) {
         }
     }
     let title = format!("Node {name} has a full disk");
-    let fix = format!("{} {inode_advice}", space_advice(check.tables, node));
+    let mut steps = [space_advice(check.tables, node), inode_advice];
+    if inode_advice == FREE_INODES {
+        steps.reverse();
+    }
+    let fix = steps.join(" ");
     add_problem(check, node, Rule::DiskFull, &title, &cause, &fix);
 }
 

@@ -6,7 +6,7 @@
 use super::check::sentence;
 
 /// The words with which remedies begin. Those that also name a failed operation, as in `create NAME: ...`, need more.
-const OPENINGS: &str = "add ,allow ,ask ,bind a ,check ,choose ,correct ,create it,free ,give ,install ,list it ,listen on ,\
+const OPENINGS: &str = "add ,allow ,ask ,bind a ,check ,choose ,correct ,create it,every A and AAAA ,free ,give ,install ,list it ,listen on ,\
     log in ,make ,mount its ,mount or ,open port ,point ,power ,remove it,remove some ,repair ,restore one,run ,set ,\
     stop containers ,stop the service,upgrade ,use ";
 

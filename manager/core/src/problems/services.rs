@@ -802,7 +802,8 @@ impl AvailabilityRules<'_> {
                     steps.extend(task_fixes::without_constraint(tables, &self.service.spec));
                 }
                 if explanation.stage == Stage::Start {
-                    steps.extend(remedy_in(&task.status.error));
+                    // The error's own remedy is more precise than the explanation's.
+                    steps.splice(..0, remedy_in(&task.status.error));
                 }
                 steps.push(details);
                 steps.join(" ")

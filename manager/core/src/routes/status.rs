@@ -107,7 +107,7 @@ pub fn certificate_status(
             repair = match &expiry {
                 Err(error) => Some(Repair::new(&format!("secret {name}: {error}"), &remedy)),
                 Ok(at) if *at < now + CERTIFICATE_EXPIRY_NOTICE && outlives_issuer => Some(Repair::new(
-                    "the certificate of its issuer expires first, and Shoal does not renew that",
+                    "that is the expiry of its issuer's certificate in the chain, which Shoal does not renew",
                     &remedy,
                 )),
                 Ok(at) if *at < now + CERTIFICATE_EXPIRY_NOTICE => {
