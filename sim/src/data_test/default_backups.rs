@@ -335,9 +335,12 @@ fn a_member_keeps_its_role_when_its_group_is_created_again() {
 
 #[test]
 fn a_service_that_shares_only_a_directory_follows_it_to_another_node() {
-    let labels = [("shoal.snapshot.binds", "/srv/shared")];
-    let mut swarm = start(&labels);
-    swarm.update(|spec| spec.task.container.mounts = vec![bind("/srv/shared")]);
+    let mut swarm = start(&[]);
+    swarm.update(|spec| {
+        spec.task.container.mounts = vec![bind("/srv/shared")];
+        spec.labels
+            .insert("shoal.snapshot.binds".to_owned(), "/srv/shared".to_owned());
+    });
     swarm.run_for(seconds(30));
     let home = backup_record(&swarm).unwrap().home.unwrap();
     let tables = swarm.tables().unwrap();
@@ -345,10 +348,16 @@ fn a_service_that_shares_only_a_directory_follows_it_to_another_node() {
     let target = other_worker.unwrap().id;
     let mut other = tables.service_named("db").unwrap().spec.clone();
     other.name = "other".to_owned();
-    other.task.placement.constraints = vec![format!("node.id=={home}")];
     let spec = Box::new(other);
+    let host = swarm.world.hosts.iter().position(|host| host.node == target).unwrap();
+    assert!(swarm.set_availability(HostId(host), Availability::Pause));
     swarm.request(ControlRequest::CreateService { spec }).unwrap();
     swarm.run_for(seconds(90));
+    assert!(swarm.set_availability(HostId(host), Availability::Active));
+    assert_eq!(
+        swarm.tables().unwrap().backup_record_of("other", 1).unwrap().home,
+        Some(home)
+    );
     perform(&mut swarm, BackupAction::Backup, Activity::Backup);
     let restore = BackupAction::Restore {
         at: None,

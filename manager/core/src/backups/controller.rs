@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, BackupRecord, BackupRecordId, DataJob, DataJobId, DataJobReports, DataJobSuccess, DataWork, Meta, NodeId,
-    ServiceMode, SwitchStage, Timestamp,
+    ServiceMode, SwitchStage, Timestamp, Tree,
 };
 
 use super::draft::Draft;
-use super::slot::users_of;
+use super::slot::{overlaps_a_directory, users_of};
 use super::{drill, schedule, standby, switch};
 use crate::labels::backups::is_requested;
 use crate::limits::{
@@ -415,7 +415,12 @@ fn awaits_other_record(draft: &Draft<'_>, job: &DataJob) -> bool {
     if is_follow_up(job) {
         return false;
     }
-    let has_same_tree = |other: &DataJob| other.trees.iter().any(|tree| has_tree(&job.trees, tree.name()));
+    // Each service has its own name for a directory.
+    let is_shared = |tree: &Tree| match tree {
+        Tree::Directory { path, .. } if overlaps_a_directory(&job.trees, path) => true,
+        Tree::Directory { .. } | Tree::Volume(_) => has_tree(&job.trees, tree.name()),
+    };
+    let has_same_tree = |other: &DataJob| other.trees.iter().any(is_shared);
     let mut node_jobs = draft.tables.node_data_jobs(job.node);
     node_jobs.any(|(record, other)| record.id != draft.record.id && other.work.renames_trees() && has_same_tree(other))
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{BackupRecord, RejectedBackups, Switch, Task, Timestamp, Tree};
+use shoal_proto::model::{Activity, BackupRecord, DataWork, NodeId, RejectedBackups, Switch, Task, Tree};
 
 use super::draft::Draft;
 use super::slot::reaches;
@@ -39,8 +39,7 @@ pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Op
                 other.record.rejected = rejected;
             }
         } else if rejected.is_some_and(|rejected| rejected.contains(point.at)) {
-            // This makes a scheduled backup due at once.
-            other.record.scheduled_until = Timestamp(1);
+            queue_backup(&mut other, switch.to.node);
         }
         if let Some(backup) = &mut other.record.backup {
             for tree in point.trees.iter().filter(|tree| is_replaced(tree)) {
@@ -49,6 +48,20 @@ pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Op
         }
         let steps = other.finish();
         draft.steps.extend(steps);
+    }
+}
+
+/// Queues a scheduled backup if the slot has a schedule, and its data is on this node. The job waits for the switch.
+fn queue_backup(draft: &mut Draft<'_>, node: NodeId) {
+    let settings = draft.slot.settings.backup.as_ref();
+    let has_schedule = settings.is_some_and(|backup| backup.schedule.is_some());
+    if has_schedule && draft.check_not_paused().is_ok() && draft.snapshot_node() == Ok(node) {
+        draft.withdraw(Activity::Backup);
+        let work = DataWork::Backup {
+            may_begin_series: false,
+            is_scheduled: true,
+        };
+        draft.add_job(node, work, draft.slot.trees_on(node));
     }
 }
 

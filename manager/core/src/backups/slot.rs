@@ -245,7 +245,7 @@ fn written_paths(spec: &TaskSpec) -> impl Iterator<Item = &str> {
     data_paths(spec).chain(volumes.filter_map(|mount| mount.device.map(String::as_str)))
 }
 
-fn overlaps_a_directory(trees: &[Tree], written: &str) -> bool {
+pub(super) fn overlaps_a_directory(trees: &[Tree], written: &str) -> bool {
     let overlaps = |tree: &Tree| matches!(tree, Tree::Directory { path, .. } if overlap(path, written));
     written != "/" && trees.iter().any(overlaps)
 }
