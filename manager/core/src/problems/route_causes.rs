@@ -405,7 +405,13 @@ fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) ->
             );
             vec![read, reset]
         }
-        Some(ProbeFault::Timeout | ProbeFault::Slow) => vec![restart],
+        Some(ProbeFault::Timeout | ProbeFault::Slow) => {
+            let wait = format!(
+                "If it waits for a lock, a name server or an outside service, {} may show which.",
+                logs.join(" or ")
+            );
+            vec![restart, wait]
+        }
         // The visitors' error rate does not tell an error from a hang.
         Some(ProbeFault::Connection | ProbeFault::NoSignInService) | None => vec![read, restart],
     };

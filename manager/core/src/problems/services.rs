@@ -664,7 +664,12 @@ impl AvailabilityRules<'_> {
             }
             None | Some(RunOutcome::Complete) => return,
         };
-        let mut fix = if outcome == Some(RunOutcome::Replaced) {
+        let still_replaces = service
+            .spec
+            .labels
+            .get(SCHEDULE_CONCURRENCY)
+            .is_some_and(|policy| policy == "replace");
+        let mut fix = if outcome == Some(RunOutcome::Replaced) && still_replaces {
             let keep = remedies::in_compose_file(&service.spec, "deploy.labels", "include that label");
             format!(
                 "To let long runs finish, run `shoal service update --detach --label-add {SCHEDULE_CONCURRENCY}=forbid \
