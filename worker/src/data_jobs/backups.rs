@@ -285,11 +285,8 @@ impl BackupRun<'_> {
             let mut prefix = SERIES;
             let mut kind = PartKind::Volume;
             if let Tree::Directory { path, .. } = tree {
-                kind = if self.job.volumes().is_restored(Path::new(path), identity)? {
-                    PartKind::RestoredDirectory
-                } else {
-                    PartKind::Directory
-                };
+                let restored_at = self.job.volumes().restored_at(Path::new(path), identity)?;
+                kind = PartKind::Directory { restored_at };
                 // Earlier releases compare only the series, and expect it to survive a restore if there is a volume.
                 if !source.manifest.volumes.is_empty() {
                     prefix = DIRECTORY;

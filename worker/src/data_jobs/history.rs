@@ -102,10 +102,9 @@ pub(super) struct Part {
 pub(super) enum PartKind {
     /// It keeps its identity in a restore, so it may continue any earlier backup. So does the swarm's state.
     Volume,
-    /// One that only an older backup has is outdated: it stayed behind when its data went to another node.
-    Directory,
-    /// It got a new identity in a restore or a failover.
-    RestoredDirectory,
+    /// It gets a new identity in a restore or a failover. One from before the last backup that is not in that backup is
+    /// outdated: it stayed behind when its data went to another node.
+    Directory { restored_at: Option<Timestamp> },
 }
 
 /// Returns whether a backup of these parts continues the earlier ones, which are sorted oldest first. Parts may have been
@@ -118,8 +117,11 @@ pub(super) fn continues(parts: &[Part], earlier: &[BackupEntry], swarm: &str) ->
         let holds_it = |backup: &BackupEntry| backup.identities().any(|identity| identity == part.identity);
         match part.kind {
             PartKind::Volume => earlier.iter().any(holds_it),
-            PartKind::Directory => holds_it(last),
-            PartKind::RestoredDirectory => true,
+            PartKind::Directory { restored_at } => {
+                // The swarm from which it was restored may still make backups.
+                let follows_last = |at: Timestamp| at >= last.time || last.is_of_other_swarm(swarm);
+                holds_it(last) || restored_at.is_some_and(follows_last)
+            }
         }
     };
     let is_present = |identity: &str| parts.iter().any(|part| part.identity == identity);
@@ -214,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_backup_continues_unless_a_part_was_replaced() {
-        // The letters d and e are directories, and E is a restored one.
+        // The letters d and e are directories, and E is one that was restored after the first backup.
         for (earlier, present, expected) in [
             (&[][..], "a", true),
             (&["series-a"], "b", false),
@@ -227,14 +229,18 @@ mod tests {
             (&["series-a directory-d"], "bE", false),
             (&["series-d"], "E", true),
             (&["series-d"], "ad", true),
+            (&["series-e", "series-d"], "E", false),
+            (&["series-d swarm-old", "series-d swarm-old"], "E", true),
             (&["series-d", "series-e"], "d", false),
             (&["series-d swarm-main", "series-e swarm-test"], "d", true),
         ] {
             let part = |letter: char| Part {
                 identity: letter.to_lowercase().to_string(),
                 kind: match letter {
-                    'd' | 'e' => PartKind::Directory,
-                    'E' => PartKind::RestoredDirectory,
+                    'd' | 'e' => PartKind::Directory { restored_at: None },
+                    'E' => PartKind::Directory {
+                        restored_at: Some(Timestamp(5)),
+                    },
                     _ => PartKind::Volume,
                 },
             };

@@ -190,7 +190,7 @@ fn parent_warning(job: &Job, tree: &Tree, suffix: &str) -> Option<String> {
     let view = containers.find(|view| view.state.is_running() && view.record.mounts.iter().any(can_write))?;
     Some(format!(
         "container {} can write to {path} through a parent directory, and may still use the old files in {}: if it uses \
-         them, stop it, and repeat the command",
+         them, restart it, and check that it has not written its old state back",
         view.record.name,
         old.display()
     ))

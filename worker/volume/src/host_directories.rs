@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use shoal_fs::state_file::{self, Durability};
 use shoal_fs::sync_directory;
-use shoal_proto::model::DataIdentity;
+use shoal_proto::model::{DataIdentity, Timestamp};
 
 use super::{VolumeError, Volumes};
 
@@ -95,16 +95,17 @@ impl Volumes {
         let mut found = Directory::examine(path).map_err(|error| VolumeError::file("read", path, error))?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         found.restored_at = i64::try_from(now.as_nanos()).ok();
-        let file = self.file_of(path);
+        let file = self.file_of(&resolve(path)?);
         self.remember(&file, found)
             .map_err(|error| VolumeError::file("write", &file, error))
     }
 
-    /// Returns whether the directory with this path and identity was restored, by itself or inside another.
+    /// Returns when the directory with this path and identity was restored, by itself or inside another.
     ///
     /// # Errors
     /// Fails if a file that describes one of those directories cannot be read.
-    pub fn is_restored(&self, path: &Path, identity: DataIdentity) -> Result<bool, VolumeError> {
+    pub fn restored_at(&self, path: &Path, identity: DataIdentity) -> Result<Option<Timestamp>, VolumeError> {
+        let path = resolve(path)?;
         for ancestor in path.ancestors() {
             let file = self.file_of(ancestor);
             let known = read(&file).map_err(|error| VolumeError::file("read", &file, error))?;
@@ -116,10 +117,10 @@ impl Volumes {
                 (known.born.0..=restored_at).contains(&identity.0)
             };
             if came_with_it {
-                return Ok(true);
+                return Ok(Some(Timestamp(restored_at)));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     fn file_of(&self, path: &Path) -> PathBuf {
@@ -132,6 +133,12 @@ impl Volumes {
         sync_directory(self.root())?;
         state_file::replace(file, &serde_json::to_vec(&found)?, Durability::Synced)
     }
+}
+
+/// Services may spell one directory in different ways.
+fn resolve(path: &Path) -> Result<PathBuf, VolumeError> {
+    path.canonicalize()
+        .map_err(|error| VolumeError::file("read", path, error))
 }
 
 fn read(file: &Path) -> io::Result<Option<Directory>> {
@@ -221,7 +228,7 @@ mod tests {
         let volumes = Volumes::open(root.path()).unwrap();
         let is_restored = || {
             let identity = volumes.identify_directory(&point).unwrap();
-            volumes.is_restored(&point, identity).unwrap()
+            volumes.restored_at(&point.join(""), identity).unwrap().is_some()
         };
 
         assert!(!is_restored());
@@ -234,8 +241,8 @@ mod tests {
         fs::create_dir(&inner).unwrap();
         volumes.mark_restored(&point).unwrap();
         let identity = volumes.identify_directory(&inner).unwrap();
-        assert!(volumes.is_restored(&inner, identity).unwrap());
-        assert!(!volumes.is_restored(&inner, DataIdentity(i64::MAX)).unwrap());
+        assert!(volumes.restored_at(&inner, identity).unwrap().is_some());
+        assert_eq!(volumes.restored_at(&inner, DataIdentity(i64::MAX)).unwrap(), None);
     }
 
     #[test]
