@@ -153,6 +153,14 @@ impl<'a> Draft<'a> {
         self.record.outcomes.remove(&activity);
     }
 
+    /// Fails the backup in progress, if there is one, because a restore or a failover replaces its data.
+    pub(super) fn interrupt_backup(&mut self, cause: Activity) {
+        if self.record.job(Activity::Backup).is_some() {
+            self.withdraw(Activity::Backup);
+            self.fail(Activity::Backup, format!("a {cause} interrupted it"));
+        }
+    }
+
     /// Deletes a copy: drops it from the record, and queues the job that removes its files.
     pub(super) fn discard(&mut self, copy: StagedCopy) {
         if self.record.standby.as_ref().is_some_and(|standby| standby.copy == copy) {

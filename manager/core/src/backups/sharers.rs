@@ -5,49 +5,65 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Activity, BackupRecord, DataWork, NodeId, RejectedBackups, Switch, Task, Tree};
+use shoal_proto::model::{BackupRecord, DataWork, NodeId, RecoveryPoint, RejectedBackups, Switch, Task, Tree};
 
 use super::draft::Draft;
-use super::slot::reaches;
+use super::slot::{overlaps_a_directory, reaches, uses};
 use super::standby::check_fit;
 use crate::names::node_name;
+use crate::predicates::is_live;
+use crate::store::Slot;
 use crate::store::mounts::{file_paths, local_mounts};
 use crate::volumes::backed_up::{has_path, has_tree};
 use crate::volumes::records::home_name;
 
 /// Updates the records whose last backups hold data that the switch replaces. It must run before the home changes.
-///
-/// A record that holds nothing else passes over the same backups, and follows the data if it can. One with other data still needs
-/// its later backups, so a recovery restores those first. It gets a new backup, in case the slot is removed.
 pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {
+    for record in records_on_home(draft) {
+        let Some(point) = &record.backup else { continue };
+        let mut other = draft.other(record);
+        update_sharer(&mut other, point, switch, rejected);
+        if other.record != **record {
+            let steps = other.finish();
+            draft.steps.extend(steps);
+        }
+    }
+}
+
+/// A record that holds only replaced data passes over the same backups, and follows that data if it can. One with other
+/// data still needs its later backups, so a recovery restores those first. It gets a new backup, in case the switch's
+/// service is removed.
+fn update_sharer(draft: &mut Draft<'_>, last: &RecoveryPoint, switch: &Switch, rejected: Option<RejectedBackups>) {
     let trees = &switch.point.trees;
-    let is_replaced = |tree: &Tree| match tree {
+    let target = switch.to.node;
+    let is_in_switch = |tree: &Tree| match tree {
         Tree::Volume(name) => has_tree(trees, name),
         Tree::Directory { path, .. } => has_path(trees.iter(), path),
     };
-    for record in records_on_home(draft) {
-        let Some(point) = &record.backup else { continue };
-        if !point.trees.iter().any(is_replaced) {
-            continue;
+    if draft.record.home != Some(target) && last.trees.iter().all(is_in_switch) && can_follow(draft, switch) {
+        draft.set_home(Some(target));
+    }
+    // On the old node, volumes are set aside, but directories stay as they are.
+    let is_on_target = draft.record.home == Some(target);
+    let is_replaced = |tree: &Tree| is_in_switch(tree) && (is_on_target || matches!(tree, Tree::Volume(_)));
+    let is_changed = |tree: &Tree| match tree {
+        Tree::Volume(_) => is_replaced(tree),
+        Tree::Directory { path, .. } => is_on_target && overlaps_a_directory(trees, path),
+    };
+    if !last.trees.iter().any(is_changed) {
+        return;
+    }
+    draft.interrupt_backup(switch.activity());
+    if let Some(backup) = &mut draft.record.backup {
+        for tree in last.trees.iter().filter(|tree| is_replaced(tree)) {
+            backup.identities.remove(tree.name());
         }
-        let mut other = draft.other(record);
-        if point.trees.iter().all(is_replaced) {
-            if other.record.home != Some(switch.to.node) && can_follow(&other, switch) {
-                other.set_home(Some(switch.to.node));
-            }
-            if rejected.is_some() {
-                other.record.rejected = rejected;
-            }
-        } else if rejected.is_some_and(|rejected| rejected.contains(point.at)) {
-            queue_backup(&mut other, switch.to.node);
-        }
-        if let Some(backup) = &mut other.record.backup {
-            for tree in point.trees.iter().filter(|tree| is_replaced(tree)) {
-                backup.identities.remove(tree.name());
-            }
-        }
-        let steps = other.finish();
-        draft.steps.extend(steps);
+    }
+    let Some(rejected) = rejected else { return };
+    if last.trees.iter().all(is_replaced) {
+        draft.record.rejected = Some(rejected);
+    } else if rejected.contains(last.at) {
+        queue_backup(draft, target);
     }
 }
 
@@ -56,7 +72,6 @@ fn queue_backup(draft: &mut Draft<'_>, node: NodeId) {
     let settings = draft.slot.settings.backup.as_ref();
     let has_schedule = settings.is_some_and(|backup| backup.schedule.is_some());
     if has_schedule && draft.check_not_paused().is_ok() && draft.snapshot_node() == Ok(node) {
-        draft.withdraw(Activity::Backup);
         let work = DataWork::Backup {
             may_begin_series: false,
             is_scheduled: true,
@@ -90,24 +105,27 @@ fn records_on_home<'a>(draft: &Draft<'a>) -> Vec<&'a Arc<BackupRecord>> {
     found
 }
 
-/// Warns if a directory that a switch has brought to another node has other users on the old one. It names no service,
-/// because the user may not be allowed to see it.
+/// Warns if another user of one of the switch's directories is not on the node that has the files now. It names no
+/// service, because the user may not be allowed to see it.
 pub(super) fn warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let tables = draft.tables;
     let target = switch.to.node;
     // A recovery's plan has its own warnings about such paths.
-    let source = switch
-        .from
-        .filter(|source| *source != target && !draft.slot.is_held())?;
-    let has_followed = |task: &Task| {
+    let source = switch.from.filter(|_| !draft.slot.is_held())?;
+    let is_elsewhere = |task: &Task| {
         let record = tables.backup_record_of(&task.service_name, task.slot);
-        record.is_some_and(|record| record.home == Some(target))
+        let mut in_slot = tables.slot_tasks((task.service, Slot::of(task))).into_iter();
+        let present = in_slot.rfind(|other| is_live(other)).and_then(|other| other.node);
+        present.or(record.and_then(|record| record.home)).unwrap_or(source) != target
     };
-    let has_stayed = |task: &Task| task.slot > 0 && !draft.slot.slots.has_task(task) && !has_followed(task);
     for tree in &switch.point.trees {
         let Tree::Directory { path, .. } = tree else { continue };
+        let trees = std::slice::from_ref(tree);
+        // On the same node, the switch has restarted only the tasks that mount the directory itself.
+        let is_affected = |task: &Task| uses(tables, task, trees) || (source != target && reaches(tables, task, trees));
+        let is_other = |task: &Task| task.slot > 0 && !draft.slot.slots.has_task(task);
         let mut tasks = tables.node_tasks(source);
-        if tasks.any(|task| has_stayed(task) && reaches(tables, task, std::slice::from_ref(tree))) {
+        if tasks.any(|task| is_other(task) && is_affected(task) && is_elsewhere(task)) {
             return Some(format!(
                 "another service or replica has used {path} on {}, and does not get the files that are now on {}: give \
                  services that share data the label shoal.home=true",

@@ -525,10 +525,7 @@ fn retire_old_copies(draft: &mut Draft<'_>, switch: &Switch) {
     for copy in draft.record.copies().collect::<Vec<_>>() {
         draft.discard(copy);
     }
-    if draft.record.job(Activity::Backup).is_some() {
-        draft.withdraw(Activity::Backup);
-        draft.fail(Activity::Backup, format!("a {} interrupted it", switch.activity()));
-    }
+    draft.interrupt_backup(switch.activity());
     if let Some(backup) = &mut draft.record.backup {
         // The target's directories get new identities, which the next backup must not compare with the old ones.
         backup.identities.clear();
