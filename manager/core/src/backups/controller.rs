@@ -17,6 +17,7 @@ use shoal_proto::model::{
 };
 
 use super::draft::Draft;
+use super::risk::is_damaged;
 use super::slot::{overlaps_a_directory, users_of};
 use super::{drill, schedule, standby, switch};
 use crate::labels::backups::is_requested;
@@ -303,7 +304,9 @@ fn is_remembered(draft: &Draft<'_>) -> bool {
     let keeps_choice = record.rejected.is_some_and(|rejected| is_recent(rejected.until));
     // If another member of its group made the backups then, they would go to an empty repository.
     let keeps_role = (is_removed || draft.slot.slots.is_group()) && record.idle_since.is_some_and(is_recent);
-    keeps_choice || (keeps_role && draft.tables.backup_records().count() <= RECORDS_WITH_REMOVED_MAX)
+    let verification = record.outcomes.get(&Activity::Verify);
+    let keeps_damage = is_damaged(record) && verification.is_some_and(|outcome| is_recent(outcome.at));
+    keeps_choice || keeps_damage || (keeps_role && draft.tables.backup_records().count() <= RECORDS_WITH_REMOVED_MAX)
 }
 
 /// Removes the jobs that have ended or have lost a node, and acts on their results.

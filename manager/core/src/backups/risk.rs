@@ -59,6 +59,12 @@ pub(super) fn has_failed_verification(tables: &Tables, record: &BackupRecord) ->
         .is_some_and(|outcome| outcome.failures > 0)
 }
 
+/// Returns whether the record's own last verification has failed, whichever repository it has now.
+pub(super) fn is_damaged(record: &BackupRecord) -> bool {
+    let last = record.outcomes.get(&Activity::Verify);
+    last.is_some_and(|outcome| outcome.failures > 0)
+}
+
 /// Formats the time between two instants, rounded up to a second.
 pub(super) fn age(now: Timestamp, earlier: Timestamp) -> String {
     format!(

@@ -11,7 +11,7 @@ use super::credentials;
 use super::draft::Draft;
 use super::drill;
 use super::first_backup;
-use super::risk::has_failed_verification;
+use super::risk::{has_failed_verification, is_damaged};
 use crate::limits::{BACKUP_BACKOFF, DATA_JOB_BACKOFF, DATA_JOB_RETRY};
 use crate::versions::can_store;
 use crate::volumes::backed_up::ready_manager;
@@ -44,12 +44,17 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
         if new_location.is_none() && is_last_known && !lost::has_rejected_last_backup(&draft.record) {
             draft.record.rejected = None;
         }
-        if new_location.is_none() {
+        if old_location.is_some() {
             note_end_of_backups(draft, were_default);
         }
         draft.record.backup = None;
         draft.forget(Activity::Backup);
-        draft.forget(Activity::Verify);
+        if is_damaged(&draft.record) {
+            // The same repository may be used again, so only a verification that succeeds ends this.
+            draft.withdraw(Activity::Verify);
+        } else {
+            draft.forget(Activity::Verify);
+        }
         draft.forget(Activity::Drill);
         draft.record.proof = None;
         if let Some(switch) = &draft.record.switch
