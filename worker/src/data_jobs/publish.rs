@@ -18,6 +18,7 @@ use super::copies::{LockedDirectory, Manifest, at};
 use super::job::{Job, display_name};
 use super::snapshot::{is_inside, overlaps, resolve};
 use crate::connection::StepError;
+use crate::executor::host_paths;
 
 /// Checks that each directory among the trees can be replaced by a rename. It must have no mount point in it, and must
 /// not lie in another of the directories, whose copy could redirect it with a symlink.
@@ -74,7 +75,12 @@ pub(super) fn prepare(job: &Job, copy: &LockedDirectory, trees: &[Tree]) -> Resu
             )));
         }
         match tree {
-            Tree::Directory { path, .. } => stage(job, copy, &data, &resolve(Path::new(path)))?,
+            Tree::Directory { path, .. } => {
+                // Mounting the disk afterwards would hide the restored files.
+                host_paths::check_paths(&[path.into()], &job.resources.containers.data_root)
+                    .map_err(|failure| StepError(failure.message))?;
+                stage(job, copy, &data, &resolve(Path::new(path)))?;
+            }
             Tree::Volume(_) => {
                 if let Ok(volume) = job.volumes().definition(name)
                     && !volume.has_local_data()

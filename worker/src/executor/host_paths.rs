@@ -44,14 +44,18 @@ pub(super) async fn check(task: &Task, data_root: &Path) -> Result<(), Failure> 
     if paths.is_empty() {
         return Ok(());
     }
-    let records = data_root.join(RECORDS);
-    let checking = spawn_blocking(move || {
-        let fstab = fs::read("/etc/fstab").unwrap_or_default();
-        let mounts = mount_table::read().map_err(|error| temporary(&error))?;
-        check_fstab(&paths, &String::from_utf8_lossy(&fstab), &mounts)?;
-        paths.iter().try_for_each(|path| check_record(path, &records, &mounts))
-    });
+    let data_root = data_root.to_owned();
+    let checking = spawn_blocking(move || check_paths(&paths, &data_root));
     checking.await.map_err(|error| temporary(&error))?
+}
+
+/// Fails if one of the paths lacks its disk. Blocks on the file system.
+pub(crate) fn check_paths(paths: &[PathBuf], data_root: &Path) -> Result<(), Failure> {
+    let fstab = fs::read("/etc/fstab").unwrap_or_default();
+    let mounts = mount_table::read().map_err(|error| temporary(&error))?;
+    check_fstab(paths, &String::from_utf8_lossy(&fstab), &mounts)?;
+    let records = data_root.join(RECORDS);
+    paths.iter().try_for_each(|path| check_record(path, &records, &mounts))
 }
 
 fn check_fstab(paths: &[PathBuf], fstab: &str, mounts: &[MountEntry]) -> Result<(), Failure> {
@@ -80,7 +84,7 @@ fn check_record(path: &Path, records: &Path, mounts: &[MountEntry]) -> Result<()
         let is_on_inner_disk = disk.is_some_and(|disk| disk.starts_with(&point));
         if resolved.starts_with(&point) && !is_on_inner_disk && !mounts.iter().any(|mount| mount.point == point) {
             let alternative = format!(
-                "and add it to /etc/fstab; to go on without the data on that disk, delete {} on the task's node",
+                "and add it to /etc/fstab; to go on without the data on that disk, delete {} on that node",
                 record.display()
             );
             return Err(waiting(path, &point, &alternative));
@@ -137,7 +141,7 @@ fn write_record(records: &Path, disk: &Path) -> io::Result<()> {
 fn waiting(path: &Path, point: &Path, alternative: &str) -> Failure {
     Failure {
         message: format!(
-            "the task waits for the disk of host path {}: mount its disk at {}, {alternative}",
+            "host path {} is on a disk that is not mounted: mount its disk at {}, {alternative}",
             path.display(),
             point.display()
         ),
