@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{BackupRecord, DataWork, NodeId, RecoveryPoint, RejectedBackups, Switch, Task, Tree};
+use shoal_proto::model::{
+    Activity, BackupRecord, DataWork, NodeId, RecoveryPoint, RejectedBackups, Switch, SwitchCause, Task, Tree,
+};
 
 use super::draft::Draft;
 use super::slot::{overlaps_a_directory, reaches, uses};
@@ -15,6 +17,7 @@ use crate::predicates::is_live;
 use crate::store::Slot;
 use crate::store::mounts::{file_paths, local_mounts};
 use crate::volumes::backed_up::{has_path, has_tree};
+use crate::volumes::lost;
 use crate::volumes::records::home_name;
 
 /// Updates the records whose last backups hold data that the switch replaces. It must run before the home changes.
@@ -46,11 +49,7 @@ fn update_sharer(draft: &mut Draft<'_>, last: &RecoveryPoint, switch: &Switch, r
     // On the old node, volumes are set aside, but directories stay as they are.
     let is_on_target = draft.record.home == Some(target);
     let is_replaced = |tree: &Tree| is_in_switch(tree) && (is_on_target || matches!(tree, Tree::Volume(_)));
-    let is_changed = |tree: &Tree| match tree {
-        Tree::Volume(_) => is_replaced(tree),
-        Tree::Directory { path, .. } => is_on_target && overlaps_a_directory(trees, path),
-    };
-    if !last.trees.iter().any(is_changed) {
+    if !is_changed_by(switch, &draft.record) {
         return;
     }
     draft.interrupt_backup(switch.activity());
@@ -65,6 +64,32 @@ fn update_sharer(draft: &mut Draft<'_>, last: &RecoveryPoint, switch: &Switch, r
     } else if rejected.contains(last.at) {
         queue_backup(draft, target);
     }
+}
+
+/// Returns whether the switch replaces any of the data that the record's last backup holds.
+fn is_changed_by(switch: &Switch, record: &BackupRecord) -> bool {
+    let trees = &switch.point.trees;
+    let mut held = record.backup.iter().flat_map(|point| &point.trees);
+    held.any(|tree| match tree {
+        Tree::Volume(name) => has_tree(trees, name),
+        Tree::Directory { path, .. } => record.home == Some(switch.to.node) && overlaps_a_directory(trees, path),
+    })
+}
+
+/// Warns if another record's last backup still has the data that a restore has replaced, and no new one is queued.
+pub(super) fn outdated_backup_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let rejected = draft
+        .record
+        .rejected
+        .filter(|_| switch.cause == SwitchCause::Restore && !draft.slot.is_held())?;
+    let is_outdated = |record: &Arc<BackupRecord>| {
+        let is_passed_over = record.backup.as_ref().is_some_and(|point| rejected.contains(point.at));
+        let is_handled = lost::is_rejected(record) || record.job(Activity::Backup).is_some();
+        is_passed_over && !is_handled && is_changed_by(switch, record)
+    };
+    records_on_home(draft).into_iter().any(is_outdated).then(|| {
+        "the last backup of another service or replica has the replaced data: run shoal backup create --all".to_owned()
+    })
 }
 
 /// Queues a scheduled backup if the slot has a schedule, and its data is on this node. The job waits for the switch.
@@ -107,7 +132,7 @@ fn records_on_home<'a>(draft: &Draft<'a>) -> Vec<&'a Arc<BackupRecord>> {
 
 /// Warns if another user of one of the switch's directories is not on the node that has the files now. It names no
 /// service, because the user may not be allowed to see it.
-pub(super) fn warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+pub(super) fn other_node_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let tables = draft.tables;
     let target = switch.to.node;
     // A recovery's plan has its own warnings about such paths.
