@@ -99,31 +99,9 @@ pub fn certificate_status(
             let secret = secret?;
             let leaf = parse(secret);
             is_incomplete = leaf.as_ref().is_ok_and(|leaf| leaf.lacks_intermediate);
-            let outlives_issuer = leaf.as_ref().is_ok_and(Leaf::outlives_issuer);
-            let expiry = leaf.and_then(|leaf| leaf.expiry_for(host));
-            let name = &secret.spec.name;
-            let remedy = format!("run `shoal secret update {name} FILE`, where FILE has the new PEM chain and its key");
+            repair = repair_of_supplied(&secret.spec.name, &leaf, host, now);
             problem.clear();
-            repair = match &expiry {
-                Err(error) => Some(Repair::new(&format!("secret {name}: {error}"), &remedy)),
-                Ok(at) if *at < now + CERTIFICATE_EXPIRY_NOTICE && outlives_issuer => Some(Repair::new(
-                    "that is the expiry of its issuer's certificate in the chain, which Shoal does not renew",
-                    &remedy,
-                )),
-                Ok(at) if *at < now + CERTIFICATE_EXPIRY_NOTICE => {
-                    Some(Repair::new("Shoal does not renew it", &remedy))
-                }
-                Ok(_) if is_incomplete => {
-                    let cause = format!("secret {name} lacks the certificate of its issuer, so many clients reject it");
-                    let remedy = format!(
-                        "run `shoal secret update {name} FILE`, where FILE has the full chain, such as fullchain.pem, \
-                         and its key"
-                    );
-                    Some(Repair::new(&cause, &remedy))
-                }
-                Ok(_) => None,
-            };
-            not_after = expiry.ok();
+            not_after = leaf.and_then(|leaf| leaf.expiry_for(host)).ok();
             next_attempt = None;
         }
     }
@@ -146,4 +124,32 @@ pub fn certificate_status(
         repair,
         is_incomplete,
     })
+}
+
+/// Returns what is wrong with the certificate in the secret `name`, if anything is.
+fn repair_of_supplied(name: &str, leaf: &Result<Leaf, String>, host: &str, now: Timestamp) -> Option<Repair> {
+    let remedy = format!("run `shoal secret update {name} FILE`, where FILE has the new PEM chain and its key");
+    let invalid = |error: &str| Some(Repair::new(&format!("secret {name}: {error}"), &remedy));
+    let leaf = match leaf {
+        Ok(leaf) => leaf,
+        Err(error) => return invalid(error),
+    };
+    let expires_soon = match leaf.expiry_for(host) {
+        Ok(at) => at < now + CERTIFICATE_EXPIRY_NOTICE,
+        Err(error) => return invalid(&error),
+    };
+    if expires_soon && leaf.outlives_issuer() {
+        let cause = "that is the expiry of its issuer's certificate in the chain, which Shoal does not renew";
+        Some(Repair::new(cause, &remedy))
+    } else if expires_soon {
+        Some(Repair::new("Shoal does not renew it", &remedy))
+    } else if leaf.lacks_intermediate {
+        let cause = format!("secret {name} lacks the certificate of its issuer, so many clients reject it");
+        let remedy = format!(
+            "run `shoal secret update {name} FILE`, where FILE has the full chain, such as fullchain.pem, and its key"
+        );
+        Some(Repair::new(&cause, &remedy))
+    } else {
+        None
+    }
 }
