@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hyper::body::Body as _;
-use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
+use hyper::header::{ACCEPT, HeaderValue, LOCATION, SET_COOKIE, USER_AGENT};
 use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use shoal_proto::model::{ProbeFault, ProbeFinding, Route, RouteProbe};
 use tokio::time::timeout;
@@ -40,7 +40,7 @@ pub(crate) async fn run(table: Arc<Table>, rule: Arc<Rule>, turn: usize) -> Opti
             fault: ProbeFault::NoSignInService,
         });
     }
-    let Requests { request, sign_in } = build_requests(&table, &rule, probe)?;
+    let Requests { request, url, sign_in } = build_requests(&table, &rule, probe)?;
     // A probe that hangs must not keep a replaced table in memory.
     drop(table);
     let upstream = copy_upstream(&rule.upstream, turn)?;
@@ -54,7 +54,11 @@ pub(crate) async fn run(table: Arc<Table>, rule: Arc<Rule>, turn: usize) -> Opti
         });
     }
     let mut record = new_record();
-    let outcome = timeout(probe.timeout(), exchange(&rule, &upstream, request, &mut record)).await;
+    let outcome = timeout(
+        probe.timeout(),
+        exchange(&rule, &upstream, request, url.as_ref(), &mut record),
+    )
+    .await;
     let fault = match outcome.unwrap_or(Err(ProbeFault::Timeout)) {
         Err(fault) => fault,
         Ok(()) if record.start.elapsed() > probe.slow => ProbeFault::Slow,
@@ -85,7 +89,7 @@ fn new_record() -> Record {
 async fn failing_sign_in_task(rule: &Rule, request: Request<Body>, turn: usize) -> Option<String> {
     let upstream = copy_upstream(&rule.upstream, turn)?;
     let mut record = new_record();
-    let outcome = timeout(AUTH_TIME, exchange(rule, &upstream, request, &mut record)).await;
+    let outcome = timeout(AUTH_TIME, exchange(rule, &upstream, request, None, &mut record)).await;
     match outcome {
         Ok(Ok(()) | Err(ProbeFault::Status(400..=403 | 405..=499))) => None,
         Ok(Err(_)) | Err(_) => Some(record.task.map(|task| task.name.clone()).unwrap_or_default()),
@@ -94,8 +98,32 @@ async fn failing_sign_in_task(rule: &Rule, request: Request<Body>, turn: usize) 
 
 struct Requests {
     request: Request<Body>,
+    /// What a visitor would have asked for. `None` behind a sign-in service, where a task may send a visitor without an
+    /// identity back to the same page.
+    url: Option<Url>,
     /// The route of the sign-in service, and the request for it.
     sign_in: Option<(Arc<Rule>, Request<Body>)>,
+}
+
+struct Url {
+    /// The scheme and the host.
+    origin: String,
+    path: String,
+}
+
+impl Url {
+    /// Returns whether a browser would ask for this URL again, and in the same way. A cookie may end such a loop.
+    fn is_target_of(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        let Some(location) = headers.get(LOCATION).and_then(|value| value.to_str().ok()) else {
+            return false;
+        };
+        let path = match location.strip_prefix(&self.origin) {
+            Some("") => "/",
+            Some(path) => path,
+            None => location,
+        };
+        status.is_redirection() && path == self.path && !headers.contains_key(SET_COOKIE)
+    }
 }
 
 fn sign_in_service(rule: &Rule) -> Option<&str> {
@@ -153,8 +181,17 @@ fn build_requests(table: &Table, rule: &Rule, probe: &RouteProbe) -> Option<Requ
         }
         chain.headers.edit_request(&mut head.headers, HeaderMap::new());
     }
+    let mut url = None;
+    if sign_in_service(rule).is_none() {
+        let scheme = if rule.route.is_tls { "https" } else { "http" };
+        url = Some(Url {
+            origin: format!("{scheme}://{name}"),
+            path: uri.to_string(),
+        });
+    }
     Some(Requests {
         request: Request::from_parts(head, body),
+        url,
         sign_in,
     })
 }
@@ -179,6 +216,7 @@ async fn exchange(
     rule: &Rule,
     upstream: &Upstream,
     request: Request<Body>,
+    url: Option<&Url>,
     record: &mut Record,
 ) -> Result<(), ProbeFault> {
     let forward = Forward {
@@ -189,7 +227,8 @@ async fn exchange(
     };
     let sent = forward.run_unmeasured(request, upstream).await;
     let (response, _lease) = sent.map_err(|_| ProbeFault::Connection)?;
-    if !is_expected(rule, response.status()) {
+    let is_loop = url.is_some_and(|url| url.is_target_of(response.status(), response.headers()));
+    if is_loop || !is_expected(rule, response.status()) {
         return Err(ProbeFault::Status(response.status().as_u16()));
     }
     let mut body = response.into_body();
@@ -212,5 +251,33 @@ fn is_expected(rule: &Rule, status: StatusCode) -> bool {
         // This is how gRPC servers answer a plain GET.
         405 | 415 => rule.options.h2c,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_redirect_to_the_same_url_without_a_cookie_is_a_loop() {
+        let url = Url {
+            origin: "https://a.com".to_owned(),
+            path: "/".to_owned(),
+        };
+        for (location, is_loop) in [
+            ("https://a.com/", true),
+            ("https://a.com", true),
+            ("/", true),
+            ("/login", false),
+            ("https://a.com.example/", false),
+            ("https://www.a.com/", false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(LOCATION, HeaderValue::from_static(location));
+            assert_eq!(url.is_target_of(StatusCode::FOUND, &headers), is_loop, "{location}");
+            assert!(!url.is_target_of(StatusCode::CREATED, &headers));
+            headers.insert(SET_COOKIE, HeaderValue::from_static("seen=1"));
+            assert!(!url.is_target_of(StatusCode::FOUND, &headers));
+        }
     }
 }

@@ -506,6 +506,10 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
                 "If that time is normal, raise the label {ROUTE_PROBE_SLOW} {how}."
             ))
         }
+        ProbeFault::Status(300..=399) => Some(format!(
+            "If {name} redirects to HTTPS, turn that off, or make it trust the header X-Forwarded-Proto. The proxy \
+             reaches it over HTTP."
+        )),
         ProbeFault::Status(400..=499) if probe.target == "/" => Some(format!(
             "{restart} If the site has no page at /, set the label {ROUTE_PROBE} to a path that it serves."
         )),
