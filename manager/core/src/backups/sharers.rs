@@ -5,9 +5,7 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{
-    Activity, BackupRecord, DataWork, NodeId, RecoveryPoint, RejectedBackups, Switch, SwitchCause, Task, Tree,
-};
+use shoal_proto::model::{Activity, BackupRecord, DataWork, NodeId, RejectedBackups, Switch, SwitchCause, Task, Tree};
 
 use super::draft::Draft;
 use super::slot::{overlaps_a_directory, reaches, uses};
@@ -20,12 +18,11 @@ use crate::volumes::backed_up::{has_path, has_tree};
 use crate::volumes::lost;
 use crate::volumes::records::home_name;
 
-/// Updates the records whose last backups hold data that the switch replaces. It must run before the home changes.
+/// Updates the other records whose data the switch replaces. It must run before the home changes.
 pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {
     for record in records_on_home(draft) {
-        let Some(point) = &record.backup else { continue };
         let mut other = draft.other(record);
-        update_sharer(&mut other, point, switch, rejected);
+        update_sharer(&mut other, switch, rejected);
         if other.record != **record {
             let steps = other.finish();
             draft.steps.extend(steps);
@@ -36,43 +33,50 @@ pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Op
 /// A record that holds only replaced data passes over the same backups, and follows that data if it can. One with other
 /// data still needs its later backups, so a recovery restores those first. It gets a new backup, in case the switch's
 /// service is removed.
-fn update_sharer(draft: &mut Draft<'_>, last: &RecoveryPoint, switch: &Switch, rejected: Option<RejectedBackups>) {
+fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {
     let trees = &switch.point.trees;
     let target = switch.to.node;
+    let last = draft.record.backup.clone().unwrap_or_default();
     let is_in_switch = |tree: &Tree| match tree {
         Tree::Volume(name) => has_tree(trees, name),
         Tree::Directory { path, .. } => has_path(trees.iter(), path),
     };
-    if draft.record.home != Some(target) && last.trees.iter().all(is_in_switch) && can_follow(draft, switch) {
+    let holds_only_switched = !last.trees.is_empty() && last.trees.iter().all(is_in_switch);
+    if draft.record.home != Some(target) && holds_only_switched && can_follow(draft, switch) {
         draft.set_home(Some(target));
+    }
+    let mut own_trees = draft.slot.trees();
+    own_trees.extend_from_slice(&last.trees);
+    if !is_changed_by(switch, draft.record.home, &own_trees) {
+        return;
+    }
+    draft.interrupt_backup(switch.activity());
+    if switch.cause == SwitchCause::Restore {
+        // A failover to that copy would undo the restore.
+        draft.release_standby();
     }
     // On the old node, volumes are set aside, but directories stay as they are.
     let is_on_target = draft.record.home == Some(target);
     let is_replaced = |tree: &Tree| is_in_switch(tree) && (is_on_target || matches!(tree, Tree::Volume(_)));
-    if !is_changed_by(switch, &draft.record) {
-        return;
-    }
-    draft.interrupt_backup(switch.activity());
     if let Some(backup) = &mut draft.record.backup {
         for tree in last.trees.iter().filter(|tree| is_replaced(tree)) {
             backup.identities.remove(tree.name());
         }
     }
     let Some(rejected) = rejected else { return };
-    if last.trees.iter().all(is_replaced) {
+    if holds_only_switched && last.trees.iter().all(is_replaced) {
         draft.record.rejected = Some(rejected);
-    } else if rejected.contains(last.at) {
+    } else if draft.record.backup.is_none() || rejected.contains(last.at) {
         queue_backup(draft, target);
     }
 }
 
-/// Returns whether the switch replaces any of the data that the record's last backup holds.
-fn is_changed_by(switch: &Switch, record: &BackupRecord) -> bool {
-    let trees = &switch.point.trees;
-    let mut held = record.backup.iter().flat_map(|point| &point.trees);
-    held.any(|tree| match tree {
-        Tree::Volume(name) => has_tree(trees, name),
-        Tree::Directory { path, .. } => record.home == Some(switch.to.node) && overlaps_a_directory(trees, path),
+/// Returns whether the switch replaces any files of these trees, whose home is `home`.
+fn is_changed_by(switch: &Switch, home: Option<NodeId>, trees: &[Tree]) -> bool {
+    let switched = &switch.point.trees;
+    trees.iter().any(|tree| match tree {
+        Tree::Volume(name) => has_tree(switched, name),
+        Tree::Directory { path, .. } => home == Some(switch.to.node) && overlaps_a_directory(switched, path),
     })
 }
 
@@ -83,9 +87,9 @@ pub(super) fn outdated_backup_warning(draft: &Draft<'_>, switch: &Switch) -> Opt
         .rejected
         .filter(|_| switch.cause == SwitchCause::Restore && !draft.slot.is_held())?;
     let is_outdated = |record: &Arc<BackupRecord>| {
-        let is_passed_over = record.backup.as_ref().is_some_and(|point| rejected.contains(point.at));
+        let Some(last) = &record.backup else { return false };
         let is_handled = lost::is_rejected(record) || record.job(Activity::Backup).is_some();
-        is_passed_over && !is_handled && is_changed_by(switch, record)
+        rejected.contains(last.at) && !is_handled && is_changed_by(switch, record.home, &last.trees)
     };
     records_on_home(draft).into_iter().any(is_outdated).then(|| {
         "the last backup of another service or replica has the replaced data: run shoal backup create --all".to_owned()
