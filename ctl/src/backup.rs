@@ -320,8 +320,18 @@ fn describe_failover(slot: &BackupStatus, copy: &RecoveryPoint) -> String {
     } else {
         format!("{} is up, and sends its later writes first", slot.node)
     };
+    let mut alternative = String::new();
+    if loses_writes(slot)
+        && let Some(backup) = slot.backup.as_ref().filter(|backup| backup.time > copy.time)
+    {
+        alternative = format!(
+            " The backup of {} is newer, and `shoal backup restore {}` restores it.",
+            utc(backup.time),
+            slot.subject
+        );
+    }
     format!(
-        "The standby copy of {} on {} is {} old, from {}. {consequence}.",
+        "The standby copy of {} on {} is {} old, from {}. {consequence}.{alternative}",
         slot.subject,
         slot.standby_node,
         age(copy),

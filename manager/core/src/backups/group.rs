@@ -15,7 +15,7 @@ use crate::limits::GROUP_TREES_MAX;
 use crate::names::name_list;
 use crate::store::mounts::{data_paths, paths_read_at_home};
 use crate::volumes::advice::forget_command;
-use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, has_path, has_tree, is_among, is_up};
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, has_path, has_tree, is_among, is_bind, is_up};
 use crate::volumes::groups::Group;
 use crate::volumes::records::home_name;
 
@@ -115,12 +115,9 @@ impl<'a> BackedUpSlot<'a> {
         ))
     }
 
-    /// Returns a warning if a restore has left out a host path that a member writes. The backup may hold it, if the
-    /// labels have changed since.
+    /// Returns a warning if a switch has left out a host path that a member writes. A backup may hold it, if the labels
+    /// have changed since.
     pub(super) fn path_left_out(&self, switch: &Switch) -> Option<String> {
-        if switch.cause != SwitchCause::Restore {
-            return None;
-        }
         let mut specs: Vec<&ServiceSpec> = self.specs().collect();
         if specs.is_empty() {
             specs.extend(self.service.map(|service| &service.spec));
@@ -131,6 +128,12 @@ impl<'a> BackedUpSlot<'a> {
         }
         if paths.is_empty() {
             return None;
+        }
+        if switch.cause != SwitchCause::Restore {
+            return Some(format!(
+                "the failover left out {}, which now shows the files of the new node: copy them from the old one",
+                name_list(paths)
+            ));
         }
         Some(format!(
             "the restore left out {}: if the backup has such a path, list it in its service's label {SNAPSHOT_BINDS} \
@@ -184,8 +187,11 @@ impl<'a> BackedUpSlot<'a> {
     pub(super) fn check_takes_group(&self, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
         let tables = self.tables;
         let Some(home) = record.home else { return Ok(()) };
-        if !self.slots.is_group() || home == switch.to.node {
+        if home == switch.to.node {
             return Ok(());
+        }
+        if !self.slots.is_group() {
+            return self.check_has_directories(switch);
         }
         // A recovery restores what there is. It holds the group until the user has given up the rest.
         if tables.node(home).is_none() && self.specs().all(|spec| tables.is_held_by_recovery(spec)) {
@@ -207,6 +213,25 @@ impl<'a> BackedUpSlot<'a> {
             return Ok(());
         }
         self.check_copy_is_complete(switch, home)
+    }
+
+    /// Checks that a failover without a last snapshot has every listed directory. `plan_failover` checks the volumes.
+    fn check_has_directories(&self, switch: &Switch) -> Result<(), String> {
+        if switch.cause == SwitchCause::Restore || switch.stage == SwitchStage::LastSync {
+            return Ok(());
+        }
+        for tree in self.trees() {
+            if let Tree::Directory { name, path } = &tree
+                && is_bind(&tree)
+                && !has_tree(&switch.point.trees, name)
+                && !has_path(switch.point.trees.iter(), path)
+            {
+                return Err(format!(
+                    "the copy lacks {path}; to go on without it, move it from the label {SNAPSHOT_BINDS} to {SNAPSHOT_SKIP}"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the copy to which the group switches has every tree that the group has on its home.

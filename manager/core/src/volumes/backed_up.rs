@@ -475,7 +475,7 @@ fn escape_target(target: &str) -> String {
         .replace('/', "-")
 }
 
-fn is_bind(tree: &Tree) -> bool {
+pub(crate) fn is_bind(tree: &Tree) -> bool {
     tree.name().starts_with(BIND_PREFIX)
 }
 
