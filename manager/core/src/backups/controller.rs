@@ -293,20 +293,22 @@ fn is_obsolete(draft: &Draft<'_>) -> bool {
 /// Returns whether an unwanted record stays, in case its service is created again or its backups are turned on again.
 fn is_remembered(draft: &Draft<'_>) -> bool {
     let record = &draft.record;
+    let is_recent = |at: Timestamp| draft.now < at + REMOVED_RECORD_KEPT;
+    let verification = record.outcomes.get(&Activity::Verify);
+    if is_damaged(record) && verification.is_some_and(|outcome| is_recent(outcome.at)) {
+        return true;
+    }
     let is_removed = draft.slot.service.is_none() && !record.service.is_empty();
     if !is_removed
         && (record.service.is_empty() || default_backups::is_enabled(draft.tables) || record.repository.is_some())
     {
         return false;
     }
-    let is_recent = |at: Timestamp| draft.now < at + REMOVED_RECORD_KEPT;
     // A recovery must still pass over the backups that a restore has rejected.
     let keeps_choice = record.rejected.is_some_and(|rejected| is_recent(rejected.until));
     // If another member of its group made the backups then, they would go to an empty repository.
     let keeps_role = (is_removed || draft.slot.slots.is_group()) && record.idle_since.is_some_and(is_recent);
-    let verification = record.outcomes.get(&Activity::Verify);
-    let keeps_damage = is_damaged(record) && verification.is_some_and(|outcome| is_recent(outcome.at));
-    keeps_choice || keeps_damage || (keeps_role && draft.tables.backup_records().count() <= RECORDS_WITH_REMOVED_MAX)
+    keeps_choice || (keeps_role && draft.tables.backup_records().count() <= RECORDS_WITH_REMOVED_MAX)
 }
 
 /// Removes the jobs that have ended or have lost a node, and acts on their results.

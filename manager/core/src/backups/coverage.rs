@@ -11,6 +11,7 @@ use shoal_proto::model::{
 use shoal_syntax::label::{self, SNAPSHOT_BINDS, SNAPSHOT_SKIP};
 
 use super::group::linked_advice;
+use super::requests::is_only_remembered;
 use super::risk::has_failed_verification;
 use crate::labels::backups::bind_source;
 use crate::limits::BACKED_UP_SLOTS_MAX;
@@ -54,7 +55,8 @@ pub fn unprotected(tables: &Tables) -> Vec<Unprotected> {
 
 /// Returns why a recovery would lack the swarm's state, or the services that were created since its backup.
 fn state_gap(tables: &Tables) -> Option<String> {
-    let Some(record) = tables.backup_record_of("", 0) else {
+    let record = tables.backup_record_of("", 0);
+    let Some(record) = record.filter(|record| !is_only_remembered(tables, record)) else {
         return Some(NOT_ENABLED.to_owned());
     };
     let Some(point) = usable_backup(tables, record) else {
@@ -88,7 +90,7 @@ fn usable_backup<'a>(tables: &Tables, record: &'a BackupRecord) -> Option<&'a Re
 fn record_gap(tables: &Tables, record: &BackupRecord) -> &'static str {
     let has_failed = |activity: Activity| record.outcomes.get(&activity).is_some_and(|last| last.failures > 0);
     if has_failed_verification(tables, record) {
-        "its repository failed the last verification: repair it with restic, and run shoal backup verify"
+        "its repository failed the last verification: repair it with restic or use a new one, and run shoal backup verify"
     } else if has_failed(Activity::Check) || has_failed(Activity::Backup) {
         "the attempt to back it up failed: remove the cause, and run shoal backup create --all"
     } else {

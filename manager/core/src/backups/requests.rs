@@ -50,10 +50,15 @@ pub(crate) fn list(
 }
 
 /// Returns whether the record stays only in case its slot gets backups again.
-fn is_only_remembered(tables: &Tables, record: &BackupRecord) -> bool {
+pub(super) fn is_only_remembered(tables: &Tables, record: &BackupRecord) -> bool {
     let is_idle = record.jobs.is_empty() && record.switch.is_none() && record.copies().next().is_none();
-    if !is_idle || record.repository.is_some() || record.service.is_empty() {
+    if !is_idle || record.repository.is_some() {
         return false;
+    }
+    if record.service.is_empty() {
+        return tables
+            .cluster()
+            .is_some_and(|cluster| !is_requested(&cluster.spec.labels));
     }
     match tables.service_named(&record.service) {
         Some(service) => {
@@ -71,6 +76,7 @@ fn find<'a>(tables: &'a Tables, reference: &str) -> Result<Vec<&'a Arc<BackupRec
         let text = "the swarm's state has no backups: set them up with shoal swarm update --backup-to";
         let record = tables
             .backup_record_of("", 0)
+            .filter(|record| !is_only_remembered(tables, record))
             .ok_or_else(|| not_found(text.to_owned()))?;
         return Ok(vec![record]);
     }
