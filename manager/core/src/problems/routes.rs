@@ -276,7 +276,13 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
     } else if status.problem.is_empty() {
         "Its renewal has not finished."
     } else {
-        fix = with_remedy(&status.problem, &fix);
+        // A shell would expand a wildcard.
+        let retry = format!("shoal route retry {}", if host.starts_with('*') { "" } else { host });
+        fix = format!(
+            "{} The leader must be able to reach the CA. After a repair, `{}` tries again at once.",
+            with_remedy(&status.problem, &fix),
+            retry.trim_end()
+        );
         &status.problem
     };
     let finding = check.add(rule, &format!("The certificate of {host} {state}"), cause, &fix);
