@@ -7,7 +7,7 @@ use shoal_proto::model::{
     UpdateState, Workload,
 };
 use shoal_syntax::label::{
-    ROUTE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_SIGN_IN_PATH, ROUTE_TIMEOUT,
+    ROUTE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_SIGN_IN_PATH, ROUTE_TIMEOUT,
 };
 
 use super::check::{AVAILABILITY, Check, Observations, Subject, Suspect, family, sentence};
@@ -410,7 +410,10 @@ fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) ->
                 "If it waits for a lock, a name server or an outside service, {} may show which.",
                 logs.join(" or ")
             );
-            vec![restart, wait]
+            let overload = format!(
+                "If `shoal route logs {name}` shows too many requests, add replicas or set {ROUTE_RATE_LIMIT}."
+            );
+            vec![restart, wait, overload]
         }
         // The visitors' error rate does not tell an error from a hang.
         Some(ProbeFault::Connection | ProbeFault::NoSignInService) | None => vec![read, restart],
