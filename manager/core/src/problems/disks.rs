@@ -8,6 +8,7 @@ use std::path::Path;
 use shoal_proto::model::{FillingDisk, HealthReport, NodeId, Rule, TaskSpec};
 
 use super::check::{Check, Observations};
+use super::task_fixes::is_safe_to_paste;
 use crate::names::name_list;
 use crate::predicates::is_live;
 use crate::store::Tables;
@@ -84,9 +85,11 @@ pub(super) fn add_full_disk(check: &mut Check<'_>, node: NodeId, name: &str) {
         "A disk that holds the node's data is nearly out of space or inodes, so its tasks may fail to write."
             .to_owned();
     let mut inode_advice = "`df -i` shows whether inodes have run out.";
+    let mut fullest_path = None;
     if let Some(report) = check.observed.reports.get(&node) {
         let fullest = report.filling_disks.iter().max_by_key(|disk| disk.used_percent);
         if let Some(disk) = fullest {
+            fullest_path = Some(disk.path.clone());
             cause += &format!(" The disk of {} is {}% full.", disk.path, disk.used_percent);
             if disk.used_percent < ROOMY_DISK_PERCENT {
                 cause += " It had free space at the last report, so inodes are the likely cause.";
@@ -99,7 +102,13 @@ pub(super) fn add_full_disk(check: &mut Check<'_>, node: NodeId, name: &str) {
     if inode_advice == FREE_INODES {
         steps.reverse();
     }
-    let fix = steps.join(" ");
+    let mut fix = steps.join(" ");
+    if let Some(path) = fullest_path.filter(|path| is_safe_to_paste(path) && !path.contains(' ')) {
+        fix += &format!(
+            " For files outside Shoal, `du -xh $(stat -c %m {path}) | sort -h | tail` lists the disk's largest \
+             directories."
+        );
+    }
     add_problem(check, node, Rule::DiskFull, &title, &cause, &fix);
 }
 
