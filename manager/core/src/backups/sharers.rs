@@ -16,7 +16,6 @@ use crate::store::Slot;
 use crate::store::mounts::{file_paths, local_mounts};
 use crate::volumes::backed_up::{has_path, has_tree};
 use crate::volumes::lost;
-use crate::volumes::records::home_name;
 
 /// Updates the other records whose data the switch replaces. It must run before the home changes.
 pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {
@@ -156,9 +155,8 @@ pub(super) fn other_node_warning(draft: &Draft<'_>, switch: &Switch) -> Option<S
         let mut tasks = tables.node_tasks(source);
         if tasks.any(|task| is_other(task) && is_affected(task) && is_elsewhere(task)) {
             return Some(format!(
-                "another service or replica has used {path} on {}, and does not get the files that are now on {}: give \
-                 services that share data the label shoal.home=true",
-                home_name(tables, source),
+                "another service or replica has used {path}, but is not on {} with its files now: give services that \
+                 share data the label shoal.home=true",
                 node_name(tables, target)
             ));
         }
