@@ -49,6 +49,7 @@ fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<Reject
     if !is_changed_by(switch, draft.record.home, &own_trees) {
         return;
     }
+    let was_backing_up = draft.record.job(Activity::Backup).is_some();
     draft.interrupt_backup(switch.activity());
     if switch.cause == SwitchCause::Restore {
         // A failover to that copy would undo the restore.
@@ -62,10 +63,15 @@ fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<Reject
             backup.identities.remove(tree.name());
         }
     }
-    let Some(rejected) = rejected else { return };
-    if holds_only_switched && last.trees.iter().all(is_replaced) {
-        draft.record.rejected = Some(rejected);
-    } else if draft.record.backup.is_none() || rejected.contains(last.at) {
+    let mut needs_backup = was_backing_up;
+    if let Some(rejected) = rejected {
+        if holds_only_switched && last.trees.iter().all(is_replaced) {
+            draft.record.rejected = Some(rejected);
+        } else {
+            needs_backup |= rejected.contains(last.at);
+        }
+    }
+    if needs_backup {
         queue_backup(draft, target);
     }
 }
