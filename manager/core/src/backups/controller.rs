@@ -17,7 +17,7 @@ use shoal_proto::model::{
 };
 
 use super::draft::Draft;
-use super::risk::is_damaged;
+use super::risk::failed_proof_at;
 use super::slot::{overlaps_a_directory, users_of};
 use super::{drill, schedule, standby, switch};
 use crate::labels::backups::is_requested;
@@ -294,8 +294,7 @@ fn is_obsolete(draft: &Draft<'_>) -> bool {
 fn is_remembered(draft: &Draft<'_>) -> bool {
     let record = &draft.record;
     let is_recent = |at: Timestamp| draft.now < at + REMOVED_RECORD_KEPT;
-    let verification = record.outcomes.get(&Activity::Verify);
-    if is_damaged(record) && verification.is_some_and(|outcome| is_recent(outcome.at)) {
+    if failed_proof_at(record).is_some_and(is_recent) {
         return true;
     }
     let is_removed = draft.slot.service.is_none() && !record.service.is_empty();

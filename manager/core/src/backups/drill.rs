@@ -213,6 +213,8 @@ pub(super) fn on_passed(draft: &mut Draft<'_>, job: &DataJob, service: &str, det
 
 /// Describes the failure of the last drill, without the container's output.
 pub(super) fn problem(record: &BackupRecord) -> Option<String> {
+    // The outcome is kept while the slot has no backups, in case it gets them again.
+    record.repository.as_ref()?;
     let outcome = record
         .outcomes
         .get(&Activity::Drill)

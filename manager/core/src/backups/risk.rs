@@ -59,11 +59,15 @@ pub(super) fn has_failed_verification(tables: &Tables, record: &BackupRecord) ->
         .is_some_and(|outcome| outcome.failures > 0)
 }
 
-/// Returns whether the record's own last verification has failed, whichever repository it has now.
-pub(super) fn is_damaged(record: &BackupRecord) -> bool {
-    let last = record.outcomes.get(&Activity::Verify);
-    last.is_some_and(|outcome| outcome.failures > 0)
+/// Returns when the record's last verification or drill failed, if one of them has.
+pub(super) fn failed_proof_at(record: &BackupRecord) -> Option<Timestamp> {
+    let outcomes = PROOFS.iter().filter_map(|activity| record.outcomes.get(activity));
+    let failed = outcomes.filter(|outcome| outcome.failures > 0);
+    failed.map(|outcome| outcome.at).max()
 }
+
+/// The activities that show whether backups can be restored.
+pub(super) const PROOFS: [Activity; 2] = [Activity::Verify, Activity::Drill];
 
 /// Formats the time between two instants, rounded up to a second.
 pub(super) fn age(now: Timestamp, earlier: Timestamp) -> String {

@@ -11,7 +11,7 @@ use super::credentials;
 use super::draft::Draft;
 use super::drill;
 use super::first_backup;
-use super::risk::{has_failed_verification, is_damaged};
+use super::risk::{PROOFS, has_failed_verification};
 use crate::limits::{BACKUP_BACKOFF, DATA_JOB_BACKOFF, DATA_JOB_RETRY};
 use crate::versions::can_store;
 use crate::volumes::backed_up::ready_manager;
@@ -49,13 +49,12 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
         }
         draft.record.backup = None;
         draft.forget(Activity::Backup);
-        if is_damaged(&draft.record) {
-            // The same repository may be used again, so only a verification that succeeds ends this.
-            draft.withdraw(Activity::Verify);
-        } else {
-            draft.forget(Activity::Verify);
+        for activity in PROOFS {
+            draft.withdraw(activity);
+            // The same repository may be used again, so only a success ends a failure.
+            let outcomes = &mut draft.record.outcomes;
+            outcomes.retain(|kind, outcome| *kind != activity || outcome.failures > 0);
         }
-        draft.forget(Activity::Drill);
         draft.record.proof = None;
         if let Some(switch) = &draft.record.switch
             && switch.activity() == Activity::Restore

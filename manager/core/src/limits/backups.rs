@@ -68,8 +68,8 @@ pub(crate) const DRILL_COMMAND_BYTES: usize = 4 << 10;
 /// The maximum size of a drill's secrets and configs together. They are sent in one message, with the job.
 pub(crate) const DRILL_SECRET_BYTES: usize = 2 << 20;
 
-/// How long an unwanted record remembers that it made default backups, or that a restore has passed over its
-/// last backup.
+/// How long an unwanted record remembers that it made default backups, that its verification or drill has
+/// failed, or that a restore has passed over its last backup.
 pub(crate) const REMOVED_RECORD_KEPT: Duration = Duration::from_hours(30 * 24);
 
 /// Beyond this many backup records, none stays only for a removed service's default backups. That leaves half of the
