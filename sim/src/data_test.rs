@@ -22,6 +22,7 @@ mod placement;
 mod project;
 mod projects;
 mod releases;
+mod sharers;
 mod site;
 mod stops;
 mod swarm;

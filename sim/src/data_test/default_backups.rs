@@ -4,10 +4,10 @@ use shoal_manager_core::backups::{repository, unprotected, warnings};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, Repository,
-    SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec,
+    SecretOrConfigKind, SecretOrConfigSpec, Sensitive, ServiceSpec,
 };
 
-use super::backups::{RESTORE, assert_has, backup_record, backup_request, labelled, perform, seconds, settle};
+use super::backups::{RESTORE, assert_has, backup_record, labelled, perform, seconds, settle};
 use super::swarm::Swarm;
 use crate::network::HostId;
 
@@ -52,7 +52,7 @@ fn create(swarm: &mut Swarm, name: &str, labels: &[(&str, &str)]) -> Result<Cont
 }
 
 /// Turns on the default, and then starts the service `db`.
-fn start(labels: &[(&str, &str)]) -> Swarm {
+pub(super) fn start(labels: &[(&str, &str)]) -> Swarm {
     let mut swarm = Swarm::form(1, FormatVersion::CURRENT, "default backups");
     let spec = keys("RESTIC_PASSWORD=master");
     swarm
@@ -67,7 +67,7 @@ fn start(labels: &[(&str, &str)]) -> Swarm {
     swarm
 }
 
-fn bind(path: &str) -> Mount {
+pub(super) fn bind(path: &str) -> Mount {
     let kind = MountKind::Bind {
         source: path.to_owned(),
         options: Default::default(),
@@ -75,7 +75,7 @@ fn bind(path: &str) -> Mount {
     Mount::new(kind, path)
 }
 
-fn wait_until_protected(swarm: &mut Swarm) {
+pub(super) fn wait_until_protected(swarm: &mut Swarm) {
     swarm.run_for(seconds(60));
     swarm.run_until("everything has a backup", |tables| unprotected(tables).is_empty());
 }
@@ -334,41 +334,6 @@ fn a_member_keeps_its_role_when_its_group_is_created_again() {
 }
 
 #[test]
-fn a_service_that_shares_only_a_directory_follows_it_to_another_node() {
-    let mut swarm = start(&[]);
-    swarm.update(|spec| {
-        spec.task.container.mounts = vec![bind("/srv/shared")];
-        spec.labels
-            .insert("shoal.snapshot.binds".to_owned(), "/srv/shared".to_owned());
-    });
-    swarm.run_for(seconds(30));
-    let home = backup_record(&swarm).unwrap().home.unwrap();
-    let tables = swarm.tables().unwrap();
-    let other_worker = tables.nodes().find(|node| node.id != home && node.manager.is_none());
-    let target = other_worker.unwrap().id;
-    let mut other = tables.service_named("db").unwrap().spec.clone();
-    other.name = "other".to_owned();
-    let spec = Box::new(other);
-    let host = swarm.world.hosts.iter().position(|host| host.node == target).unwrap();
-    assert!(swarm.set_availability(HostId(host), Availability::Pause));
-    swarm.request(ControlRequest::CreateService { spec }).unwrap();
-    swarm.run_for(seconds(90));
-    assert!(swarm.set_availability(HostId(host), Availability::Active));
-    assert_eq!(
-        swarm.tables().unwrap().backup_record_of("other", 1).unwrap().home,
-        Some(home)
-    );
-    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
-    let restore = BackupAction::Restore {
-        at: None,
-        node: Some(target.to_string()),
-    };
-    perform(&mut swarm, restore, Activity::Restore);
-    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
-    assert_eq!(record.home, Some(target));
-}
-
-#[test]
 fn a_removed_service_remembers_which_backup_its_restore_passed_over() {
     let mut swarm = after_restore_of_earlier_backup();
     let reference = "db".to_owned();
@@ -376,38 +341,6 @@ fn a_removed_service_remembers_which_backup_its_restore_passed_over() {
     swarm.run_for(seconds(30));
     let record = swarm.tables().unwrap().backup_record_of("db", 1);
     assert!(record.is_some_and(|record| record.rejected.is_some()), "{record:?}");
-}
-
-/// Returns the error of a restore of `db` on another node, where a service with these labels has data at an outer path.
-fn refusal_beside(labels: &[(&str, &str)]) -> String {
-    let mut swarm = start(&[("shoal.home", "true"), ("shoal-project-binds", "/srv/app/data")]);
-    swarm.update(|spec| spec.task.container.mounts.push(bind("/srv/app/data")));
-    wait_until_protected(&mut swarm);
-    let tables = swarm.tables().unwrap();
-    let home = tables.home_of("db").unwrap().node;
-    let other_worker = tables.nodes().find(|node| node.id != home && node.manager.is_none());
-    let other_node = other_worker.unwrap().id;
-    let mut other = labelled(labels);
-    other.name = "staging_files".to_owned();
-    other.task.container.mounts = vec![bind("/srv/app")];
-    other.task.placement.constraints = vec![format!("node.id=={other_node}")];
-    let spec = Box::new(other);
-    swarm.request(ControlRequest::CreateService { spec }).unwrap();
-    swarm.run_for(seconds(10));
-    let restore = BackupAction::Restore {
-        at: None,
-        node: Some(other_node.to_string()),
-    };
-    backup_request(&mut swarm, restore).unwrap_err().message
-}
-
-#[test]
-fn a_restore_does_not_replace_the_directory_of_another_service() {
-    let with_home = [("shoal.home", "true"), ("com.docker.stack.namespace", "staging")];
-    for labels in [&with_home[..], &[]] {
-        let refusal = refusal_beside(labels);
-        assert_has(&refusal, "service staging_files has its own data in /srv/app");
-    }
 }
 
 #[test]
@@ -422,44 +355,16 @@ fn a_restore_on_a_drained_node_warns_that_the_service_waits() {
     assert_has(&outcome.details.warning, "takes no new tasks");
 }
 
-/// Restores `db` after the service `other`, which has its volume and these mounts, has made a later backup.
-fn after_restore_beside(mounts: Vec<Mount>) -> Swarm {
+#[test]
+fn a_failed_drill_outlasts_a_pause_of_the_backups() {
     let mut swarm = start(&[]);
-    swarm.allows_overlap = true;
     wait_until_protected(&mut swarm);
-    let mut other = labelled(&[]);
-    other.name = "other".to_owned();
-    other.task.container.mounts.extend(mounts);
-    let home = backup_record(&swarm).unwrap().home.unwrap();
-    other.task.placement.constraints = vec![format!("node.id=={home}")];
-    let spec = Box::new(other);
-    swarm.request(ControlRequest::CreateService { spec }).unwrap();
-    swarm.run_for(seconds(60));
-    swarm.run_until("the other service has a later backup", |tables| {
-        let record = tables.backup_record_of("other", 1);
-        record.is_some_and(|record| record.backup.is_some())
-    });
-    perform(&mut swarm, RESTORE, Activity::Restore);
-    swarm
-}
-
-#[test]
-fn a_restore_passes_over_the_backups_of_another_service_with_its_volume() {
-    let swarm = after_restore_beside(Vec::new());
-    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
-    assert!(record.rejected.is_some(), "{record:?}");
-}
-
-#[test]
-fn a_service_that_also_has_its_own_volume_gets_a_new_backup_instead() {
-    let own = MountKind::Volume {
-        source: "own".to_owned(),
-        options: Default::default(),
-    };
-    let mut swarm = after_restore_beside(vec![Mount::new(own, "/own")]);
-    let restore = backup_record(&swarm).unwrap().rejected.unwrap();
+    let command = Some(Sensitive("false".to_owned()));
+    perform(&mut swarm, BackupAction::Drill { command }, Activity::Drill);
+    set_swarm_labels(&mut swarm, &[]);
     swarm.run_for(seconds(30));
-    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
-    assert_eq!(record.rejected, None);
-    assert!(record.backup.as_ref().unwrap().at >= restore.until, "{record:?}");
+    assert!(!swarm.explain().contains("drill"));
+    set_swarm_labels(&mut swarm, DEFAULT);
+    swarm.run_for(seconds(5));
+    assert_has(&swarm.explain(), "the last drill failed");
 }

@@ -1,0 +1,158 @@
+//! Tests what a restore does to other services that use its data or its paths, without being in its group.
+
+use shoal_proto::model::{Activity, Availability, BackupAction, ControlRequest, Mount, MountKind};
+
+use super::backups::{FORCED_FAILOVER, RESTORE, assert_has, backup_record, backup_request, labelled, perform, seconds};
+use super::default_backups::{bind, start, wait_until_protected};
+use super::swarm::Swarm;
+use crate::network::HostId;
+
+/// Returns the error of a restore of `db` on another node, where a service with these labels has data at an outer path.
+fn refusal_beside(labels: &[(&str, &str)]) -> String {
+    let mut swarm = start(&[("shoal.home", "true"), ("shoal-project-binds", "/srv/app/data")]);
+    swarm.update(|spec| spec.task.container.mounts.push(bind("/srv/app/data")));
+    wait_until_protected(&mut swarm);
+    let tables = swarm.tables().unwrap();
+    let home = tables.home_of("db").unwrap().node;
+    let other_worker = tables.nodes().find(|node| node.id != home && node.manager.is_none());
+    let other_node = other_worker.unwrap().id;
+    let mut other = labelled(labels);
+    other.name = "staging_files".to_owned();
+    other.task.container.mounts = vec![bind("/srv/app")];
+    other.task.placement.constraints = vec![format!("node.id=={other_node}")];
+    let spec = Box::new(other);
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    swarm.run_for(seconds(10));
+    let restore = BackupAction::Restore {
+        at: None,
+        node: Some(other_node.to_string()),
+    };
+    backup_request(&mut swarm, restore).unwrap_err().message
+}
+
+#[test]
+fn a_restore_does_not_replace_the_directory_of_another_service() {
+    let with_home = [("shoal.home", "true"), ("com.docker.stack.namespace", "staging")];
+    for labels in [&with_home[..], &[]] {
+        let refusal = refusal_beside(labels);
+        assert_has(&refusal, "service staging_files has its own data in /srv/app");
+    }
+}
+
+#[test]
+fn a_service_that_shares_only_a_directory_follows_it_to_another_node() {
+    let mut swarm = start(&[]);
+    swarm.update(|spec| {
+        spec.task.container.mounts = vec![bind("/srv/shared")];
+        spec.labels
+            .insert("shoal.snapshot.binds".to_owned(), "/srv/shared".to_owned());
+    });
+    swarm.run_for(seconds(30));
+    let home = backup_record(&swarm).unwrap().home.unwrap();
+    let tables = swarm.tables().unwrap();
+    let other_worker = tables.nodes().find(|node| node.id != home && node.manager.is_none());
+    let target = other_worker.unwrap().id;
+    let mut other = tables.service_named("db").unwrap().spec.clone();
+    other.name = "other".to_owned();
+    let spec = Box::new(other);
+    let host = swarm.world.hosts.iter().position(|host| host.node == target).unwrap();
+    assert!(swarm.set_availability(HostId(host), Availability::Pause));
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    swarm.run_for(seconds(90));
+    assert!(swarm.set_availability(HostId(host), Availability::Active));
+    assert_eq!(
+        swarm.tables().unwrap().backup_record_of("other", 1).unwrap().home,
+        Some(home)
+    );
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
+    let restore = BackupAction::Restore {
+        at: None,
+        node: Some(target.to_string()),
+    };
+    perform(&mut swarm, restore, Activity::Restore);
+    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
+    assert_eq!(record.home, Some(target));
+}
+
+/// Restores `db` after the service `other`, which has its volume and these mounts, has made a later backup.
+fn after_restore_beside(mounts: Vec<Mount>) -> Swarm {
+    let mut swarm = start(&[]);
+    swarm.allows_overlap = true;
+    wait_until_protected(&mut swarm);
+    let mut other = labelled(&[]);
+    other.name = "other".to_owned();
+    other.task.container.mounts.extend(mounts);
+    let home = backup_record(&swarm).unwrap().home.unwrap();
+    other.task.placement.constraints = vec![format!("node.id=={home}")];
+    let spec = Box::new(other);
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    swarm.run_for(seconds(60));
+    swarm.run_until("the other service has a later backup", |tables| {
+        let record = tables.backup_record_of("other", 1);
+        record.is_some_and(|record| record.backup.is_some())
+    });
+    perform(&mut swarm, RESTORE, Activity::Restore);
+    swarm
+}
+
+#[test]
+fn a_restore_passes_over_the_backups_of_another_service_with_its_volume() {
+    let swarm = after_restore_beside(Vec::new());
+    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
+    assert!(record.rejected.is_some(), "{record:?}");
+}
+
+#[test]
+fn a_service_that_also_has_its_own_volume_gets_a_new_backup_instead() {
+    let own = MountKind::Volume {
+        source: "own".to_owned(),
+        options: Default::default(),
+    };
+    let mut swarm = after_restore_beside(vec![Mount::new(own, "/own")]);
+    let restore = backup_record(&swarm).unwrap().rejected.unwrap();
+    swarm.run_for(seconds(30));
+    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
+    assert_eq!(record.rejected, None);
+    assert!(record.backup.as_ref().unwrap().at >= restore.until, "{record:?}");
+}
+
+#[test]
+fn a_restore_retires_the_standby_copy_of_another_service_with_its_volume() {
+    let mut swarm = start(&[("shoal.standby", "1h")]);
+    swarm.allows_overlap = true;
+    wait_until_protected(&mut swarm);
+    let standby = |swarm: &Swarm| {
+        backup_record(swarm)
+            .unwrap()
+            .standby
+            .as_ref()
+            .map(|standby| standby.copy)
+    };
+    let old_copy = standby(&swarm).unwrap();
+    let home = backup_record(&swarm).unwrap().home.unwrap();
+    let mut other = labelled(&[]);
+    other.name = "other".to_owned();
+    other.task.placement.constraints = vec![format!("node.id=={home}")];
+    let spec = Box::new(other);
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    swarm.run_for(seconds(90));
+
+    let reference = "other".to_owned();
+    let request = RESTORE;
+    swarm
+        .request(ControlRequest::RequestBackupAction { reference, request })
+        .unwrap();
+    swarm.run_for(seconds(30));
+    assert!(standby(&swarm).is_some_and(|copy| copy != old_copy));
+}
+
+#[test]
+fn a_failover_names_the_directories_that_its_copy_lacks() {
+    let mut swarm = start(&[("shoal.standby", "1h")]);
+    wait_until_protected(&mut swarm);
+    swarm.update(|spec| spec.task.container.mounts.push(bind("/srv/files")));
+    swarm.run_for(seconds(30));
+    perform(&mut swarm, FORCED_FAILOVER, Activity::Failover);
+    let outcome = &backup_record(&swarm).unwrap().outcomes[&Activity::Failover];
+    assert_has(&outcome.details.warning, "the failover left out /srv/files of db");
+}
