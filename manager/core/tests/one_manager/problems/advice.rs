@@ -99,6 +99,27 @@ fn earlier_slowness_does_not_clear_a_release() {
 }
 
 #[test]
+fn a_redirect_to_the_same_url_names_the_forwarded_header() {
+    let mut swarm = Swarm::new();
+    swarm.create(probed(service("web", 1)));
+    swarm.wait(30);
+    for _ in 0..3 {
+        swarm.report(HealthReport {
+            route_probes: vec![ProbeFinding {
+                url: SITE.to_owned(),
+                task: "web.1".to_owned(),
+                fault: ProbeFault::Status(301),
+            }],
+            ..HealthReport::default()
+        });
+        swarm.wait(40);
+    }
+    let problem = &swarm.announced()[0].problem;
+    assert!(problem.cause.contains("redirected to the same URL"), "{problem:?}");
+    assert!(problem.fix.contains("X-Forwarded-Proto"), "{problem:?}");
+}
+
+#[test]
 fn only_the_build_cache_is_pruned_without_a_prompt() {
     let mut swarm = Swarm::new();
     swarm.host.input(Input::Shortage {
