@@ -10,18 +10,20 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    BackupRecord, Condition, LostData, NodeId, Service, ServiceSpec, SwarmRecovery, TaskState, Timestamp,
+    Availability, BackupRecord, Condition, LostData, NodeId, Service, ServiceSpec, SwarmRecovery, TaskState, Timestamp,
 };
 
 use super::isolation;
 use super::readiness::{Readiness, readiness};
 use super::scheduler::evaluate_filters;
+use crate::constraint::satisfies_all;
 use crate::limits::RECOVERY_POLL;
 use crate::names::node_name;
 use crate::plan::{Plan, Step};
 use crate::predicates::is_live;
 use crate::store::Tables;
 use crate::store::mounts::namespace_owners;
+use crate::volumes::groups::Group;
 use crate::volumes::lost_mounts::ServiceMounts;
 use crate::volumes::slot_set::members;
 use crate::volumes::{lost, lost_placement};
@@ -259,9 +261,15 @@ fn forget_old_nodes(tables: &Tables, recovery: &SwarmRecovery, service: &str, pl
             plan.push(Step::DeleteVolumeRecord { id: record.id });
         }
     }
-    for member in members(tables, service) {
-        if let Some(home) = tables.home_of(&member).filter(|home| is_gone(home.node)) {
-            plan.push(Step::DeleteHome { id: home.id });
+    if let Some(steps) = home_with_paths(tables, service) {
+        for step in steps {
+            plan.push(step);
+        }
+    } else {
+        for member in members(tables, service) {
+            if let Some(home) = tables.home_of(&member).filter(|home| is_gone(home.node)) {
+                plan.push(Step::DeleteHome { id: home.id });
+            }
         }
     }
     for record in tables.service_backup_records(service) {
@@ -273,4 +281,17 @@ fn forget_old_nodes(tables: &Tables, recovery: &SwarmRecovery, service: &str, pl
             })));
         }
     }
+}
+
+/// Returns the steps that give a group whose home is gone the node on which the plan has its given-up host paths. Returns
+/// `None` if it has none, or cannot run there.
+fn home_with_paths(tables: &Tables, service: &str) -> Option<Vec<Step>> {
+    if tables.node(tables.home_of(service)?.node).is_some() {
+        return None;
+    }
+    let node = tables.node(lost::node_of_paths(tables, service, 1)?)?;
+    let group = Group::of(tables, service)?;
+    let mut specs = group.members.iter();
+    let can_run = specs.all(|spec| satisfies_all(&spec.task.placement.constraints, node));
+    (can_run && node.spec.availability == Availability::Active).then(|| group.set_home(node.id))
 }

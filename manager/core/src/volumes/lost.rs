@@ -128,6 +128,21 @@ pub(crate) fn has_restored_path(tables: &Tables, old_node: NodeId, path: &str) -
     })
 }
 
+/// Returns the node on which the recovery has put a host path that the slot mounts. For a path that was given up, that is
+/// the node which the plan names, where the user may have put the files.
+pub(crate) fn node_of_paths(tables: &Tables, service: &str, slot: u64) -> Option<NodeId> {
+    let recovery = tables.recovery()?;
+    let data = recovery.data.iter().find(|data| {
+        let is_used = data
+            .users
+            .iter()
+            .any(|(name, used_by)| name == service && *used_by == slot);
+        is_used && data.name.starts_with('/') && data.state != LostDataState::Missing
+    })?;
+    let old_node = recovery.old_nodes.iter().find(|old| old.id == data.node);
+    data.target.or_else(|| old_node?.successor)
+}
+
 pub(crate) fn was_tried(record: &BackupRecord) -> bool {
     record.switch.is_some() || record.outcomes.contains_key(&Activity::Restore)
 }

@@ -1,5 +1,6 @@
 //! Tests of a held restore: no service starts before its data is back, and nothing acts as the old swarm.
 
+mod more_hosts;
 mod mounts;
 mod nested_paths;
 mod rejected_backups;

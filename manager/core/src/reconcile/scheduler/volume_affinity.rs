@@ -27,12 +27,13 @@ use crate::names::{display_name, node_name, task_name};
 use crate::predicates::{
     ASSUMED_LOST, accepts_tasks, is_assumed_lost, is_awaited, is_in_maintenance, is_live, is_stopped, may_start_first,
 };
-use crate::store::mounts::{data_paths, has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
+use crate::store::mounts::{data_paths, file_paths, has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
 use crate::volumes::advice::{self, give_up_home};
 use crate::volumes::backed_up::{home_of_binds, lacks_volume, switch_of, wants_standby};
 use crate::volumes::evidence::Evidence;
 use crate::volumes::groups::{self, Group, earlier_home, required_home};
+use crate::volumes::lost;
 use crate::volumes::lost_placement::collision;
 use crate::volumes::records::{self, Records};
 use crate::volumes::reports::is_being_moved;
@@ -181,7 +182,7 @@ impl<'a> Search<'a, '_> {
     /// 1. the node on which the slot ran before its migration from Docker;
     /// 2. its own volumes;
     /// 3. the bind mounts that its snapshots include;
-    /// 4. other host paths that it writes, on an earlier home or on a node in maintenance;
+    /// 4. other host paths that it writes, on an earlier home or on a node in maintenance, or that a recovery has placed;
     /// 5. unused copies that it can take over;
     /// 6. its anonymous volumes;
     /// 7. the volumes that it only reads;
@@ -713,8 +714,12 @@ impl<'a> Search<'a, '_> {
 const NO_REMEDY: &str = "";
 const SEE_MOVES: &str = "see shoal move ls";
 
-/// Returns the node on which the slot has written to host paths, if that was its home or is in maintenance.
+/// Returns the node on which the slot has written to host paths, if that was its home or is in maintenance, or the node
+/// that got them in a recovery.
 fn node_of_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
+    if let Some(node) = node_of_recovered_paths(tables, task) {
+        return Some(node);
+    }
     let writes_host_paths = data_paths(&task.spec).next().is_some();
     if !writes_host_paths {
         return None;
@@ -725,6 +730,16 @@ fn node_of_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
     let last_task = records::last_started(tables, (task.service, Slot::of(task)))?;
     let node = tables.node(last_task.node?)?;
     if is_in_maintenance(node) { Some(node.id) } else { None }
+}
+
+/// Returns the node that got the slot's host paths in a recovery, unless the slot has since run on another.
+fn node_of_recovered_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
+    let node = lost::node_of_paths(tables, &task.service_name, task.slot)?;
+    let last_task = records::last_started(tables, (task.service, Slot::of(task)));
+    let last_node = last_task.and_then(|last| tables.node(last.node?));
+    let has_moved = last_node.is_some_and(|last| last.id != node);
+    let has_paths = file_paths(&task.spec).next().is_some();
+    (has_paths && !has_moved).then_some(node)
 }
 
 fn is_on_one_node(copies: &Records) -> bool {
