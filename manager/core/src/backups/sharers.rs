@@ -8,7 +8,7 @@ use std::sync::Arc;
 use shoal_proto::model::{Activity, BackupRecord, DataWork, NodeId, RejectedBackups, Switch, SwitchCause, Task, Tree};
 
 use super::draft::Draft;
-use super::slot::{overlaps_a_directory, reaches, uses};
+use super::slot::{overlaps_a_directory, reaches, unreachable_home, uses};
 use super::standby::check_fit;
 use crate::names::node_name;
 use crate::predicates::is_live;
@@ -33,14 +33,9 @@ pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Op
 /// data still needs its later backups, so a recovery restores those first. It gets a new backup, in case the switch's
 /// service is removed.
 fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {
-    let trees = &switch.point.trees;
     let target = switch.to.node;
     let last = draft.record.backup.clone().unwrap_or_default();
-    let is_in_switch = |tree: &Tree| match tree {
-        Tree::Volume(name) => has_tree(trees, name),
-        Tree::Directory { path, .. } => has_path(trees.iter(), path),
-    };
-    let holds_only_switched = !last.trees.is_empty() && last.trees.iter().all(is_in_switch);
+    let holds_only_switched = !last.trees.is_empty() && last.trees.iter().all(|tree| is_in_switch(switch, tree));
     if draft.record.home != Some(target) && holds_only_switched && can_follow(draft, switch) {
         draft.set_home(Some(target));
     }
@@ -52,12 +47,11 @@ fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<Reject
     let was_backing_up = draft.record.job(Activity::Backup).is_some();
     draft.interrupt_backup(switch.activity());
     if switch.cause == SwitchCause::Restore {
-        // A failover to that copy would undo the restore.
-        draft.release_standby();
+        retire_standby(draft, switch);
     }
     // On the old node, volumes are set aside, but directories stay as they are.
     let is_on_target = draft.record.home == Some(target);
-    let is_replaced = |tree: &Tree| is_in_switch(tree) && (is_on_target || matches!(tree, Tree::Volume(_)));
+    let is_replaced = |tree: &Tree| is_in_switch(switch, tree) && (is_on_target || matches!(tree, Tree::Volume(_)));
     if let Some(backup) = &mut draft.record.backup {
         for tree in last.trees.iter().filter(|tree| is_replaced(tree)) {
             backup.identities.remove(tree.name());
@@ -73,6 +67,29 @@ fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<Reject
     }
     if needs_backup {
         queue_backup(draft, target);
+    }
+}
+
+/// Retires a standby copy to which a failover would undo the restore. One that may be the only way back to other data
+/// stays, and so does one that a failover is using.
+fn retire_standby(draft: &mut Draft<'_>, switch: &Switch) {
+    let mut held = draft.record.standby.iter().flat_map(|standby| &standby.point.trees);
+    let has_other_data = held.any(|tree| !is_in_switch(switch, tree));
+    let is_home_lost = unreachable_home(draft.tables, &draft.record).is_some();
+    if draft.record.switch.is_some() || (has_other_data && is_home_lost) {
+        return;
+    }
+    draft.release_standby();
+    if let Some(incomplete) = draft.record.next_standby {
+        draft.discard(incomplete);
+    }
+}
+
+fn is_in_switch(switch: &Switch, tree: &Tree) -> bool {
+    let switched = &switch.point.trees;
+    match tree {
+        Tree::Volume(name) => has_tree(switched, name),
+        Tree::Directory { path, .. } => has_path(switched.iter(), path),
     }
 }
 

@@ -111,6 +111,14 @@ impl<'a> BackedUpSlot<'a> {
 
     /// Checks that the trees can be put on a node other than the home, without replacing the data of another slot.
     pub(super) fn check_names_free(&self, node: &Node, trees: &[Tree]) -> Result<(), String> {
+        // A shared volume may have gone there before, with the restore of another service.
+        let is_there = |tree: &Tree| {
+            let mut copies = self.tables.copy_records(node.id, tree.name());
+            copies.any(|volume| volume.is_current && self.slots.has_user(volume))
+        };
+        let mut trees = trees.to_vec();
+        trees.retain(|tree| !is_there(tree));
+        let trees = trees.as_slice();
         let mut records = trees
             .iter()
             .flat_map(|tree| self.tables.copy_records(node.id, tree.name()));
