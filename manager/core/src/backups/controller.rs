@@ -17,7 +17,7 @@ use shoal_proto::model::{
 };
 
 use super::draft::Draft;
-use super::risk::failed_proof_at;
+use super::risk::has_failed_proof;
 use super::slot::{overlaps_a_directory, users_of};
 use super::{drill, schedule, standby, switch};
 use crate::labels::backups::is_requested;
@@ -294,7 +294,10 @@ fn is_obsolete(draft: &Draft<'_>) -> bool {
 fn is_remembered(draft: &Draft<'_>) -> bool {
     let record = &draft.record;
     let is_recent = |at: Timestamp| draft.now < at + REMOVED_RECORD_KEPT;
-    if failed_proof_at(record).is_some_and(is_recent) {
+    // The last change of an unwanted record was the end of its backups.
+    let stored = draft.tables.backup_record(record.id);
+    let has_just_ended = stored.is_some_and(|stored| stored.repository.is_some());
+    if has_failed_proof(record) && (has_just_ended || is_recent(record.meta.updated_at)) {
         return true;
     }
     let is_removed = draft.slot.service.is_none() && !record.service.is_empty();

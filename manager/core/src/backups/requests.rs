@@ -96,12 +96,12 @@ fn find_in_group<'a>(tables: &'a Tables, name: &str, slot: Option<u64>) -> Resul
     let own_record = tables
         .backup_record_of(name, slot.unwrap_or(1))
         .or_else(|| tables.backup_record_of(name, 1));
-    if let Some(record) = own_record {
+    if let Some(record) = own_record.filter(|record| !is_only_remembered(tables, record)) {
         return Ok(record);
     }
     // In a group, this returns the records of all slots of all members.
     let mut group_records = backup_records_of(tables, name, 1);
-    group_records.retain(|record| record.slot == 1);
+    group_records.retain(|record| record.slot == 1 && !is_only_remembered(tables, record));
     match group_records[..] {
         [] => Err(no_copies(name)),
         [record] => Ok(record),
@@ -120,7 +120,8 @@ fn find_for_service<'a>(
     name: &str,
     slot: Option<u64>,
 ) -> Result<Vec<&'a Arc<BackupRecord>>, ControlError> {
-    let records: Vec<_> = tables.service_backup_records(name).collect();
+    let mut records: Vec<_> = tables.service_backup_records(name).collect();
+    records.retain(|record| !is_only_remembered(tables, record));
     if records.is_empty() {
         return Err(no_copies(name));
     }

@@ -59,11 +59,10 @@ pub(super) fn has_failed_verification(tables: &Tables, record: &BackupRecord) ->
         .is_some_and(|outcome| outcome.failures > 0)
 }
 
-/// Returns when the record's last verification or drill failed, if one of them has.
-pub(super) fn failed_proof_at(record: &BackupRecord) -> Option<Timestamp> {
-    let outcomes = PROOFS.iter().filter_map(|activity| record.outcomes.get(activity));
-    let failed = outcomes.filter(|outcome| outcome.failures > 0);
-    failed.map(|outcome| outcome.at).max()
+/// Returns whether the record's last verification or drill has failed.
+pub(super) fn has_failed_proof(record: &BackupRecord) -> bool {
+    let mut outcomes = PROOFS.iter().filter_map(|activity| record.outcomes.get(activity));
+    outcomes.any(|outcome| outcome.failures > 0)
 }
 
 /// The activities that show whether backups can be restored.
