@@ -1,10 +1,12 @@
 //! Tests what a restore does to other services that use its data or its paths, without being in its group.
 
-use shoal_proto::model::{Activity, Availability, BackupAction, ControlRequest, Mount, MountKind};
+use shoal_proto::model::{
+    Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, Tree,
+};
 
 use super::backups::{FORCED_FAILOVER, RESTORE, assert_has, backup_record, backup_request, labelled, perform, seconds};
 use super::default_backups::{bind, start, wait_until_protected};
-use super::swarm::Swarm;
+use super::swarm::{Fault, Swarm};
 use crate::network::HostId;
 
 /// Returns the error of a restore of `db` on another node, where a service with these labels has data at an outer path.
@@ -137,13 +139,69 @@ fn a_restore_retires_the_standby_copy_of_another_service_with_its_volume() {
     swarm.request(ControlRequest::CreateService { spec }).unwrap();
     swarm.run_for(seconds(90));
 
-    let reference = "other".to_owned();
-    let request = RESTORE;
-    swarm
-        .request(ControlRequest::RequestBackupAction { reference, request })
-        .unwrap();
+    restore_other(&mut swarm).unwrap();
     swarm.run_for(seconds(30));
     assert!(standby(&swarm).is_some_and(|copy| copy != old_copy));
+}
+
+/// Returns a swarm whose node with `db` and `other` is down. Both have a backup, and `db` also has the volume `own`.
+fn with_lost_sharers(labels: &[(&str, &str)]) -> Swarm {
+    let mut swarm = start(&[]);
+    swarm.allows_overlap = true;
+    let own = MountKind::Volume {
+        source: "own".to_owned(),
+        options: Default::default(),
+    };
+    swarm.update(|spec| {
+        spec.task.container.mounts.push(Mount::new(own.clone(), "/own"));
+        spec.labels.extend(labelled(labels).labels);
+    });
+    wait_until_protected(&mut swarm);
+    let home = backup_record(&swarm).unwrap().home.unwrap();
+    let mut other = labelled(&[]);
+    other.name = "other".to_owned();
+    let spec = Box::new(other);
+    let hosts: Vec<HostId> = swarm.world.hosts.iter().map(|host| host.id).collect();
+    let home_host = swarm.world.hosts.iter().find(|host| host.node == home).unwrap().id;
+    for &host in hosts.iter().filter(|host| **host != home_host) {
+        swarm.set_availability(host, Availability::Pause);
+    }
+    swarm.request(ControlRequest::CreateService { spec }).unwrap();
+    swarm.run_for(seconds(90));
+    for &host in &hosts {
+        if swarm.world.hosts[host.0].node != home {
+            swarm.set_availability(host, Availability::Active);
+        }
+    }
+    swarm.begin_fault(home_host, Fault::Reboot);
+    swarm.run_for(seconds(60));
+    swarm
+}
+
+fn restore_other(swarm: &mut Swarm) -> Result<ControlReply, ControlError> {
+    let reference = "other".to_owned();
+    let request = RESTORE;
+    swarm.request(ControlRequest::RequestBackupAction { reference, request })
+}
+
+#[test]
+fn a_second_restore_from_a_lost_node_leaves_the_shared_volume_alone() {
+    let mut swarm = with_lost_sharers(&[]);
+    restore_other(&mut swarm).unwrap();
+    swarm.run_for(seconds(30));
+    let new_home = swarm.tables().unwrap().backup_record_of("other", 1).unwrap().home;
+
+    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored");
+    let record = backup_record(&swarm).unwrap();
+    assert_eq!(record.home, new_home);
+    assert_eq!(record.backup.as_ref().unwrap().trees, [Tree::Volume("own".to_owned())]);
+}
+
+#[test]
+fn a_restore_from_a_lost_node_waits_for_the_failover_of_a_service_with_more_data() {
+    let mut swarm = with_lost_sharers(&[("shoal.standby", "10s")]);
+    let refusal = restore_other(&mut swarm).unwrap_err().message;
+    assert_has(&refusal, "first run shoal service failover db.1");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use shoal_syntax::label::{BACKUP_TO, STANDBY};
 
 use super::assignments::repository;
 use super::draft::Draft;
-use super::{drill, schedule, standby, switch, view};
+use super::{drill, schedule, sharers, standby, switch, view};
 use crate::labels::backups::is_requested;
 use crate::limits::DATA_JOBS_MAX;
 use crate::lookup::{find_node, find_service, split_slot};
@@ -299,7 +299,9 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     if draft.record.jobs.len() >= DATA_JOBS_MAX {
         return Err("too many old copies wait for nodes that are down: remove those nodes".to_owned());
     }
-    let node = match (node, draft.usable_home()) {
+    let departed = draft.slot.departed_volumes(&draft.record);
+    let node_with_data = draft.usable_home().or(departed.first().map(|volume| volume.node));
+    let node = match (node, node_with_data) {
         (Some(reference), _) => find_node(draft.tables, reference).map_err(|error| error.message)?.id,
         (None, Some(home)) => home,
         (None, None) => {
@@ -311,7 +313,7 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     let trees = if draft.slot.is_held() {
         draft.slot.recoverable_trees(&draft.record)
     } else {
-        draft.slot.trees()
+        draft.slot.trees_to_restore(&draft.record)
     };
     let planned = Switch {
         cause: SwitchCause::Restore,
@@ -325,6 +327,7 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
         is_lossless: false,
     };
     switch::check_can_commit(&draft.slot, &draft.record, &planned)?;
+    sharers::check_no_failover_first(draft, &planned)?;
     draft.add_job(
         node,
         DataWork::Restore {

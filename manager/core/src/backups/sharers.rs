@@ -14,8 +14,44 @@ use crate::names::node_name;
 use crate::predicates::is_live;
 use crate::store::Slot;
 use crate::store::mounts::{file_paths, local_mounts};
-use crate::volumes::backed_up::{has_path, has_tree};
+use crate::volumes::backed_up::{BackedUpSlot, has_path, has_tree, is_up};
 use crate::volumes::lost;
+
+/// Refuses a restore from a lost home if a standby copy has a part of its data together with other data. That copy could
+/// not be used afterwards without undoing the restore.
+pub(super) fn check_no_failover_first(draft: &Draft<'_>, switch: &Switch) -> Result<(), String> {
+    if draft.slot.is_held() || unreachable_home(draft.tables, &draft.record).is_none() {
+        return Ok(());
+    }
+    for record in records_on_home(draft) {
+        let Some(standby) = &record.standby else { continue };
+        let trees = &standby.point.trees;
+        let shared_count = trees.iter().filter(|tree| is_in_switch(switch, tree)).count();
+        if (1..trees.len()).contains(&shared_count) && is_up(draft.tables, standby.copy.node) {
+            let other = record.subject();
+            return Err(format!(
+                "{other} shares its data, and has more in a standby copy: first run shoal service failover {other}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a switch neither replaces the slot's departed volumes, nor takes its other data to another node.
+pub(super) fn check_departed(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
+    for volume in slot.departed_volumes(record) {
+        if switch.cause != SwitchCause::Restore || volume.node != switch.to.node {
+            return Err(format!(
+                "its shared volume {} is already on {}: run shoal backup restore {} without --node, which brings its \
+                 other data there",
+                volume.name,
+                node_name(slot.tables, volume.node),
+                record.subject()
+            ));
+        }
+    }
+    Ok(())
+}
 
 /// Updates the other records whose data the switch replaces. It must run before the home changes.
 pub(super) fn follow_switch(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<RejectedBackups>) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     BackupRecord, CONFINED, DataJob, DataWork, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, Task,
-    TaskId, TaskSpec, TaskState, Timestamp, Tree,
+    TaskId, TaskSpec, TaskState, Timestamp, Tree, VolumeRecord,
 };
 
 use crate::allowances::entry::check_labels_reach;
@@ -109,16 +109,27 @@ impl<'a> BackedUpSlot<'a> {
         Some(allowed.map(|task| task.id).collect())
     }
 
+    /// Returns the slot's volumes that have left its lost home, with the restore or failover of a service that shares
+    /// them. They have newer data than its own copies.
+    pub(super) fn departed_volumes(&self, record: &BackupRecord) -> Vec<Arc<VolumeRecord>> {
+        if self.slots.is_group() || self.is_held() || unreachable_home(self.tables, record).is_none() {
+            return Vec::new();
+        }
+        let mut volumes = self.needed_volumes();
+        volumes.retain(|volume| is_up(self.tables, volume.node));
+        volumes
+    }
+
+    /// Returns the trees that a restore outside a recovery replaces.
+    pub(super) fn trees_to_restore(&self, record: &BackupRecord) -> Vec<Tree> {
+        let departed = self.departed_volumes(record);
+        let mut trees = self.trees();
+        trees.retain(|tree| departed.iter().all(|volume| volume.name != tree.name()));
+        trees
+    }
+
     /// Checks that the trees can be put on a node other than the home, without replacing the data of another slot.
     pub(super) fn check_names_free(&self, node: &Node, trees: &[Tree]) -> Result<(), String> {
-        // A shared volume may have gone there before, with the restore of another service.
-        let is_there = |tree: &Tree| {
-            let mut copies = self.tables.copy_records(node.id, tree.name());
-            copies.any(|volume| volume.is_current && self.slots.has_user(volume))
-        };
-        let mut trees = trees.to_vec();
-        trees.retain(|tree| !is_there(tree));
-        let trees = trees.as_slice();
         let mut records = trees
             .iter()
             .flat_map(|tree| self.tables.copy_records(node.id, tree.name()));

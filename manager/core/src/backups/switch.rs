@@ -172,13 +172,14 @@ pub(super) fn check_can_commit(
     if moves.any(|other| is_unfinished(other) && moves_a_tree(other)) {
         return Err(SwitchError::MoveInProgress);
     }
+    sharers::check_departed(slot, record, switch).map_err(SwitchError::GroupConflict)?;
     if record.home != Some(target.id) {
         check_fit(slot, target).map_err(SwitchError::UnsuitableNode)?;
         slot.check_names_free(target, trees)
             .map_err(SwitchError::UnsuitableNode)?;
     }
     // A restore must still fit the mounts.
-    let mounted = slot.trees();
+    let mounted = slot.trees_to_restore(record);
     let is_mounted = if slot.accepts_partial_backup() {
         trees.iter().all(|tree| is_part_of(&mounted, tree))
     } else {
