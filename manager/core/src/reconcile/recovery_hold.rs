@@ -289,7 +289,7 @@ fn home_with_paths(tables: &Tables, service: &str) -> Option<Vec<Step>> {
     if tables.node(tables.home_of(service)?.node).is_some() {
         return None;
     }
-    let node = tables.node(lost::node_of_paths(tables, service, 1)?)?;
+    let node = tables.node(lost::node_of_paths(tables, tables.service_named(service)?, 1)?)?;
     let group = Group::of(tables, service)?;
     let mut specs = group.members.iter();
     let can_run = specs.all(|spec| satisfies_all(&spec.task.placement.constraints, node));

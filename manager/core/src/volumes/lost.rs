@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    Activity, BackupRecord, LostData, LostDataState, NodeId, SwarmRecovery, Switch, Timestamp, Tree,
+    Activity, BackupRecord, LostData, LostDataState, NodeId, Service, SwarmRecovery, Switch, Timestamp, Tree,
 };
 
 use super::backed_up::{BackedUpSlot, has_path, has_tree, is_linked};
+use super::lost_origins;
 use crate::plan::Step;
 use crate::store::Tables;
-use crate::store::mounts::overlap;
+use crate::store::mounts::{file_paths, overlap};
 
 /// Returns whether the two are the same data, or one is a directory inside the other.
 pub(crate) fn share_files(one: &LostData, other: &LostData) -> bool {
@@ -129,16 +130,21 @@ pub(crate) fn has_restored_path(tables: &Tables, old_node: NodeId, path: &str) -
 }
 
 /// Returns the node on which the recovery has put a host path that the slot mounts. For a path that was given up, that is
-/// the node which the plan names, where the user may have put the files.
-pub(crate) fn node_of_paths(tables: &Tables, service: &str, slot: u64) -> Option<NodeId> {
+/// the node which the plan names, where the user may have put the files. A later service is not tied to that node,
+/// because the files may have moved on.
+pub(crate) fn node_of_paths(tables: &Tables, service: &Service, slot: u64) -> Option<NodeId> {
     let recovery = tables.recovery()?;
-    let data = recovery.data.iter().find(|data| {
-        let is_used = data
-            .users
-            .iter()
-            .any(|(name, used_by)| name == service && *used_by == slot);
-        is_used && data.name.starts_with('/') && data.state != LostDataState::Missing
-    })?;
+    if service.meta.created_at > recovery.began_at {
+        return None;
+    }
+    // With one old node, even a slot that had never run would have found the files.
+    let had_one_node = lost_origins::latest(recovery).len() == 1;
+    let is_used = |data: &LostData| {
+        let is_listed = data.users.contains(&(service.spec.name.clone(), slot));
+        is_listed || (had_one_node && file_paths(&service.spec.task).any(|path| overlap(path.source, &data.name)))
+    };
+    let mut paths = recovery.data.iter().filter(|data| data.name.starts_with('/'));
+    let data = paths.find(|data| data.state != LostDataState::Missing && is_used(data))?;
     let old_node = recovery.old_nodes.iter().find(|old| old.id == data.node);
     data.target.or_else(|| old_node?.successor)
 }

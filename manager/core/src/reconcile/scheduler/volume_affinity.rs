@@ -734,7 +734,7 @@ fn node_of_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
 
 /// Returns the node that got the slot's host paths in a recovery, unless the slot has since run on another.
 fn node_of_recovered_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
-    let node = lost::node_of_paths(tables, &task.service_name, task.slot)?;
+    let node = lost::node_of_paths(tables, tables.service(task.service)?, task.slot)?;
     let last_task = records::last_started(tables, (task.service, Slot::of(task)));
     let last_node = last_task.and_then(|last| tables.node(last.node?));
     let has_moved = last_node.is_some_and(|last| last.id != node);
