@@ -229,7 +229,10 @@ fn relate_to_loss(tables: &Tables, finding: &mut Finding, loss: Option<Key>) {
             let name = display_name(node);
             let cause = std::mem::take(&mut finding.problem.cause);
             let fix = std::mem::take(&mut finding.problem.fix);
-            finding.problem.cause = nodes::shutdown_cause(node);
+            finding.problem.cause = format!(
+                "{} In the second case, its containers may still run, without supervision.",
+                nodes::shutdown_cause(node)
+            );
             finding.problem.fix = format!(
                 "Turn {name} on, or run `systemctl start shoald` there. If the daemon does not start, \
                  `systemctl status shoald` shows why."
