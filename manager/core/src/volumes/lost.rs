@@ -129,7 +129,7 @@ pub(crate) fn has_restored_path(tables: &Tables, old_node: NodeId, path: &str) -
     })
 }
 
-/// Returns the node on which the recovery has put a host path that the slot mounts. For a path that was given up, that is
+/// Returns the node on which the recovery has put a host path that the slot mounts. For data that was given up, that is
 /// the node which the plan names, where the user may have put the files. A later service is not tied to that node,
 /// because the files may have moved on.
 pub(crate) fn node_of_paths(tables: &Tables, service: &Service, slot: u64) -> Option<NodeId> {
@@ -143,8 +143,13 @@ pub(crate) fn node_of_paths(tables: &Tables, service: &Service, slot: u64) -> Op
         let is_listed = data.users.contains(&(service.spec.name.clone(), slot));
         is_listed || (had_one_node && file_paths(&service.spec.task).any(|path| overlap(path.source, &data.name)))
     };
-    let mut paths = recovery.data.iter().filter(|data| data.name.starts_with('/'));
-    let data = paths.find(|data| data.state != LostDataState::Missing && is_used(data))?;
+    // A restored volume has a record, and a group finds the node with its volumes by itself.
+    let needs_tie = |data: &LostData| match data.state {
+        LostDataState::Missing => false,
+        LostDataState::Restored => data.name.starts_with('/'),
+        LostDataState::GivenUp => data.name.starts_with('/') || !service.spec.has_home(),
+    };
+    let data = recovery.data.iter().find(|data| needs_tie(data) && is_used(data))?;
     let old_node = recovery.old_nodes.iter().find(|old| old.id == data.node);
     data.target.or_else(|| old_node?.successor)
 }

@@ -732,14 +732,14 @@ fn node_of_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
     if is_in_maintenance(node) { Some(node.id) } else { None }
 }
 
-/// Returns the node that got the slot's host paths in a recovery, unless the slot has since run on another.
+/// Returns the node that got the slot's host paths or given-up volumes in a recovery, unless the slot has since run on another.
 fn node_of_recovered_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
     let node = lost::node_of_paths(tables, tables.service(task.service)?, task.slot)?;
     let last_task = records::last_started(tables, (task.service, Slot::of(task)));
     let last_node = last_task.and_then(|last| tables.node(last.node?));
     let has_moved = last_node.is_some_and(|last| last.id != node);
-    let has_paths = file_paths(&task.spec).next().is_some();
-    (has_paths && !has_moved).then_some(node)
+    let has_data = file_paths(&task.spec).next().is_some() || has_local_volumes(&task.spec);
+    (has_data && !has_moved).then_some(node)
 }
 
 fn is_on_one_node(copies: &Records) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use shoal_manager_core::{Input, RequestId};
 use shoal_proto::model::{Availability, ControlRequest, Id, Mount, MountKind, NodeId, Role, VolumeReport};
 
-use super::{advance, named, new_node, node, old_swarm, recover, report_running, restore, service, view};
+use super::{advance, named, new_node, node, old_swarm, recover, report_running, restore, service, view, volume};
 use crate::host::{SESSION, TestHost};
 
 fn add_host(host: &mut TestHost) {
@@ -36,16 +36,25 @@ fn add_host(host: &mut TestHost) {
 
 #[test]
 fn services_start_on_the_host_that_the_plan_names_for_their_paths() {
-    for has_home in ["false", "true"] {
+    let directories = ["/srv/a", "/srv/b", "/srv/c", "/srv/d"];
+    for (has_home, paths) in [
+        ("false", directories),
+        ("true", directories),
+        ("false", ["a", "b", "c", "d"]),
+    ] {
         let mut old = old_swarm(|_, _| {});
-        let paths = ["/srv/a", "/srv/b", "/srv/c", "/srv/d"];
         for (index, path) in paths.iter().enumerate() {
             let mut spec = Box::new(service(&format!("files{index}"), &[("shoal.home", has_home)]));
             let kind = MountKind::Bind {
                 source: (*path).to_owned(),
                 options: Default::default(),
             };
-            spec.task.container.mounts.push(Mount::new(kind, "/data"));
+            let mount = if path.starts_with('/') {
+                Mount::new(kind, "/data")
+            } else {
+                volume(path)
+            };
+            spec.task.container.mounts.push(mount);
             old.request(ControlRequest::CreateService { spec }).unwrap();
             old.advance(Duration::from_secs(1));
             report_running(&mut old, node());
@@ -60,6 +69,6 @@ fn services_start_on_the_host_that_the_plan_names_for_their_paths() {
         let tasks = tables.tasks().filter(|task| task.service_name.starts_with("files"));
         let nodes = tasks.filter_map(|task| tables.node(task.node?));
         let names: Vec<&String> = nodes.map(|node| &node.description.hostname).collect();
-        assert_eq!(names, [planned; 4], "{has_home}");
+        assert_eq!(names, [planned; 4], "{has_home} {paths:?}");
     }
 }
