@@ -22,6 +22,7 @@ mod group;
 pub(crate) mod requests;
 pub(crate) mod risk;
 mod schedule;
+mod sharer_warnings;
 mod sharers;
 pub(crate) mod slot;
 mod standby;

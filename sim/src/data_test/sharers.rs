@@ -194,6 +194,10 @@ fn a_second_restore_from_a_lost_node_leaves_the_shared_volume_alone() {
     assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored");
     let record = backup_record(&swarm).unwrap();
     assert_eq!(record.home, new_home);
+    assert_has(
+        &record.outcomes[&Activity::Restore].details.warning,
+        "shared volume data was already on",
+    );
     assert_eq!(record.backup.as_ref().unwrap().trees, [Tree::Volume("own".to_owned())]);
 }
 

@@ -27,7 +27,7 @@ use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
-use crate::volumes::default_backups;
+use crate::volumes::{default_backups, records};
 
 /// Describes the records that `SERVICE[.SLOT]` names, or all records. An empty reference names the swarm's own state.
 pub(crate) fn list(
@@ -238,6 +238,7 @@ fn begin(draft: &mut Draft<'_>, reference: &str, request: &BackupAction) -> Resu
         BackupAction::Restore { at, node } => begin_restore(draft, *at, node.as_deref())?,
         &BackupAction::Failover { is_forced } => {
             let planned = switch::plan_failover(&draft.slot, &draft.record, SwitchCause::Failover { is_forced })?;
+            sharers::check_no_failover_first(draft, &planned)?;
             switch::begin(draft, planned);
         }
         BackupAction::Cancel => {
@@ -300,7 +301,12 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
         return Err("too many old copies wait for nodes that are down: remove those nodes".to_owned());
     }
     let departed = draft.slot.departed_volumes(&draft.record);
-    let node_with_data = draft.usable_home().or(departed.first().map(|volume| volume.node));
+    let node_with_read_data = || {
+        let node = records::node_of_read_data(draft.tables, draft.slot.next()?)?;
+        draft.slot.check_node(node).ok().map(|node| node.id)
+    };
+    let node_with_departed = departed.first().map(|volume| volume.node);
+    let node_with_data = node_with_departed.or(draft.usable_home()).or_else(node_with_read_data);
     let node = match (node, node_with_data) {
         (Some(reference), _) => find_node(draft.tables, reference).map_err(|error| error.message)?.id,
         (None, Some(home)) => home,

@@ -5,20 +5,17 @@
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Activity, BackupRecord, DataWork, NodeId, RejectedBackups, Switch, SwitchCause, Task, Tree};
+use shoal_proto::model::{Activity, BackupRecord, DataWork, NodeId, RejectedBackups, Switch, SwitchCause, Tree};
 
 use super::draft::Draft;
-use super::slot::{overlaps_a_directory, reaches, unreachable_home, uses};
+use super::slot::{overlaps_a_directory, unreachable_home};
 use super::standby::check_fit;
 use crate::names::node_name;
-use crate::predicates::is_live;
-use crate::store::Slot;
 use crate::store::mounts::{file_paths, local_mounts};
 use crate::volumes::backed_up::{BackedUpSlot, has_path, has_tree, is_up};
-use crate::volumes::lost;
 
-/// Refuses a restore from a lost home if a standby copy has a part of its data together with other data. That copy could
-/// not be used afterwards without undoing the restore.
+/// Refuses a user's switch from a lost home if a standby copy has a part of its data together with other data. That copy
+/// could not be used afterwards without undoing the switch. Of two failovers, only one with less data is refused.
 pub(super) fn check_no_failover_first(draft: &Draft<'_>, switch: &Switch) -> Result<(), String> {
     if draft.slot.is_held() || unreachable_home(draft.tables, &draft.record).is_none() {
         return Ok(());
@@ -27,7 +24,8 @@ pub(super) fn check_no_failover_first(draft: &Draft<'_>, switch: &Switch) -> Res
         let Some(standby) = &record.standby else { continue };
         let trees = &standby.point.trees;
         let shared_count = trees.iter().filter(|tree| is_in_switch(switch, tree)).count();
-        if (1..trees.len()).contains(&shared_count) && is_up(draft.tables, standby.copy.node) {
+        let goes_first = switch.cause == SwitchCause::Restore || shared_count == switch.point.trees.len();
+        if (1..trees.len()).contains(&shared_count) && goes_first && is_up(draft.tables, standby.copy.node) {
             let other = record.subject();
             return Err(format!(
                 "{other} shares its data, and has more in a standby copy: first run shoal service failover {other}"
@@ -37,10 +35,16 @@ pub(super) fn check_no_failover_first(draft: &Draft<'_>, switch: &Switch) -> Res
     Ok(())
 }
 
-/// Checks that a switch neither replaces the slot's departed volumes, nor takes its other data to another node.
+/// Checks that a restore takes the slot's other data to its departed volumes. A failover would make second copies of
+/// those, so only a user may begin one.
 pub(super) fn check_departed(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
     for volume in slot.departed_volumes(record) {
-        if switch.cause != SwitchCause::Restore || volume.node != switch.to.node {
+        let is_refused = match switch.cause {
+            SwitchCause::Restore => volume.node != switch.to.node,
+            SwitchCause::AutomaticFailover => true,
+            SwitchCause::Failover { .. } => false,
+        };
+        if is_refused {
             return Err(format!(
                 "its shared volume {} is already on {}: run shoal backup restore {} without --node, which brings its \
                  other data there",
@@ -130,27 +134,11 @@ fn is_in_switch(switch: &Switch, tree: &Tree) -> bool {
 }
 
 /// Returns whether the switch replaces any files of these trees, whose home is `home`.
-fn is_changed_by(switch: &Switch, home: Option<NodeId>, trees: &[Tree]) -> bool {
+pub(super) fn is_changed_by(switch: &Switch, home: Option<NodeId>, trees: &[Tree]) -> bool {
     let switched = &switch.point.trees;
     trees.iter().any(|tree| match tree {
         Tree::Volume(name) => has_tree(switched, name),
         Tree::Directory { path, .. } => home == Some(switch.to.node) && overlaps_a_directory(switched, path),
-    })
-}
-
-/// Warns if another record's last backup still has the data that a restore has replaced, and no new one is queued.
-pub(super) fn outdated_backup_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
-    let rejected = draft
-        .record
-        .rejected
-        .filter(|_| switch.cause == SwitchCause::Restore && !draft.slot.is_held())?;
-    let is_outdated = |record: &Arc<BackupRecord>| {
-        let Some(last) = &record.backup else { return false };
-        let is_handled = lost::is_rejected(record) || record.job(Activity::Backup).is_some();
-        rejected.contains(last.at) && !is_handled && is_changed_by(switch, record.home, &last.trees)
-    };
-    records_on_home(draft).into_iter().any(is_outdated).then(|| {
-        "the last backup of another service or replica has the replaced data: run shoal backup create --all".to_owned()
     })
 }
 
@@ -180,7 +168,7 @@ fn can_follow(draft: &Draft<'_>, switch: &Switch) -> bool {
 }
 
 /// Returns the records outside the slot's group that have the same home.
-fn records_on_home<'a>(draft: &Draft<'a>) -> Vec<&'a Arc<BackupRecord>> {
+pub(super) fn records_on_home<'a>(draft: &Draft<'a>) -> Vec<&'a Arc<BackupRecord>> {
     let in_group = draft.slot.other_records(&draft.record);
     let mut found = Vec::new();
     for record in draft.tables.backup_records() {
@@ -190,35 +178,4 @@ fn records_on_home<'a>(draft: &Draft<'a>) -> Vec<&'a Arc<BackupRecord>> {
         }
     }
     found
-}
-
-/// Warns if another user of one of the switch's directories is not on the node that has the files now. It names no
-/// service, because the user may not be allowed to see it.
-pub(super) fn other_node_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
-    let tables = draft.tables;
-    let target = switch.to.node;
-    // A recovery's plan has its own warnings about such paths.
-    let source = switch.from.filter(|_| !draft.slot.is_held())?;
-    let is_elsewhere = |task: &Task| {
-        let record = tables.backup_record_of(&task.service_name, task.slot);
-        let mut in_slot = tables.slot_tasks((task.service, Slot::of(task))).into_iter();
-        let present = in_slot.rfind(|other| is_live(other)).and_then(|other| other.node);
-        present.or(record.and_then(|record| record.home)).unwrap_or(source) != target
-    };
-    for tree in &switch.point.trees {
-        let Tree::Directory { path, .. } = tree else { continue };
-        let trees = std::slice::from_ref(tree);
-        // On the same node, the switch has restarted only the tasks that mount the directory itself.
-        let is_affected = |task: &Task| uses(tables, task, trees) || (source != target && reaches(tables, task, trees));
-        let is_other = |task: &Task| task.slot > 0 && !draft.slot.slots.has_task(task);
-        let mut tasks = tables.node_tasks(source);
-        if tasks.any(|task| is_other(task) && is_affected(task) && is_elsewhere(task)) {
-            return Some(format!(
-                "another service or replica has used {path}, but is not on {} with its files now: give services that \
-                 share data the label shoal.home=true",
-                node_name(tables, target)
-            ));
-        }
-    }
-    None
 }

@@ -109,14 +109,14 @@ impl<'a> BackedUpSlot<'a> {
         Some(allowed.map(|task| task.id).collect())
     }
 
-    /// Returns the slot's volumes that have left its lost home, with the restore or failover of a service that shares
+    /// Returns the slot's volumes that have left its home, with the restore or failover of a service that shares
     /// them. They have newer data than its own copies.
     pub(super) fn departed_volumes(&self, record: &BackupRecord) -> Vec<Arc<VolumeRecord>> {
-        if self.slots.is_group() || self.is_held() || unreachable_home(self.tables, record).is_none() {
+        if self.slots.is_group() || self.is_held() {
             return Vec::new();
         }
         let mut volumes = self.needed_volumes();
-        volumes.retain(|volume| is_up(self.tables, volume.node));
+        volumes.retain(|volume| Some(volume.node) != record.home && is_up(self.tables, volume.node));
         volumes
     }
 

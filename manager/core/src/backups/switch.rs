@@ -22,10 +22,10 @@ use shoal_proto::model::{
 use super::draft::Draft;
 use super::first_backup;
 use super::risk::age;
-use super::sharers;
 use super::slot::{lost_at, unreachable_home, uses};
 use super::standby::check_fit;
 use super::switch_error::SwitchError;
+use super::{sharer_warnings, sharers};
 use crate::limits::DATA_JOB_BACKOFF;
 use crate::names::{node_name, utc};
 use crate::plan::Step;
@@ -603,8 +603,7 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
         draft.publication_warning.take(),
         target_takes_no_tasks(draft, switch),
         left_on_source(draft, switch),
-        sharers::other_node_warning(draft, switch),
-        sharers::outdated_backup_warning(draft, switch),
+        sharer_warnings::of_switch(draft, switch),
         draft.slot.not_restored(switch),
         draft.slot.path_left_out(switch),
         draft.slot.read_from_new_node(switch),

@@ -1,0 +1,147 @@
+//! Warns of what a finished restore or failover means for data that the slot shares outside its group.
+//!
+//! `sharers` has the terms, and makes the changes to the other users' records.
+
+use std::sync::Arc;
+
+use shoal_proto::model::{Activity, BackupRecord, Switch, SwitchCause, Task, Tree};
+
+use super::draft::Draft;
+use super::sharers::{is_changed_by, records_on_home};
+use super::slot::{reaches, uses};
+use crate::names::node_name;
+use crate::predicates::is_live;
+use crate::store::Slot;
+use crate::store::mounts::{data_paths, local_mounts};
+use crate::volumes::backed_up::{has_path, has_tree};
+use crate::volumes::{advice, lost, records};
+
+/// Returns all of those warnings in one text.
+pub(super) fn of_switch(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let text = advice::join([
+        left_out_warning(draft, switch),
+        separation_warning(draft, switch),
+        other_node_warning(draft, switch),
+        outdated_backup_warning(draft, switch),
+    ]);
+    (!text.is_empty()).then_some(text)
+}
+
+/// Warns if another record's last backup still has the data that a restore has replaced, and no new one is queued.
+fn outdated_backup_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let rejected = draft
+        .record
+        .rejected
+        .filter(|_| switch.cause == SwitchCause::Restore && !draft.slot.is_held())?;
+    let is_outdated = |record: &Arc<BackupRecord>| {
+        let Some(last) = &record.backup else { return false };
+        let is_handled = lost::is_rejected(record) || record.job(Activity::Backup).is_some();
+        rejected.contains(last.at) && !is_handled && is_changed_by(switch, record.home, &last.trees)
+    };
+    records_on_home(draft).into_iter().any(is_outdated).then(|| {
+        "the last backup of another service or replica has the replaced data: run shoal backup create --all".to_owned()
+    })
+}
+
+/// Warns if another user of one of the switch's directories is not on the node that has the files now. It names no
+/// service, because the user may not be allowed to see it.
+fn other_node_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let tables = draft.tables;
+    let target = switch.to.node;
+    // A recovery's plan has its own warnings about such paths.
+    let source = switch.from.filter(|_| !draft.slot.is_held())?;
+    let is_elsewhere = |task: &Task| {
+        let record = tables.backup_record_of(&task.service_name, task.slot);
+        let mut in_slot = tables.slot_tasks((task.service, Slot::of(task))).into_iter();
+        let present = in_slot.rfind(|other| is_live(other)).and_then(|other| other.node);
+        present.or(record.and_then(|record| record.home)).unwrap_or(source) != target
+    };
+    for tree in &switch.point.trees {
+        let Tree::Directory { path, .. } = tree else { continue };
+        let trees = std::slice::from_ref(tree);
+        // On the same node, the switch has restarted only the tasks that mount the directory itself.
+        let is_affected = |task: &Task| uses(tables, task, trees) || (source != target && reaches(tables, task, trees));
+        let is_other = |task: &Task| task.slot > 0 && !draft.slot.slots.has_task(task);
+        let mut tasks = tables.node_tasks(source);
+        if tasks.any(|task| is_other(task) && is_affected(task) && is_elsewhere(task)) {
+            return Some(format!(
+                "another service or replica has used {path}, but is not on {} with its files now: give services that \
+                 share data the label shoal.home=true",
+                node_name(tables, target)
+            ));
+        }
+    }
+    None
+}
+
+/// Warns of the volumes that the slot mounts, and that its switch has left out although it has no group.
+fn left_out_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let slot = &draft.slot;
+    let next = slot.next().filter(|_| !slot.slots.is_group() && !slot.is_held())?;
+    if switch.from == Some(switch.to.node) {
+        return None;
+    }
+    let host = node_name(draft.tables, switch.to.node);
+    for mount in local_mounts(&next.spec).filter(|mount| mount.device.is_none()) {
+        let name = mount.name(next);
+        if has_tree(&switch.point.trees, &name) {
+            continue;
+        }
+        let mut copies = draft.tables.copy_records(switch.to.node, &name);
+        let is_there = copies.any(|volume| volume.is_current && volume.is_written);
+        if is_there && mount.is_writable && switch.cause == SwitchCause::Restore {
+            return Some(format!(
+                "shared volume {name} was already on {host}, and keeps its data: to replace it too, repeat the restore"
+            ));
+        }
+        if !is_there && !mount.is_writable {
+            return Some(format!(
+                "volume {name}, which it only reads, has no data on {host}: restore the service that writes it with \
+                 --node {host}"
+            ));
+        }
+    }
+    None
+}
+
+/// Warns if a switch to another node has left another service with a separate copy of one of the volumes, or has taken it
+/// along without its host paths.
+fn separation_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let tables = draft.tables;
+    let target = switch.to.node;
+    let own = draft
+        .slot
+        .service
+        .filter(|_| switch.from != Some(target) && !draft.slot.is_held())?;
+    let names = switch.point.trees.iter().map(Tree::name);
+    for volume in names.flat_map(|name| tables.named_volume_records(name)) {
+        let Some(user) = volume.user.as_ref().filter(|user| user.slot > 0) else {
+            continue;
+        };
+        let Some(other) = tables.service_named(&user.service_name) else {
+            continue;
+        };
+        // The user may not be allowed to see other stacks.
+        let is_sharer =
+            other.id != own.id && other.spec.stack() == own.spec.stack() && !draft.slot.slots.has_user(volume);
+        if !is_sharer || !volume.is_current || !records::is_in_use(tables, volume) {
+            continue;
+        }
+        let name = &other.spec.name;
+        if volume.node != target {
+            return Some(format!(
+                "{name} uses another copy of volume {}, on {}, so the two share no data",
+                volume.name,
+                records::home_name(tables, volume.node)
+            ));
+        }
+        if let Some(path) = data_paths(&other.spec.task).find(|path| !has_path(switch.point.trees.iter(), path)) {
+            return Some(format!(
+                "{name} follows volume {} to {}, but its host path {path} was not copied: restore or copy that too",
+                volume.name,
+                node_name(tables, target)
+            ));
+        }
+    }
+    None
+}
