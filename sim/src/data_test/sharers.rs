@@ -102,6 +102,8 @@ fn a_restore_passes_over_the_backups_of_another_service_with_its_volume() {
     let swarm = after_restore_beside(Vec::new());
     let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
     assert!(record.rejected.is_some(), "{record:?}");
+    let outcome = &backup_record(&swarm).unwrap().outcomes[&Activity::Restore];
+    assert_has(&outcome.details.warning, "also replaced the shared data of other");
 }
 
 #[test]

@@ -2,14 +2,15 @@
 //!
 //! `sharers` has the terms, and makes the changes to the other users' records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{Activity, BackupRecord, Switch, SwitchCause, Task, Tree};
+use shoal_proto::model::{Activity, BackupRecord, ServiceSpec, Switch, SwitchCause, Task, Tree, VolumeRecord};
 
 use super::draft::Draft;
 use super::sharers::{is_changed_by, records_on_home};
 use super::slot::{reaches, uses};
-use crate::names::node_name;
+use crate::names::{name_list, node_name};
 use crate::predicates::is_live;
 use crate::store::Slot;
 use crate::store::mounts::{data_paths, local_mounts};
@@ -19,6 +20,7 @@ use crate::volumes::{advice, lost, records};
 /// Returns all of those warnings in one text.
 pub(super) fn of_switch(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let text = advice::join([
+        undone_writes_warning(draft, switch),
         left_out_warning(draft, switch),
         separation_warning(draft, switch),
         other_node_warning(draft, switch),
@@ -104,30 +106,56 @@ fn left_out_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     None
 }
 
+/// Returns the other services of the stack that mount one of the switch's volumes, each with its record of that volume.
+/// The user may not be allowed to see other stacks.
+fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<(&'a ServiceSpec, &'a VolumeRecord)> {
+    let tables = draft.tables;
+    let Some(own) = draft.slot.service.filter(|_| !draft.slot.is_held()) else {
+        return Vec::new();
+    };
+    let mut found = Vec::new();
+    for tree in &switch.point.trees {
+        for volume in tables.named_volume_records(tree.name()) {
+            if let Some(user) = volume.user.as_ref().filter(|user| user.slot > 0)
+                && let Some(other) = tables.service_named(&user.service_name)
+                && other.id != own.id
+                && other.spec.stack() == own.spec.stack()
+                && draft.slot.is_used_by_other(volume)
+            {
+                found.push((&other.spec, volume.as_ref()));
+            }
+        }
+    }
+    found
+}
+
+/// Names the services whose writes to a shared volume the switch has undone.
+fn undone_writes_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let mut names = BTreeSet::new();
+    for (other, volume) in volume_sharers(draft, switch) {
+        if volume.node == switch.to.node && volume.is_written && !switch.is_lossless {
+            names.insert(other.name.clone());
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "this has also replaced the shared data of {}, whose later writes are in the volumes that were set aside",
+        name_list(names.into_iter().collect())
+    ))
+}
+
 /// Warns if a switch to another node has left another service with a separate copy of one of the volumes, or has taken it
 /// along without its host paths.
 fn separation_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let tables = draft.tables;
     let target = switch.to.node;
-    let own = draft
-        .slot
-        .service
-        .filter(|_| switch.from != Some(target) && !draft.slot.is_held())?;
-    let names = switch.point.trees.iter().map(Tree::name);
-    for volume in names.flat_map(|name| tables.named_volume_records(name)) {
-        let Some(user) = volume.user.as_ref().filter(|user| user.slot > 0) else {
-            continue;
-        };
-        let Some(other) = tables.service_named(&user.service_name) else {
-            continue;
-        };
-        // The user may not be allowed to see other stacks.
-        let is_sharer =
-            other.id != own.id && other.spec.stack() == own.spec.stack() && !draft.slot.slots.has_user(volume);
-        if !is_sharer || !volume.is_current || !records::is_in_use(tables, volume) {
-            continue;
-        }
-        let name = &other.spec.name;
+    if switch.from == Some(target) {
+        return None;
+    }
+    for (other, volume) in volume_sharers(draft, switch) {
+        let name = &other.name;
         if volume.node != target {
             return Some(format!(
                 "{name} uses another copy of volume {}, on {}, so the two share no data",
@@ -135,7 +163,7 @@ fn separation_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
                 records::home_name(tables, volume.node)
             ));
         }
-        if let Some(path) = data_paths(&other.spec.task).find(|path| !has_path(switch.point.trees.iter(), path)) {
+        if let Some(path) = data_paths(&other.task).find(|path| !has_path(switch.point.trees.iter(), path)) {
             return Some(format!(
                 "{name} follows volume {} to {}, but its host path {path} was not copied: restore or copy that too",
                 volume.name,
