@@ -15,7 +15,7 @@ use crate::store::mounts::{file_paths, local_mounts};
 use crate::volumes::backed_up::{BackedUpSlot, has_path, has_tree, is_up};
 
 /// Refuses a user's switch from a lost home if a standby copy has a part of its data together with other data. That copy
-/// could not be used afterwards without undoing the switch. Of two failovers, only one with less data is refused.
+/// could not be used afterwards without undoing the switch. A failover is refused only if that copy is no older.
 pub(super) fn check_no_failover_first(draft: &Draft<'_>, switch: &Switch) -> Result<(), String> {
     if draft.slot.is_held() || unreachable_home(draft.tables, &draft.record).is_none() {
         return Ok(());
@@ -24,7 +24,9 @@ pub(super) fn check_no_failover_first(draft: &Draft<'_>, switch: &Switch) -> Res
         let Some(standby) = &record.standby else { continue };
         let trees = &standby.point.trees;
         let shared_count = trees.iter().filter(|tree| is_in_switch(switch, tree)).count();
-        let goes_first = switch.cause == SwitchCause::Restore || shared_count == switch.point.trees.len();
+        let has_all_of_it = shared_count == switch.point.trees.len() && standby.point.at >= switch.point.at;
+        let exists = draft.tables.service_named(&record.service).is_some();
+        let goes_first = exists && (switch.cause == SwitchCause::Restore || has_all_of_it);
         if (1..trees.len()).contains(&shared_count) && goes_first && is_up(draft.tables, standby.copy.node) {
             let other = record.subject();
             return Err(format!(
