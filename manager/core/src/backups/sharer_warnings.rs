@@ -15,17 +15,16 @@ use crate::predicates::is_live;
 use crate::store::Slot;
 use crate::store::mounts::{data_paths, local_mounts};
 use crate::volumes::backed_up::{has_path, has_tree};
-use crate::volumes::{advice, lost, records};
+use crate::volumes::{advice, lost};
 
 /// Returns all of those warnings in one text.
 pub(super) fn of_switch(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
-    let text = advice::join([
-        undone_writes_warning(draft, switch),
+    let others = [
         left_out_warning(draft, switch),
-        separation_warning(draft, switch),
         other_node_warning(draft, switch),
         outdated_backup_warning(draft, switch),
-    ]);
+    ];
+    let text = advice::join(volume_warnings(draft, switch).into_iter().map(Some).chain(others));
     (!text.is_empty()).then_some(text)
 }
 
@@ -106,9 +105,15 @@ fn left_out_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     None
 }
 
-/// Returns the other services of the stack that mount one of the switch's volumes, each with its record of that volume.
-/// The user may not be allowed to see other stacks.
-fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<(&'a ServiceSpec, &'a VolumeRecord)> {
+/// Another service that mounts one of the switch's volumes.
+struct Sharer<'a> {
+    /// What the warnings call it. The user may not be allowed to see other stacks.
+    name: &'a str,
+    spec: &'a ServiceSpec,
+    volume: &'a VolumeRecord,
+}
+
+fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<Sharer<'a>> {
     let tables = draft.tables;
     let Some(own) = draft.slot.service.filter(|_| !draft.slot.is_held()) else {
         return Vec::new();
@@ -119,57 +124,60 @@ fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<(&'a ServiceSpe
             if let Some(user) = volume.user.as_ref().filter(|user| user.slot > 0)
                 && let Some(other) = tables.service_named(&user.service_name)
                 && other.id != own.id
-                && other.spec.stack() == own.spec.stack()
                 && draft.slot.is_used_by_other(volume)
             {
-                found.push((&other.spec, volume.as_ref()));
+                let spec = &other.spec;
+                let name = if spec.stack() == own.spec.stack() {
+                    spec.name.as_str()
+                } else {
+                    "a service of another stack"
+                };
+                found.push(Sharer { name, spec, volume });
             }
         }
     }
     found
 }
 
-/// Names the services whose writes to a shared volume the switch has undone.
-fn undone_writes_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
-    let mut names = BTreeSet::new();
-    for (other, volume) in volume_sharers(draft, switch) {
-        if volume.node == switch.to.node && volume.is_written && !switch.is_lossless {
-            names.insert(other.name.clone());
-        }
-    }
-    if names.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "this has also replaced the shared data of {}, whose later writes are in the volumes that were set aside",
-        name_list(names.into_iter().collect())
-    ))
+/// Lists the names of the sharers for which `is_affected` holds, or returns `None` if there are none.
+fn names_of(sharers: &[Sharer<'_>], is_affected: impl Fn(&Sharer<'_>) -> bool) -> Option<String> {
+    let affected = sharers.iter().filter(|sharer| is_affected(sharer));
+    let names: BTreeSet<String> = affected.map(|sharer| sharer.name.to_owned()).collect();
+    (!names.is_empty()).then(|| name_list(names.into_iter().collect()))
 }
 
-/// Warns if a switch to another node has left another service with a separate copy of one of the volumes, or has taken it
-/// along without its host paths.
-fn separation_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
-    let tables = draft.tables;
+/// Names the services whose writes to a shared volume the switch has undone, those that it has left with a separate
+/// copy, and those that it has taken along without their host paths.
+fn volume_warnings(draft: &Draft<'_>, switch: &Switch) -> Vec<String> {
+    let sharers = volume_sharers(draft, switch);
     let target = switch.to.node;
+    let is_on_target = |sharer: &Sharer<'_>| sharer.volume.node == target;
+    let mut warnings = Vec::new();
+    if !switch.is_lossless
+        && let Some(names) = names_of(&sharers, |sharer| is_on_target(sharer) && sharer.volume.is_written)
+    {
+        warnings.push(format!(
+            "this has also replaced the shared data of {names}, without their later writes"
+        ));
+    }
     if switch.from == Some(target) {
-        return None;
+        return warnings;
     }
-    for (other, volume) in volume_sharers(draft, switch) {
-        let name = &other.name;
-        if volume.node != target {
-            return Some(format!(
-                "{name} uses another copy of volume {}, on {}, so the two share no data",
-                volume.name,
-                records::home_name(tables, volume.node)
-            ));
-        }
-        if let Some(path) = data_paths(&other.task).find(|path| !has_path(switch.point.trees.iter(), path)) {
-            return Some(format!(
-                "{name} follows volume {} to {}, but its host path {path} was not copied: restore or copy that too",
-                volume.name,
-                node_name(tables, target)
-            ));
-        }
+    if let Some(names) = names_of(&sharers, |sharer| !is_on_target(sharer)) {
+        warnings.push(format!(
+            "another node has a separate copy of a volume, which stays in use by {names}"
+        ));
     }
-    None
+    let lacks_path = |sharer: &Sharer<'_>| {
+        let mut paths = data_paths(&sharer.spec.task);
+        is_on_target(sharer) && paths.any(|path| !has_path(switch.point.trees.iter(), path))
+    };
+    if let Some(names) = names_of(&sharers, lacks_path) {
+        warnings.push(format!(
+            "the host paths of {names} were not copied to {}: copy them, or restore those services at once, which \
+             replaces the shared volume again",
+            node_name(draft.tables, target)
+        ));
+    }
+    warnings
 }
