@@ -17,6 +17,7 @@ use clap::{Args, Subcommand};
 use shoal_api::types::{BackupStatus, RecoveryPoint};
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, Error};
+use shoal_console::escape;
 use shoal_console::streams::{agrees, note, print_line};
 use time::OffsetDateTime;
 
@@ -240,6 +241,15 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         && let Some(warning) = repeated_recovery(slot)
     {
         note(&warning);
+    }
+    if let [slot] = slots.as_slice()
+        && let Some(backup) = slot.backup.as_ref().filter(|backup| backup.contents.len() > 1)
+    {
+        note(&escape::line(&format!(
+            "The backups of {} hold {}. The restore replaces all of them, for every service that uses them.",
+            slot.subject,
+            backup.contents.join(", ")
+        )));
     }
     let call = client
         .post(format!("{path}/backups/restore"), "restore a backup")
