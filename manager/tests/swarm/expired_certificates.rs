@@ -71,7 +71,15 @@ async fn expired_certificate_is_accepted_only_for_renewal() {
     Worker::open(&swarm.authority.tls(worker, Role::Worker), &hosts[leader].address)
         .await
         .unwrap();
-    let error = renew(&expired, &hosts[leader].address, "").await.unwrap_err();
+    // The leader stores that certificate in the background.
+    let refusal = async {
+        loop {
+            if let Err(error) = renew(&expired, &hosts[leader].address, "").await {
+                return error;
+            }
+        }
+    };
+    let error = with_deadline("the refusal of the old certificate", refusal).await;
     assert_eq!(error.code(), Code::Unauthenticated, "{error}");
     assert!(error.message().contains("has since presented a newer one"), "{error}");
 }
