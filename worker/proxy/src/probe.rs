@@ -98,7 +98,7 @@ async fn failing_sign_in_task(rule: &Rule, request: Request<Body>, turn: usize) 
 
 struct Requests {
     request: Request<Body>,
-    /// What a visitor would have asked for. `None` behind a sign-in service, where a task may send a visitor without an
+    /// The URL as a visitor would request it. `None` behind a sign-in service, where a task may send a visitor without an
     /// identity back to the same page.
     url: Option<Url>,
     /// The route of the sign-in service, and the request for it.

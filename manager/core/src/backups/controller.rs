@@ -190,7 +190,7 @@ fn advance_record(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timesta
 fn track_idleness(draft: &mut Draft<'_>) {
     let slot = &draft.slot;
     if slot.service.is_none() || (slot.slots.is_group() && draft.record.backup.is_none()) {
-        // There, `follow_labels` sets the time.
+        // For these records, `idle_since` marks the end of the default backups. `follow_labels` sets it.
         return;
     }
     let is_idle = !slot.slots.is_group() && !slot.has_live_task();
@@ -301,9 +301,8 @@ fn is_remembered(draft: &Draft<'_>) -> bool {
         return true;
     }
     let is_removed = draft.slot.service.is_none() && !record.service.is_empty();
-    if !is_removed
-        && (record.service.is_empty() || default_backups::is_enabled(draft.tables) || record.repository.is_some())
-    {
+    let has_backups_off = !default_backups::is_enabled(draft.tables) && record.repository.is_none();
+    if record.service.is_empty() || !(is_removed || has_backups_off) {
         return false;
     }
     // A recovery must still pass over the backups that a restore has rejected.

@@ -38,7 +38,7 @@ pub(super) fn follow_labels(draft: &mut Draft<'_>) {
     let is_copy = draft.tables.is_paused() && is_default(old_location) && is_default(new_location);
     if new_location != old_location && !is_copy {
         let were_default = is_default(old_location);
-        // A restore's choice outlasts the backups unless the last one is known, and the restore has not passed over it.
+        // When backups end, the rejected ones can be forgotten only if a good backup is known to follow them.
         let last = draft.record.outcomes.get(&Activity::Backup);
         let is_last_known = last.is_some_and(|last| last.details.backup.is_some());
         if new_location.is_none() && is_last_known && !lost::has_rejected_last_backup(&draft.record) {

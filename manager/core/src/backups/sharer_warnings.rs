@@ -1,6 +1,7 @@
-//! Warns of what a finished restore or failover means for data that the slot shares outside its group.
+//! Builds the warnings of a finished restore or failover about *sharers*: other services and replicas that use the same
+//! volumes or host paths, without being in the slot's group.
 //!
-//! `sharers` has the terms, and makes the changes to the other users' records.
+//! The module `sharers` defines the other terms, and updates the sharers' records.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,8 +18,12 @@ use crate::store::mounts::{data_paths, local_mounts};
 use crate::volumes::backed_up::{has_path, has_tree};
 use crate::volumes::{advice, lost};
 
-/// Returns all of those warnings in one text.
+/// Returns all warnings in one text.
 pub(super) fn of_switch(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    // A recovery's plan has its own warnings about shared data.
+    if draft.slot.is_held() {
+        return None;
+    }
     let others = [
         left_out_warning(draft, switch),
         other_node_warning(draft, switch),
@@ -30,10 +35,10 @@ pub(super) fn of_switch(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
 
 /// Warns if another record's last backup still has the data that a restore has replaced, and no new one is queued.
 fn outdated_backup_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
-    let rejected = draft
-        .record
-        .rejected
-        .filter(|_| switch.cause == SwitchCause::Restore && !draft.slot.is_held())?;
+    if switch.cause != SwitchCause::Restore {
+        return None;
+    }
+    let rejected = draft.record.rejected?;
     let is_outdated = |record: &Arc<BackupRecord>| {
         let Some(last) = &record.backup else { return false };
         let is_handled = lost::is_rejected(record) || record.job(Activity::Backup).is_some();
@@ -49,8 +54,7 @@ fn outdated_backup_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String>
 fn other_node_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let tables = draft.tables;
     let target = switch.to.node;
-    // A recovery's plan has its own warnings about such paths.
-    let source = switch.from.filter(|_| !draft.slot.is_held())?;
+    let source = switch.from?;
     let is_elsewhere = |task: &Task| {
         let record = tables.backup_record_of(&task.service_name, task.slot);
         let mut in_slot = tables.slot_tasks((task.service, Slot::of(task))).into_iter();
@@ -78,10 +82,10 @@ fn other_node_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
 /// Warns of the volumes that the slot mounts, and that its switch has left out although it has no group.
 fn left_out_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     let slot = &draft.slot;
-    let next = slot.next().filter(|_| !slot.slots.is_group() && !slot.is_held())?;
-    if switch.from == Some(switch.to.node) {
+    if slot.slots.is_group() || switch.from == Some(switch.to.node) {
         return None;
     }
+    let next = slot.next()?;
     let host = node_name(draft.tables, switch.to.node);
     for mount in local_mounts(&next.spec).filter(|mount| mount.device.is_none()) {
         let name = mount.name(next);
@@ -107,7 +111,7 @@ fn left_out_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
 
 /// Another service that mounts one of the switch's volumes.
 struct Sharer<'a> {
-    /// What the warnings call it. The user may not be allowed to see other stacks.
+    /// The service's name, or a placeholder if it is in another stack, which the user may not be allowed to see.
     name: &'a str,
     spec: &'a ServiceSpec,
     volume: &'a VolumeRecord,
@@ -115,7 +119,7 @@ struct Sharer<'a> {
 
 fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<Sharer<'a>> {
     let tables = draft.tables;
-    let Some(own) = draft.slot.service.filter(|_| !draft.slot.is_held()) else {
+    let Some(own) = draft.slot.service else {
         return Vec::new();
     };
     let mut found = Vec::new();

@@ -333,8 +333,8 @@ pub(super) fn on_last_sync(draft: &mut Draft<'_>, error: Option<String>) {
 /// Handles the end of the job that downloads the last backup up to `at`.
 pub(super) fn on_downloaded(draft: &mut Draft<'_>, at: Option<Timestamp>, details: &DataJobSuccess) {
     on_prepared(draft, details);
-    // The commit cannot tell a user's choice from a recovery's own restore. It follows at once, because a held service
-    // has no task to stop.
+    // Only the job has the requested time, which distinguishes a user's restore from the recovery's own. The choice is
+    // therefore recorded here. The commit follows at once, because a held service has no task to stop.
     if let Some(recovery) = draft.tables.recovery()
         && draft.slot.is_held()
         && at.is_some_and(|at| !lost::is_time_of(recovery, at))
