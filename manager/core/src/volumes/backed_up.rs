@@ -180,6 +180,11 @@ impl<'a> BackedUpSlot<'a> {
         {
             return Some(home.node);
         }
+        if let Some(node) = self.node_with_binds(record)
+            && self.stays_with_binds(node)
+        {
+            return Some(node);
+        }
         let volumes = if self.service.is_some() {
             self.needed_volumes()
         } else {
@@ -195,6 +200,13 @@ impl<'a> BackedUpSlot<'a> {
             return Some(volume.node);
         }
         self.node_with_binds(record)
+    }
+
+    /// Returns whether the node with the slot's listed bind mounts stays its home, even if the switch of another slot
+    /// has taken a shared volume away. A recovery has its own rules for the paths of the old nodes.
+    fn stays_with_binds(&self, node: NodeId) -> bool {
+        let mut lost = self.tables.recovery().into_iter().flat_map(|recovery| &recovery.data);
+        !self.settings.binds.is_empty() && !lost.any(|data| data.node == node)
     }
 
     /// Returns the node that has the slot's backed-up bind mounts, if there are any. They have no volume records, so

@@ -16,7 +16,7 @@ use shoal_proto::model::{
     Availability, Home, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, ServiceSpec, Task,
     TaskReason, TaskSpec, TaskState, UpdateOrder, VolumeRecord, WaitForVolumes,
 };
-use shoal_syntax::label::{self, SLOTS_ON, STANDBY};
+use shoal_syntax::label::{self, SLOTS_ON, SNAPSHOT_BINDS, STANDBY};
 
 use super::candidate::Candidate;
 use super::filter::{has_room_for, rejections};
@@ -229,6 +229,7 @@ impl<'a> Search<'a, '_> {
     /// node if it will soon fit there.
     fn node_of_own_volumes(&self, slot_copies: Records) -> Found<'a> {
         self.check_together(&slot_copies)?;
+        self.check_beside_bind_mounts(&slot_copies)?;
         if lacks_volume(self.tables, self.task) {
             self.check_no_standby()?;
         }
@@ -470,6 +471,25 @@ impl<'a> Search<'a, '_> {
         };
         let remedy = format!("{keep}; to lose one of them: {}", self.forget_commands(copies));
         Err(VolumeAffinity::blocked(self.locations(copies), remedy))
+    }
+
+    /// Blocks the task if its listed bind mounts are on another node than its volumes, as when the restore of another
+    /// service has moved a shared volume.
+    fn check_beside_bind_mounts(&self, copies: &Records) -> Result<(), Blocked<'a>> {
+        let Some(home) = home_of_binds(self.tables, self.task) else {
+            return Ok(());
+        };
+        if !self.waits_for_data() || copies.iter().any(|copy| copy.node == home) {
+            return Ok(());
+        }
+        let reason = format!(
+            "{}, but its bind mounts are on {}",
+            self.locations(copies),
+            records::home_name(self.tables, home)
+        );
+        let give_up = format!("to use the other node's files at those paths: remove the label {SNAPSHOT_BINDS}");
+        let remedy = advice::join([advice::remedy(self.tables, self.task), Some(give_up)]);
+        Err(VolumeAffinity::blocked(reason, remedy))
     }
 
     /// Blocks the task if several nodes have a copy that it could take over.
