@@ -101,6 +101,12 @@ impl<'a> Draft<'a> {
         if self.slot.move_phase() >= Some(MovePhase::Stopping) {
             return Err("its volumes are being moved".to_owned());
         }
+        if let Some(volume) = self.slot.departed_volumes(&self.record).first() {
+            return Err(format!(
+                "its shared volume {} is on another node than its other data: see shoal explain {}",
+                volume.name, self.record.service
+            ));
+        }
         self.slot.check_complete(&self.record)?;
         self.slot.check_node(home).map(|node| node.id)
     }

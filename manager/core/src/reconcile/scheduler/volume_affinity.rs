@@ -30,7 +30,7 @@ use crate::predicates::{
 use crate::store::mounts::{data_paths, file_paths, has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
 use crate::volumes::advice::{self, give_up_home};
-use crate::volumes::backed_up::{home_of_binds, lacks_volume, switch_of, wants_standby};
+use crate::volumes::backed_up::{home_of_binds, is_up, lacks_volume, switch_of, wants_standby};
 use crate::volumes::evidence::Evidence;
 use crate::volumes::groups::{self, Group, earlier_home, required_home};
 use crate::volumes::lost;
@@ -460,7 +460,20 @@ impl<'a> Search<'a, '_> {
         if !self.waits_for_data() || is_on_one_node(copies) {
             return Ok(());
         }
-        let mut nodes = copies.iter().filter_map(|copy| self.tables.node(copy.node));
+        let mut unreachable = copies.clone();
+        unreachable.retain(|copy| !is_up(self.tables, copy.node));
+        if !unreachable.is_empty() {
+            let remedy = self.give_up_advice(&unreachable);
+            return Err(VolumeAffinity::blocked(self.locations(copies), remedy));
+        }
+        // A shared volume cannot move, so the others must go to its node.
+        let is_shared = |copy: &VolumeRecord| {
+            let mut users = self.tables.copy_records(copy.node, &copy.name);
+            users.any(|other| other.is_current && !records::is_user(other, self.task))
+        };
+        let mut shared_first = copies.clone();
+        shared_first.sort_by_key(|copy| !is_shared(copy));
+        let mut nodes = shared_first.iter().filter_map(|copy| self.tables.node(copy.node));
         let keep = match nodes.find(|node| has_room_for(self.tables, self.task, node)) {
             Some(node) => format!(
                 "move them to one of those nodes: shoal service move {} {}",
