@@ -126,11 +126,13 @@ impl<S: Scenario> World<S> {
                     .get(copy)
                     .cloned()
                     .ok_or("the copy is missing")?;
-                // Publishing leaves the staged copy empty, so that a repeated job changes nothing.
-                if !volumes.is_empty() {
+                let is_listed = |name: &String| job.trees.iter().any(|tree| tree.name() == name);
+                let (published, rest): (Copies, Copies) = volumes.into_iter().partition(|(name, _)| is_listed(name));
+                // Publishing removes the trees from the staged copy, so that a repeated job changes nothing.
+                if !published.is_empty() {
                     set_aside(host, job)?;
-                    host.kernel.data.copies.extend(volumes);
-                    host.kernel.data.staged.insert(*copy, Copies::new());
+                    host.kernel.data.copies.extend(published);
+                    host.kernel.data.staged.insert(*copy, rest);
                 }
             }
             DataWork::SetAside { .. } => set_aside(host, job)?,

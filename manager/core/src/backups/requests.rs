@@ -238,7 +238,6 @@ fn begin(draft: &mut Draft<'_>, reference: &str, request: &BackupAction) -> Resu
         BackupAction::Restore { at, node } => begin_restore(draft, *at, node.as_deref())?,
         &BackupAction::Failover { is_forced } => {
             let planned = switch::plan_failover(&draft.slot, &draft.record, SwitchCause::Failover { is_forced })?;
-            sharers::check_no_failover_first(draft, &planned)?;
             switch::begin(draft, planned);
         }
         BackupAction::Cancel => {

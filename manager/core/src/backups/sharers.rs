@@ -2,32 +2,36 @@
 //!
 //! A *switch* is a restore or a failover, a *tree* is a volume or a host directory that is copied, and the *home* is the
 //! node with the current data.
+//!
+//! Invariant: a switch to another node takes a shared volume along for all of its users. It has then *departed* from
+//! their home, and their own switches bring only the data that has stayed behind.
 
 use std::sync::Arc;
 
-use shoal_proto::model::{Activity, BackupRecord, DataWork, NodeId, RejectedBackups, Switch, SwitchCause, Tree};
+use shoal_proto::model::{
+    Activity, BackupRecord, DataJobSuccess, DataWork, NodeId, RejectedBackups, Standby, Switch, SwitchCause,
+    SwitchStage, Tree,
+};
 
 use super::draft::Draft;
 use super::slot::{overlaps_a_directory, unreachable_home};
 use super::standby::check_fit;
 use crate::names::node_name;
 use crate::store::mounts::{file_paths, local_mounts};
-use crate::volumes::backed_up::{BackedUpSlot, has_path, has_tree, is_up};
+use crate::volumes::backed_up::{BackedUpSlot, has_path, has_tree, is_bind, is_up};
 
-/// Refuses a user's switch from a lost home if a standby copy has a part of its data together with other data. That copy
-/// could not be used afterwards without undoing the switch. A failover is refused only if that copy is no older.
-pub(super) fn check_no_failover_first(draft: &Draft<'_>, switch: &Switch) -> Result<(), String> {
+/// Refuses a restore away from a lost home if another slot can fail over with a part of its data, and has more data in
+/// that copy. The failover would then bring only the rest, which would not match the older shared part.
+pub(super) fn check_no_failover_first(draft: &Draft<'_>, restore: &Switch) -> Result<(), String> {
     if draft.slot.is_held() || unreachable_home(draft.tables, &draft.record).is_none() {
         return Ok(());
     }
     for record in records_on_home(draft) {
         let Some(standby) = &record.standby else { continue };
         let trees = &standby.point.trees;
-        let shared_count = trees.iter().filter(|tree| is_in_switch(switch, tree)).count();
-        let has_all_of_it = shared_count == switch.point.trees.len() && standby.point.at >= switch.point.at;
+        let shared_count = trees.iter().filter(|tree| is_in_switch(restore, tree)).count();
         let exists = draft.tables.service_named(&record.service).is_some();
-        let goes_first = exists && (switch.cause == SwitchCause::Restore || has_all_of_it);
-        if (1..trees.len()).contains(&shared_count) && goes_first && is_up(draft.tables, standby.copy.node) {
+        if (1..trees.len()).contains(&shared_count) && exists && is_up(draft.tables, standby.copy.node) {
             let other = record.subject();
             return Err(format!(
                 "{other} shares its data, and has more in a standby copy: first run shoal service failover {other}"
@@ -37,24 +41,24 @@ pub(super) fn check_no_failover_first(draft: &Draft<'_>, switch: &Switch) -> Res
     Ok(())
 }
 
-/// Checks that a restore takes the slot's other data to its departed volumes. A failover would make second copies of
-/// those, so only a user may begin one.
+/// Checks that a switch takes the slot's other data to its departed volumes. Only a user may fail over to another node,
+/// because the task then waits for a move.
 pub(super) fn check_departed(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
     for volume in slot.departed_volumes(record) {
-        let is_refused = match switch.cause {
-            SwitchCause::Restore => volume.node != switch.to.node,
-            SwitchCause::AutomaticFailover => true,
-            SwitchCause::Failover { .. } => false,
-        };
-        if is_refused {
-            return Err(format!(
-                "its shared volume {} is already on {}: run shoal backup restore {} without --node, which brings its \
-                 other data there",
-                volume.name,
-                node_name(slot.tables, volume.node),
+        let remedy = match switch.cause {
+            _ if volume.node == switch.to.node => continue,
+            SwitchCause::Failover { .. } => continue,
+            SwitchCause::Restore => "repeat the restore without --node, which brings its other data there".to_owned(),
+            SwitchCause::AutomaticFailover => format!(
+                "run shoal service failover {}, and then move its other data there",
                 record.subject()
-            ));
-        }
+            ),
+        };
+        return Err(format!(
+            "its shared volume {} is already on {}: {remedy}",
+            volume.name,
+            node_name(slot.tables, volume.node),
+        ));
     }
     Ok(())
 }
@@ -78,7 +82,9 @@ fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<Reject
     let target = switch.to.node;
     let last = draft.record.backup.clone().unwrap_or_default();
     let holds_only_switched = !last.trees.is_empty() && last.trees.iter().all(|tree| is_in_switch(switch, tree));
-    if draft.record.home != Some(target) && holds_only_switched && can_follow(draft, switch) {
+    let has_all_data = draft.slot.trees().iter().all(|tree| is_in_switch(switch, tree));
+    let follows = draft.record.home != Some(target) && has_all_data && can_follow(draft, switch);
+    if follows {
         draft.set_home(Some(target));
     }
     let mut own_trees = draft.slot.trees();
@@ -88,8 +94,11 @@ fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<Reject
     }
     let was_backing_up = draft.record.job(Activity::Backup).is_some();
     draft.interrupt_backup(switch.activity());
-    if switch.cause == SwitchCause::Restore {
-        retire_standby(draft, switch);
+    update_standby(draft, switch);
+    if follows && draft.record.switch.is_none() {
+        // A client that is asked to recover this slot too can then warn that it has been recovered.
+        let message = format!("followed its shared data to {}", node_name(draft.tables, target));
+        draft.succeed(switch.activity(), message, DataJobSuccess::default());
     }
     // On the old node, volumes are set aside, but directories stay as they are.
     let is_on_target = draft.record.home == Some(target);
@@ -112,18 +121,34 @@ fn update_sharer(draft: &mut Draft<'_>, switch: &Switch, rejected: Option<Reject
     }
 }
 
-/// Retires a standby copy to which a failover would undo the restore. One that may be the only way back to other data
-/// stays, and so does one that a failover is using.
-fn retire_standby(draft: &mut Draft<'_>, switch: &Switch) {
-    let mut held = draft.record.standby.iter().flat_map(|standby| &standby.point.trees);
+/// Keeps a later failover from undoing the switch.
+///
+/// A copy that also has data which stays on the old home is still needed, so it only stops counting for the volumes
+/// that leave. Any other copy is kept as volumes if it may have writes that the switch lacks.
+fn update_standby(draft: &mut Draft<'_>, switch: &Switch) {
+    let record = &mut draft.record;
+    let mut held = record.standby.iter().flat_map(|standby| &standby.point.trees);
     let has_other_data = held.any(|tree| !is_in_switch(switch, tree));
-    let is_home_lost = unreachable_home(draft.tables, &draft.record).is_some();
-    if draft.record.switch.is_some() || (has_other_data && is_home_lost) {
+    let is_failing_over = |own: &Switch| own.cause != SwitchCause::Restore && own.stage < SwitchStage::Committed;
+    if has_other_data && record.home != Some(switch.to.node) {
+        let standby_point = record.standby.as_mut().map(|standby| &mut standby.point);
+        let failover = record.switch.as_mut().filter(|own| is_failing_over(own));
+        for point in standby_point.into_iter().chain(failover.map(|own| &mut own.point)) {
+            point.trees.retain(|tree| is_bind(tree) || !is_in_switch(switch, tree));
+            point.identities.retain(|name, _| has_tree(&point.trees, name));
+        }
         return;
     }
-    draft.release_standby();
-    if let Some(incomplete) = draft.record.next_standby {
-        draft.discard(incomplete);
+    let is_newer = |standby: &Standby| standby.point.at > switch.point.at;
+    let may_have_other_writes = switch.cause == SwitchCause::Restore || record.standby.as_ref().is_some_and(is_newer);
+    if record.switch.as_ref().is_some_and(is_failing_over) {
+        draft.fail(Activity::Failover, "another service has moved its data".to_owned());
+    }
+    if may_have_other_writes {
+        draft.release_standby();
+        if let Some(incomplete) = draft.record.next_standby {
+            draft.discard(incomplete);
+        }
     }
 }
 

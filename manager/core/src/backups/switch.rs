@@ -88,8 +88,9 @@ pub(super) fn plan_failover(
 ) -> Result<Switch, SwitchError> {
     let tables = slot.tables;
     let standby = record.standby.as_ref().ok_or(SwitchError::NoStandby)?;
+    let departed = slot.departed_volumes(record);
     let mut missing = slot.needed_volumes();
-    missing.retain(|volume| !has_tree(&standby.point.trees, &volume.name));
+    missing.retain(|volume| !has_tree(&standby.point.trees, &volume.name) && !departed.contains(volume));
     if let Some(volume) = missing.first() {
         let remedies = advice::join([restore_remedy(record), Some(advice::give_up(tables, &missing))]);
         return Err(SwitchError::StandbyLacksVolume {
@@ -432,8 +433,13 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     }
     release_from_moves(draft);
     queue_renames(draft, &switch, source);
-    // Publishing moves the data out of the copy, and this deletes the manifest that remains.
-    draft.discard(switch.to);
+    // Publishing moves the data out of the copy, and this deletes the manifest that remains. A standby copy also keeps
+    // its files of the departed volumes, so it is released below instead.
+    let has_other_files =
+        switch.cause != SwitchCause::Restore && !draft.slot.departed_volumes(&draft.record).is_empty();
+    if !has_other_files {
+        draft.discard(switch.to);
+    }
     retire_old_copies(draft, &switch);
     if rejected.is_some() {
         draft.record.rejected = rejected;
