@@ -224,9 +224,12 @@ pub(super) fn best_node<'a>(slot: &BackedUpSlot<'a>, home: NodeId) -> Result<&'a
             *copies.entry(copy.node).or_default() += 1;
         }
     }
-    // Prefer the most distant node, then the one with the fewest copies, then the one with the fewest tasks.
+    let of_sharers = slot.nodes_of_sharers(home);
+    // Services that share a volume must end up on one node. Otherwise prefer the most distant node, then the one with
+    // the fewest copies, then the one with the fewest tasks.
     let rank = |node: &&Node| {
         (
+            !of_sharers.contains(&node.id),
             shared_domains(slot, home, node),
             copies.get(&node.id),
             tables.node_task_count(node.id),
