@@ -12,11 +12,12 @@ use super::draft::Draft;
 use super::sharers::{is_changed_by, records_on_home};
 use super::slot::{reaches, uses};
 use crate::names::{name_list, node_name};
+use crate::plan::tasks::next_task;
 use crate::predicates::is_live;
 use crate::store::Slot;
 use crate::store::mounts::{data_paths, local_mounts};
-use crate::volumes::backed_up::{has_path, has_tree};
-use crate::volumes::{advice, lost};
+use crate::volumes::backed_up::{has_path, has_tree, home_of_binds};
+use crate::volumes::lost;
 
 /// Returns all warnings in one text.
 pub(super) fn of_switch(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
@@ -24,13 +25,11 @@ pub(super) fn of_switch(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
     if draft.slot.is_held() {
         return None;
     }
-    let others = [
-        left_out_warning(draft, switch),
-        other_node_warning(draft, switch),
-        outdated_backup_warning(draft, switch),
-    ];
-    let text = advice::join(volume_warnings(draft, switch).into_iter().map(Some).chain(others));
-    (!text.is_empty()).then_some(text)
+    let mut warnings = volume_warnings(draft, switch);
+    warnings.extend(left_out_warnings(draft, switch));
+    warnings.extend(other_node_warning(draft, switch));
+    warnings.extend(outdated_backup_warning(draft, switch));
+    (!warnings.is_empty()).then(|| warnings.join("; "))
 }
 
 /// Warns if another record's last backup still has the data that a restore has replaced, and no new one is queued.
@@ -80,13 +79,14 @@ fn other_node_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
 }
 
 /// Warns of the volumes that the slot mounts, and that its switch has left out although it has no group.
-fn left_out_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+fn left_out_warnings(draft: &Draft<'_>, switch: &Switch) -> Vec<String> {
     let slot = &draft.slot;
+    let Some(next) = slot.next() else { return Vec::new() };
     if slot.slots.is_group() || switch.from == Some(switch.to.node) {
-        return None;
+        return Vec::new();
     }
-    let next = slot.next()?;
     let host = node_name(draft.tables, switch.to.node);
+    let mut warnings = Vec::new();
     for mount in local_mounts(&next.spec).filter(|mount| mount.device.is_none()) {
         let name = mount.name(next);
         if has_tree(&switch.point.trees, &name) {
@@ -94,19 +94,22 @@ fn left_out_warning(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
         }
         let mut copies = draft.tables.copy_records(switch.to.node, &name);
         let is_there = copies.any(|volume| volume.is_current && volume.is_written);
-        if is_there && mount.is_writable && switch.cause == SwitchCause::Restore {
-            return Some(format!(
+        warnings.push(match (is_there, mount.is_writable) {
+            (true, true) if switch.cause == SwitchCause::Restore => format!(
                 "shared volume {name} was already on {host}, and keeps its data: to replace it too, repeat the restore"
-            ));
-        }
-        if !is_there && !mount.is_writable {
-            return Some(format!(
-                "volume {name}, which it only reads, has no data on {host}: restore the service that writes it with \
-                 --node {host}"
-            ));
-        }
+            ),
+            (true, true) => format!("shared volume {name} was already on {host}, and keeps its data"),
+            (true, false) => continue,
+            (false, true) => format!(
+                "volume {name} is not on {host}, so the task may wait: see shoal explain {}",
+                next.service_name
+            ),
+            (false, false) => format!(
+                "volume {name}, which it only reads, has no data on {host}: bring the service that writes it there too"
+            ),
+        });
     }
-    None
+    warnings
 }
 
 /// Another service that mounts one of the switch's volumes.
@@ -115,6 +118,8 @@ struct Sharer<'a> {
     name: &'a str,
     spec: &'a ServiceSpec,
     volume: &'a VolumeRecord,
+    /// Its listed bind mounts keep it on another node than the switch's.
+    awaits_binds: bool,
 }
 
 fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<Sharer<'a>> {
@@ -136,7 +141,14 @@ fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<Sharer<'a>> {
                 } else {
                     "a service of another stack"
                 };
-                found.push(Sharer { name, spec, volume });
+                let next = next_task(tables, other.id, &spec.name, user.slot);
+                let awaits_binds = home_of_binds(tables, &next).is_some_and(|home| home != switch.to.node);
+                found.push(Sharer {
+                    name,
+                    spec,
+                    volume,
+                    awaits_binds,
+                });
             }
         }
     }
@@ -176,11 +188,15 @@ fn volume_warnings(draft: &Draft<'_>, switch: &Switch) -> Vec<String> {
         let mut paths = data_paths(&sharer.spec.task);
         is_on_target(sharer) && paths.any(|path| !has_path(switch.point.trees.iter(), path))
     };
-    if let Some(names) = names_of(&sharers, lacks_path) {
+    let host = node_name(draft.tables, target);
+    if let Some(names) = names_of(&sharers, |sharer| lacks_path(sharer) && sharer.awaits_binds) {
         warnings.push(format!(
-            "the host paths of {names} were not copied to {}: copy them, or restore those services at once, which \
-             replaces the shared volume again",
-            node_name(draft.tables, target)
+            "the bind mounts of {names} are not on {host} yet, so their tasks wait for their own restore or failover"
+        ));
+    }
+    if let Some(names) = names_of(&sharers, |sharer| lacks_path(sharer) && !sharer.awaits_binds) {
+        warnings.push(format!(
+            "the host paths of {names} were not copied, and now show the files of {host}: copy them there"
         ));
     }
     warnings
