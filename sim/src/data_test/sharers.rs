@@ -1,7 +1,8 @@
 //! Tests what a restore does to other services that use its data or its paths, without being in its group.
 
 use shoal_proto::model::{
-    Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, Tree,
+    Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, NodeId,
+    ServiceSpec, TaskState, Tree,
 };
 
 use super::backups::{FORCED_FAILOVER, RESTORE, assert_has, backup_record, backup_request, labelled, perform, seconds};
@@ -108,11 +109,7 @@ fn a_restore_passes_over_the_backups_of_another_service_with_its_volume() {
 
 #[test]
 fn a_service_that_also_has_its_own_volume_gets_a_new_backup_instead() {
-    let own = MountKind::Volume {
-        source: "own".to_owned(),
-        options: Default::default(),
-    };
-    let mut swarm = after_restore_beside(vec![Mount::new(own, "/own")]);
+    let mut swarm = after_restore_beside(vec![volume("own")]);
     let restore = backup_record(&swarm).unwrap().rejected.unwrap();
     swarm.run_for(seconds(30));
     let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
@@ -146,21 +143,29 @@ fn a_restore_retires_the_standby_copy_of_another_service_with_its_volume() {
     assert!(standby(&swarm).is_some_and(|copy| copy != old_copy));
 }
 
-/// Returns a swarm whose node with `db` and `other` is down. Both have a backup, and `db` also has the volume `own`.
-fn with_lost_sharers(labels: &[(&str, &str)]) -> Swarm {
-    let mut swarm = start(&[]);
-    swarm.allows_overlap = true;
-    let own = MountKind::Volume {
-        source: "own".to_owned(),
+fn volume(name: &str) -> Mount {
+    let kind = MountKind::Volume {
+        source: name.to_owned(),
         options: Default::default(),
     };
+    Mount::new(kind, format!("/{name}"))
+}
+
+/// Returns a swarm whose node with `db` and `other` is down. Both have a backup, and `db` also has the volume `own`.
+fn with_lost_sharers(labels: &[(&str, &str)]) -> Swarm {
+    with_lost_services(volume("own"), labels, labelled(&[]))
+}
+
+/// Like [`with_lost_sharers`], with this further mount of `db`, and this spec of `other`.
+fn with_lost_services(mount: Mount, labels: &[(&str, &str)], mut other: ServiceSpec) -> Swarm {
+    let mut swarm = start(&[]);
+    swarm.allows_overlap = true;
     swarm.update(|spec| {
-        spec.task.container.mounts.push(Mount::new(own.clone(), "/own"));
+        spec.task.container.mounts.push(mount.clone());
         spec.labels.extend(labelled(labels).labels);
     });
     wait_until_protected(&mut swarm);
     let home = backup_record(&swarm).unwrap().home.unwrap();
-    let mut other = labelled(&[]);
     other.name = "other".to_owned();
     let spec = Box::new(other);
     let hosts: Vec<HostId> = swarm.world.hosts.iter().map(|host| host.id).collect();
@@ -169,21 +174,109 @@ fn with_lost_sharers(labels: &[(&str, &str)]) -> Swarm {
         swarm.set_availability(host, Availability::Pause);
     }
     swarm.request(ControlRequest::CreateService { spec }).unwrap();
-    swarm.run_for(seconds(90));
+    swarm.run_for(seconds(30));
     for &host in &hosts {
         if swarm.world.hosts[host.0].node != home {
             swarm.set_availability(host, Availability::Active);
         }
     }
+    swarm.run_for(seconds(90));
     swarm.begin_fault(home_host, Fault::Reboot);
     swarm.run_for(seconds(60));
     swarm
 }
 
-fn restore_other(swarm: &mut Swarm) -> Result<ControlReply, ControlError> {
-    let reference = "other".to_owned();
-    let request = RESTORE;
+fn request_for(swarm: &mut Swarm, service: &str, request: BackupAction) -> Result<ControlReply, ControlError> {
+    let reference = service.to_owned();
     swarm.request(ControlRequest::RequestBackupAction { reference, request })
+}
+
+fn restore_other(swarm: &mut Swarm) -> Result<ControlReply, ControlError> {
+    request_for(swarm, "other", RESTORE)
+}
+
+fn running_on(swarm: &Swarm, service: &str) -> Option<NodeId> {
+    let tables = swarm.tables().unwrap();
+    let mut tasks = tables.service_tasks(tables.service_named(service).unwrap().id);
+    tasks
+        .find(|task| task.desired == TaskState::Running && task.status.state == TaskState::Running)?
+        .node
+}
+
+/// Checks that both services run on one node, and returns the number of volumes that it has set aside.
+fn assert_together(swarm: &Swarm) -> usize {
+    let node = running_on(swarm, "db").expect("db runs");
+    assert_eq!(running_on(swarm, "other"), Some(node));
+    let host = swarm.world.hosts.iter().find(|host| host.node == node).unwrap();
+    host.kernel.data.set_aside.len()
+}
+
+#[test]
+fn services_with_a_shared_volume_and_their_own_fail_over_in_any_order() {
+    let standby = [("shoal.standby", "10s")];
+    for order in [["db", "other"], ["other", "db"]] {
+        let mut other = labelled(&standby);
+        other.task.container.mounts.push(volume("second"));
+        let mut swarm = with_lost_services(volume("own"), &standby, other);
+        for service in order {
+            request_for(&mut swarm, service, FORCED_FAILOVER).unwrap();
+            swarm.run_for(seconds(20));
+        }
+        // The second standby copy's files of the shared volume are kept.
+        assert_eq!(assert_together(&swarm), 1);
+        let second = swarm.tables().unwrap().backup_record_of(order[1], 1).unwrap();
+        let warning = &second.outcomes[&Activity::Failover].details.warning;
+        assert_has(warning, "shared volume data was already on");
+    }
+}
+
+#[test]
+fn services_with_a_shared_volume_fail_over_automatically_to_one_node() {
+    let automatic = [("shoal.standby", "10s"), ("shoal.standby.failover-after", "30s")];
+    for mounts in [vec![], vec![volume("second")]] {
+        let mut other = labelled(&automatic);
+        other.task.container.mounts.extend(mounts);
+        let mut swarm = with_lost_services(volume("own"), &automatic, other);
+        swarm.run_for(seconds(30));
+        assert_together(&swarm);
+        for record in swarm
+            .tables()
+            .unwrap()
+            .backup_records()
+            .filter(|record| record.slot == 1)
+        {
+            assert_eq!(record.outcomes[&Activity::Failover].failures, 0, "{record:?}");
+        }
+    }
+}
+
+#[test]
+fn a_service_waits_for_its_bind_mount_after_its_shared_volume_has_left() {
+    let listed = [("shoal.snapshot.binds", "/srv/files")];
+    let mut swarm = with_lost_services(bind("/srv/files"), &listed, labelled(&[]));
+    restore_other(&mut swarm).unwrap();
+    swarm.run_for(seconds(30));
+    assert_eq!(running_on(&swarm, "db"), None);
+    let record = swarm.tables().unwrap().backup_record_of("other", 1).unwrap();
+    let warning = &record.outcomes[&Activity::Restore].details.warning;
+    assert_has(warning, "the bind mounts of db are not on");
+
+    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored");
+    swarm.run_for(seconds(20));
+    assert_eq!(assert_together(&swarm), 0);
+}
+
+#[test]
+fn a_writer_is_restored_where_a_reader_of_its_volume_has_gone() {
+    let mut reader = labelled(&[]);
+    reader.task.container.mounts[0].read_only = true;
+    reader.task.container.mounts.push(volume("second"));
+    let mut swarm = with_lost_services(volume("own"), &[], reader);
+    restore_other(&mut swarm).unwrap();
+    swarm.run_for(seconds(20));
+    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored");
+    swarm.run_for(seconds(20));
+    assert_together(&swarm);
 }
 
 #[test]
