@@ -60,6 +60,16 @@ pub(super) fn space_advice(tables: &Tables, node: NodeId) -> &'static str {
     }
 }
 
+/// Returns a further sentence for a fix, or nothing if the path is not safe in a command.
+fn outside_advice(path: &str) -> String {
+    if !is_safe_to_paste(path) || path.contains(' ') {
+        return String::new();
+    }
+    format!(
+        " For files outside Shoal, `du -xh $(stat -c %m {path}) | sort -h | tail` lists the disk's largest directories."
+    )
+}
+
 /// Adds the finding, and names the services whose data may be on the disk.
 fn add_problem(check: &mut Check<'_>, node: NodeId, rule: Rule, title: &str, cause: &str, fix: &str) {
     let tables = check.tables;
@@ -103,13 +113,7 @@ pub(super) fn add_full_disk(check: &mut Check<'_>, node: NodeId, name: &str) {
     if inode_advice == FREE_INODES {
         steps.reverse();
     }
-    let mut fix = steps.join(" ");
-    if let Some(path) = fullest_path.filter(|path| is_safe_to_paste(path) && !path.contains(' ')) {
-        fix += &format!(
-            " For files outside Shoal, `du -xh $(stat -c %m {path}) | sort -h | tail` lists the disk's largest \
-             directories."
-        );
-    }
+    let fix = steps.join(" ") + &fullest_path.as_deref().map(outside_advice).unwrap_or_default();
     add_problem(check, node, Rule::DiskFull, &title, &cause, &fix);
 }
 
@@ -128,6 +132,6 @@ pub(super) fn check_filling(check: &mut Check<'_>, node: NodeId, report: &Health
         outlook.unwrap_or_default()
     );
     let title = format!("A disk of node {name} is filling up");
-    let fix = space_advice(check.tables, node);
-    add_problem(check, node, Rule::DiskFillingUp, &title, &cause, fix);
+    let fix = format!("{}{}", space_advice(check.tables, node), outside_advice(&disk.path));
+    add_problem(check, node, Rule::DiskFillingUp, &title, &cause, &fix);
 }
