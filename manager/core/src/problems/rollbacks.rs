@@ -57,6 +57,8 @@ struct Culprit<'a> {
     has_command: bool,
     /// The spec before it.
     earlier: Cow<'a, ServiceSpec>,
+    /// The spec that it set, if that is known. The service may have been changed again since.
+    released: Option<&'a ServiceSpec>,
     at: Timestamp,
     /// The time of the last release before the failure, which may be a later one.
     last_at: Timestamp,
@@ -64,11 +66,12 @@ struct Culprit<'a> {
 
 impl Culprit<'_> {
     fn describe(self, tables: &Tables, service: &Service) -> Suspicion {
+        let released = self.released.unwrap_or(&service.spec);
         let mut parts = Vec::new();
-        if has_other_tasks(&self.earlier, &service.spec) {
-            parts.push(changes(&self.earlier, &service.spec));
+        if has_other_tasks(&self.earlier, released) {
+            parts.push(changes(&self.earlier, released));
         }
-        let kept = networks(tables, &service.spec);
+        let kept = networks(tables, released);
         for attachment in &self.earlier.task.networks {
             if let Some(network) = tables.resolve_network(&attachment.target)
                 && !kept.contains(&network.id)
@@ -76,9 +79,12 @@ impl Culprit<'_> {
                 parts.push(format!("left network {}", network.spec.name));
             }
         }
-        let labels = changed_route_labels(&self.earlier, &service.spec);
+        let labels = changed_route_labels(&self.earlier, released);
         if !labels.is_empty() {
             parts.push(format!("changed route labels: {}", labels.join(", ")));
+        }
+        if has_other_tasks(released, &service.spec) {
+            parts.push(format!("since then, {}", changes(released, &service.spec)));
         }
         let changes = parts.join("; ");
         Suspicion {
@@ -368,6 +374,7 @@ fn first_unproven_update<'a>(tables: &Tables, service: &'a Service, since: Times
         fix: service_rollback(tables, service, THAT_RELEASE),
         has_command: true,
         earlier: Cow::Borrowed(previous),
+        released: None,
         at,
         last_at: at,
     };
@@ -493,6 +500,7 @@ fn first_unproven_revision<'a>(
             fix,
             has_command: true,
             earlier: Cow::Borrowed(earlier),
+            released: entry.after.as_deref(),
             at,
             last_at,
         });

@@ -128,7 +128,9 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         .slots
         .last_failed()
         .and_then(|task| task_fixes::on_node(tables, task));
-    let has_own_fix = has_kills || node_fix.is_some() || (is_failing && availability.absent_server(tables).is_some());
+    // A higher limit would only delay the next kill of a release that leaks, so its rollback comes first.
+    let lacks_server = is_failing && !has_kills && availability.absent_server(tables).is_some();
+    let has_own_fix = node_fix.is_some() || lacks_server;
     relate_to_release(check, service, suspicion, has_own_fix);
     if is_failing
         && !has_kills
