@@ -147,6 +147,9 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
         String::new()
     };
     let mut fix = daemon_advice(tables, node);
+    if tables.services().any(|service| tables.route_spec(service.id).is_some()) {
+        fix += " If visitors are sent to this node, take it out of DNS or the load balancer meanwhile.";
+    }
     fix += " If it has left the swarm, join it again, and `shoal status` shows the next step.";
     if is_in_maintenance(node) {
         fix += &format!(

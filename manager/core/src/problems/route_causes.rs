@@ -514,7 +514,9 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
              reaches it over HTTP."
         )),
         ProbeFault::Status(400..=499) if probe.target == "/" => Some(format!(
-            "{restart} If the site has no page at /, set the label {ROUTE_PROBE} to a path that it serves."
+            "{} may show why the program refuses it, as for a host name that it does not allow. {restart} If the site \
+             has no page at /, set the label {ROUTE_PROBE} to a path that it serves.",
+            logs_command(name)
         )),
         ProbeFault::Status(400..=499) => {
             let how = set_option(service, url, ROUTE_PROBE, "/");
