@@ -274,6 +274,7 @@ fn a_writer_is_restored_where_a_reader_of_its_volume_has_gone() {
     let mut swarm = with_lost_services(volume("own"), &[], reader);
     restore_other(&mut swarm).unwrap();
     swarm.run_for(seconds(20));
+    assert_eq!(running_on(&swarm, "other"), None);
     assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored");
     swarm.run_for(seconds(20));
     assert_together(&swarm);

@@ -105,7 +105,8 @@ fn left_out_warnings(draft: &Draft<'_>, switch: &Switch) -> Vec<String> {
                 next.service_name
             ),
             (false, false) => format!(
-                "volume {name}, which it only reads, has no data on {host}: bring the service that writes it there too"
+                "volume {name}, which it only reads, has no data on {host}, so the task waits while its writer does: \
+                 restore or fail over that service too"
             ),
         });
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, BackupRecord, CONFINED, DataJob, DataWork, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId,
-    Task, TaskId, TaskSpec, TaskState, Timestamp, Tree, VolumeRecord,
+    BackupRecord, CONFINED, DataJob, DataWork, Mount, MountKind, MovePhase, Node, NodeDescription, NodeId, Task,
+    TaskId, TaskSpec, TaskState, Timestamp, Tree, VolumeRecord,
 };
 
 use crate::allowances::entry::check_labels_reach;
@@ -129,19 +129,18 @@ impl<'a> BackedUpSlot<'a> {
         trees
     }
 
-    /// Returns the nodes to which the other users of the slot's volumes would fail over from `home`, or have gone ahead.
+    /// Returns the nodes to which the other users of the slot's volumes on `home` would fail over, or have gone ahead.
     pub(super) fn nodes_of_sharers(&self, home: NodeId) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         for next in &self.slots.next {
             for mount in local_mounts(&next.spec) {
-                for volume in self.tables.named_volume_records(&mount.name(next)) {
-                    let Some(record) = self.record_of_other_user(volume) else {
-                        continue;
-                    };
-                    if volume.node == home {
+                for volume in self.tables.copy_records(home, &mount.name(next)) {
+                    if let Some(user) = &volume.user
+                        && let Some(record) = self.tables.backup_record_of(&user.service_name, user.slot)
+                        && self.is_used_by_other(volume)
+                    {
+                        nodes.extend(record.home);
                         nodes.extend(record.copies().map(|copy| copy.node));
-                    } else if self.awaits_writer(volume) {
-                        nodes.insert(volume.node);
                     }
                 }
             }
@@ -149,33 +148,12 @@ impl<'a> BackedUpSlot<'a> {
         nodes
     }
 
-    fn record_of_other_user(&self, volume: &VolumeRecord) -> Option<&'a Arc<BackupRecord>> {
-        let user = volume.user.as_ref()?;
-        let record = self.tables.backup_record_of(&user.service_name, user.slot)?;
-        self.is_used_by_other(volume).then_some(record)
-    }
-
-    /// Returns whether this is an empty copy that a service of the same stack only reads, because it was restored or
-    /// failed over before the service that writes the volume.
-    fn awaits_writer(&self, volume: &VolumeRecord) -> bool {
-        let Some(record) = self.record_of_other_user(volume) else {
-            return false;
-        };
-        let mut switches = [Activity::Restore, Activity::Failover].into_iter();
-        let has_switched = switches.any(|activity| record.outcomes.contains_key(&activity));
-        let reader = self.tables.service_named(&record.service);
-        let is_in_stack = reader
-            .zip(self.service)
-            .is_some_and(|(reader, own)| reader.spec.stack() == own.spec.stack());
-        !volume.is_written && has_switched && is_in_stack
-    }
-
     /// Checks that the trees can be put on a node other than the home, without replacing the data of another slot.
     pub(super) fn check_names_free(&self, node: &Node, trees: &[Tree]) -> Result<(), String> {
         let mut records = trees
             .iter()
             .flat_map(|tree| self.tables.copy_records(node.id, tree.name()));
-        if let Some(taken) = records.find(|volume| self.is_used_by_other(volume) && !self.awaits_writer(volume)) {
+        if let Some(taken) = records.find(|volume| self.is_used_by_other(volume)) {
             let user = records::user_name(self.tables, taken);
             return Err(format!(
                 "{user} has its own volume {} on {}",
@@ -188,9 +166,7 @@ impl<'a> BackedUpSlot<'a> {
             .tables
             .node_tasks(node.id)
             .filter(|task| is_live(task) && is_other(task));
-        let mut directories = trees.to_vec();
-        directories.retain(|tree| matches!(tree, Tree::Directory { .. }));
-        if let Some(task) = others.find(|task| uses(self.tables, task, &directories)) {
+        if let Some(task) = others.find(|task| uses(self.tables, task, trees)) {
             return Err(format!(
                 "task {} uses the same directory on {}",
                 task.name(),

@@ -65,6 +65,18 @@ pub(crate) fn needed_by(tables: &Tables, task: &Task) -> Records {
     records
 }
 
+/// Returns the writers' records of the copies that the task's slot has only read, and that it still mounts.
+pub(crate) fn read_by(tables: &Tables, task: &Task) -> Records {
+    let mut found = Vec::new();
+    for own in of_slot(tables, task) {
+        if own.is_current && !own.is_written && is_mounted(tables, task, &own) {
+            let mut users = tables.copy_records(own.node, &own.name);
+            found.extend(users.find(|other| is_service_data(tables, other)).cloned());
+        }
+    }
+    found
+}
+
 /// Returns the only node that has data in the volumes which the task mounts read-only.
 ///
 /// Returns `None` for replicas that already read copies on other nodes, because the user may keep those filled.

@@ -229,6 +229,7 @@ impl<'a> Search<'a, '_> {
     /// node if it will soon fit there.
     fn node_of_own_volumes(&self, slot_copies: Records) -> Found<'a> {
         self.check_together(&slot_copies)?;
+        self.check_beside_read_volumes(&slot_copies)?;
         self.check_beside_bind_mounts(&slot_copies)?;
         if lacks_volume(self.tables, self.task) {
             self.check_no_standby()?;
@@ -462,8 +463,9 @@ impl<'a> Search<'a, '_> {
         }
         let mut unreachable = copies.clone();
         unreachable.retain(|copy| !is_up(self.tables, copy.node));
-        if !unreachable.is_empty() {
-            let remedy = self.give_up_advice(&unreachable);
+        if let Some(first) = unreachable.first() {
+            let give_up = advice::give_up(self.tables, &unreachable);
+            let remedy = advice::join([advice::record_remedy(self.tables, first), Some(give_up)]);
             return Err(VolumeAffinity::blocked(self.locations(copies), remedy));
         }
         // A shared volume cannot move, so the others must go to its node.
@@ -484,6 +486,18 @@ impl<'a> Search<'a, '_> {
         };
         let remedy = format!("{keep}; to lose one of them: {}", self.forget_commands(copies));
         Err(VolumeAffinity::blocked(self.locations(copies), remedy))
+    }
+
+    /// Blocks the task if a restore or a failover has separated its own volumes from one that it only reads. A recovery
+    /// has its own rules for that.
+    fn check_beside_read_volumes(&self, slot_copies: &Records) -> Result<(), Blocked<'a>> {
+        let Self { tables, task, .. } = *self;
+        if tables.backup_record_of(&task.service_name, task.slot).is_none() || tables.is_paused() {
+            return Ok(());
+        }
+        let mut copies = records::read_by(tables, task);
+        copies.extend_from_slice(slot_copies);
+        self.check_together(&copies)
     }
 
     /// Blocks the task if its listed bind mounts are on another node than its volumes, as when the restore of another
