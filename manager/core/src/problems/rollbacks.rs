@@ -83,8 +83,9 @@ impl Culprit<'_> {
         if !labels.is_empty() {
             parts.push(format!("changed route labels: {}", labels.join(", ")));
         }
-        if has_other_tasks(released, &service.spec) {
-            parts.push(format!("since then, {}", changes(released, &service.spec)));
+        let later = changes(released, &service.spec);
+        if has_other_tasks(released, &service.spec) && !parts.contains(&later) {
+            parts.push(format!("since then, {later}"));
         }
         let changes = parts.join("; ");
         Suspicion {
