@@ -31,6 +31,9 @@ const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what use
 const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, delete files there, however small. In its \
     mount point, `du --inodes -xS . | sort -n | tail` lists the directories with the most files.";
 
+const FIND_DELETED: &str = "If that finds too little, `find -L /proc/[0-9]*/fd -links 0 -size +10M -exec ls -l {} +` \
+    lists deleted files that are still open: restart the service or program that has one.";
+
 /// A disk that is less full than this has room in bytes. It is below the 95% of a full disk, because reports lag.
 const ROOMY_DISK_PERCENT: u8 = 90;
 
@@ -66,7 +69,8 @@ fn outside_advice(path: &str) -> String {
         return String::new();
     }
     format!(
-        " For files outside Shoal, `du -xh $(stat -c %m {path}) | sort -h | tail` lists the disk's largest directories."
+        " For files outside Shoal, `du -xh $(stat -c %m {path}) | sort -h | tail` lists the disk's largest \
+         directories. {FIND_DELETED}"
     )
 }
 
