@@ -31,8 +31,8 @@ const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what use
 const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, delete files there, however small. In its \
     mount point, `du --inodes -xS . | sort -n | tail` lists the directories with the most files.";
 
-const FIND_DELETED: &str = "If that finds too little, `find -L /proc/[0-9]*/fd -links 0 -size +10M -exec ls -l {} +` \
-    lists deleted files that are still open: restart the service or program that has one.";
+const FIND_DELETED: &str = "If that finds too little, `find -L /proc/[0-9]*/fd -links 0 -size +10M -exec ls -l {} + \
+    2>/dev/null` lists deleted files that are still open: restart the service or program that has one.";
 
 /// A disk that is less full than this has room in bytes. It is below the 95% of a full disk, because reports lag.
 const ROOMY_DISK_PERCENT: u8 = 90;
