@@ -353,6 +353,24 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
 }
 
 #[test]
+fn a_verified_backup_in_a_new_location_ends_the_problem_of_a_damaged_one() {
+    let mut swarm = start(10, labelled(BACKUPS), "");
+    let mut problems_in = |location: &str| {
+        swarm.update(|spec| {
+            spec.labels.insert("shoal.backup.to".to_owned(), location.to_owned());
+            spec.labels
+                .insert("shoal.backup.schedule".to_owned(), "manual".to_owned());
+        });
+        perform(&mut swarm, BackupAction::Backup, Activity::Backup);
+        perform(&mut swarm, BackupAction::Verify, Activity::Verify);
+        swarm.explain()
+    };
+    assert_has(&problems_in("rest:http://backups/damaged"), "last verification failed");
+    let explanation = problems_in("rest:http://backups/new");
+    assert!(!explanation.contains("verification"), "{explanation}");
+}
+
+#[test]
 fn a_failed_restore_changes_nothing_and_one_works_without_the_old_node() {
     let mut swarm = start(10, labelled(BACKUPS), "");
     let [home, other] = swarm.source_and_target();

@@ -79,7 +79,13 @@ impl<S: Scenario> World<S> {
             DataWork::Prepare { copy } if !host.kernel.data.staged.contains_key(copy) => {
                 return Err("the copy is missing");
             }
-            DataWork::Check | DataWork::Verify | DataWork::Prepare { .. } => {}
+            DataWork::Check | DataWork::Prepare { .. } => {}
+            DataWork::Verify => {
+                let repository = assignment.repository.as_ref().ok_or("the job has no repository")?;
+                if repository.location.ends_with("/damaged") {
+                    return Err("the repository contains errors");
+                }
+            }
             DataWork::Drill { .. } => {
                 let plan = assignment.drill.as_ref().ok_or("the drill has no plan")?;
                 if plan.command.as_ref().is_some_and(|command| command.0 == "false") {

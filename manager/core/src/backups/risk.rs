@@ -59,6 +59,10 @@ pub(super) fn has_failed_verification(tables: &Tables, record: &BackupRecord) ->
         .is_some_and(|outcome| outcome.failures > 0)
 }
 
+/// The warning of a backup that follows a failed verification.
+pub(super) const DAMAGE_WARNING: &str = "the repository failed its last verification, and this backup may reuse damaged \
+    data: repair or replace the repository, and run shoal backup verify";
+
 /// Returns whether the record's last verification or drill has failed.
 pub(super) fn has_failed_proof(record: &BackupRecord) -> bool {
     let mut outcomes = PROOFS.iter().filter_map(|activity| record.outcomes.get(activity));

@@ -11,7 +11,7 @@ use super::credentials;
 use super::draft::Draft;
 use super::drill;
 use super::first_backup;
-use super::risk::{PROOFS, has_failed_verification};
+use super::risk::{DAMAGE_WARNING, PROOFS, has_failed_verification};
 use crate::limits::{BACKUP_BACKOFF, DATA_JOB_BACKOFF, DATA_JOB_RETRY};
 use crate::versions::can_store;
 use crate::volumes::backed_up::ready_manager;
@@ -227,10 +227,7 @@ pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, mut details: DataJo
     draft.record.backup = Some(point);
     draft.record.scheduled_until = wall_time(draft, at, wall);
     if has_failed_verification(draft.tables, &draft.record) {
-        details.warn(
-            "the repository failed its last verification, and this backup may reuse damaged data: repair or replace the \
-             repository, and run shoal backup verify",
-        );
+        details.warn(DAMAGE_WARNING);
     }
     let id = details.backup.as_ref().map_or("", |(id, _)| id);
     draft.succeed(Activity::Backup, format!("created backup {id}"), details);

@@ -12,7 +12,7 @@ use shoal_proto::model::{
 use shoal_syntax::label::STANDBY;
 
 use super::assignments::repository;
-use super::risk::age;
+use super::risk::{DAMAGE_WARNING, age, has_failed_verification};
 use super::slot::users_of;
 use super::{drill, standby, switch, warnings};
 use crate::labels::backups::{BackupSettings, StandbySettings, late_after};
@@ -184,7 +184,12 @@ pub(crate) fn backup_problem(
     } else {
         BackupFault::Warned
     };
-    let text = warning(record, Activity::Backup).or(gap)?;
+    let mut warning = warning(record, Activity::Backup);
+    // A verification has since found no damage.
+    if warning.as_deref() == Some(DAMAGE_WARNING) && !has_failed_verification(slot.tables, record) {
+        warning = None;
+    }
+    let text = warning.or(gap)?;
     Some((fault, text))
 }
 

@@ -320,7 +320,8 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         if verification.is_some_and(|outcome| outcome.failures > 0) {
             fix += &format!(
                 " Repeat the failed verification with `shoal backup verify {target}`. If the storage has lost files for \
-                 good, back up to a new location, with the label shoal.backup.to or with shoal backup enable, and verify that."
+                 good, back up to a new location, with the label shoal.backup.to or with shoal backup enable, \
+                 and run both commands again."
             );
         }
     } else {
