@@ -268,16 +268,19 @@ fn a_service_waits_for_its_bind_mount_after_its_shared_volume_has_left() {
 
 #[test]
 fn a_writer_is_restored_where_a_reader_of_its_volume_has_gone() {
-    let mut reader = labelled(&[]);
-    reader.task.container.mounts[0].read_only = true;
-    reader.task.container.mounts.push(volume("second"));
-    let mut swarm = with_lost_services(volume("own"), &[], reader);
-    restore_other(&mut swarm).unwrap();
-    swarm.run_for(seconds(20));
-    assert_eq!(running_on(&swarm, "other"), None);
-    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored");
-    swarm.run_for(seconds(20));
-    assert_together(&swarm);
+    let listed = [("shoal.snapshot.binds", "/srv/files")];
+    for (labels, mount) in [(&[][..], volume("second")), (&listed, bind("/srv/files"))] {
+        let mut reader = labelled(labels);
+        reader.task.container.mounts[0].read_only = true;
+        reader.task.container.mounts.push(mount);
+        let mut swarm = with_lost_services(volume("own"), &[], reader);
+        restore_other(&mut swarm).unwrap();
+        swarm.run_for(seconds(20));
+        assert_eq!(running_on(&swarm, "other"), None);
+        assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored");
+        swarm.run_for(seconds(20));
+        assert_together(&swarm);
+    }
 }
 
 #[test]

@@ -247,6 +247,7 @@ impl<'a> Search<'a, '_> {
             self.check_no_standby()?;
         }
         let no_copies = Records::new();
+        self.check_beside_read_volumes(&no_copies)?;
         let Some(node) = self.tables.node(id) else {
             let reason = format!("its bind mounts are on the removed node {id}");
             return Err(VolumeAffinity::blocked(reason, self.give_up_advice(&no_copies)));
@@ -461,11 +462,8 @@ impl<'a> Search<'a, '_> {
         if !self.waits_for_data() || is_on_one_node(copies) {
             return Ok(());
         }
-        let mut unreachable = copies.clone();
-        unreachable.retain(|copy| !is_up(self.tables, copy.node));
-        if let Some(first) = unreachable.first() {
-            let give_up = advice::give_up(self.tables, &unreachable);
-            let remedy = advice::join([advice::record_remedy(self.tables, first), Some(give_up)]);
+        if copies.iter().any(|copy| !is_up(self.tables, copy.node)) {
+            let remedy = self.advice_for_unreachable(copies);
             return Err(VolumeAffinity::blocked(self.locations(copies), remedy));
         }
         // A shared volume cannot move, so the others must go to its node.
@@ -488,7 +486,7 @@ impl<'a> Search<'a, '_> {
         Err(VolumeAffinity::blocked(self.locations(copies), remedy))
     }
 
-    /// Blocks the task if a restore or a failover has separated its own volumes from one that it only reads. A recovery
+    /// Blocks the task if a restore or a failover has separated its own data from a volume that it only reads. A recovery
     /// has its own rules for that.
     fn check_beside_read_volumes(&self, slot_copies: &Records) -> Result<(), Blocked<'a>> {
         let Self { tables, task, .. } = *self;
@@ -497,7 +495,8 @@ impl<'a> Search<'a, '_> {
         }
         let mut copies = records::read_by(tables, task);
         copies.extend_from_slice(slot_copies);
-        self.check_together(&copies)
+        self.check_together(&copies)?;
+        self.check_beside_bind_mounts(&copies)
     }
 
     /// Blocks the task if its listed bind mounts are on another node than its volumes, as when the restore of another
@@ -506,7 +505,10 @@ impl<'a> Search<'a, '_> {
         let Some(home) = home_of_binds(self.tables, self.task) else {
             return Ok(());
         };
-        if !self.waits_for_data() || copies.iter().any(|copy| copy.node == home) {
+        let Some(elsewhere) = copies.iter().find(|copy| copy.node != home) else {
+            return Ok(());
+        };
+        if !self.waits_for_data() {
             return Ok(());
         }
         let reason = format!(
@@ -514,9 +516,22 @@ impl<'a> Search<'a, '_> {
             self.locations(copies),
             records::home_name(self.tables, home)
         );
+        if !is_up(self.tables, elsewhere.node) {
+            return Err(VolumeAffinity::blocked(reason, self.advice_for_unreachable(copies)));
+        }
         let give_up = format!("to use the other node's files at those paths: remove the label {SNAPSHOT_BINDS}");
         let remedy = advice::join([advice::remedy(self.tables, self.task), Some(give_up)]);
         Err(VolumeAffinity::blocked(reason, remedy))
+    }
+
+    /// Says how to recover or give up those of the copies whose nodes are down. They may be another slot's.
+    fn advice_for_unreachable(&self, copies: &Records) -> String {
+        let mut unreachable = copies.clone();
+        unreachable.retain(|copy| !is_up(self.tables, copy.node));
+        let recovery = unreachable
+            .first()
+            .and_then(|copy| advice::record_remedy(self.tables, copy));
+        advice::join([recovery, Some(advice::give_up(self.tables, &unreachable))])
     }
 
     /// Blocks the task if several nodes have a copy that it could take over.
