@@ -246,7 +246,8 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         && let Some(backup) = slot.backup.as_ref().filter(|backup| backup.contents.len() > 1)
     {
         note(&escape::line(&format!(
-            "The backups of {} hold {}. The restore replaces all of them, for every service that uses them.",
+            "The backups of {} hold {}. The restore replaces them for every service that uses them, except for a volume \
+             that has moved with another service.",
             slot.subject,
             backup.contents.join(", ")
         )));

@@ -165,6 +165,8 @@ pub(super) fn is_changed_by(switch: &Switch, home: Option<NodeId>, trees: &[Tree
     let switched = &switch.point.trees;
     trees.iter().any(|tree| match tree {
         Tree::Volume(name) => has_tree(switched, name),
+        // A volume that binds a directory has records, which follow the switch.
+        Tree::Directory { name, .. } if !is_bind(tree) && has_tree(switched, name) => true,
         Tree::Directory { path, .. } => home == Some(switch.to.node) && overlaps_a_directory(switched, path),
     })
 }
