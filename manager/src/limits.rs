@@ -197,6 +197,13 @@ pub const JOIN_RETRY: Duration = Duration::from_millis(500);
 /// lost, which the user should learn quickly.
 pub const LEADER_WAIT: Duration = Duration::from_secs(3);
 
+/// How long a manager without a leader waits for the others to say whether they lead. It allows for a TLS handshake over
+/// a saturated link.
+pub(crate) const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a leader that such a search has found counts as present. It spans two failed searches.
+pub(crate) const LEADER_SEARCH_VALIDITY: Duration = Duration::from_secs(40);
+
 /// How long to wait for the old leader's reply to a forwarded request after a leadership change: one round trip.
 pub const REPLY_GRACE: Duration = Duration::from_millis(50);
 

@@ -45,7 +45,8 @@ impl SwarmDoctor {
         let nodes = match self.nodes.list_nodes(Filters::default()).await {
             Ok(nodes) => nodes,
             Err(failure) => {
-                let fix = "bring back a majority of the managers, or run 'shoal swarm recover'";
+                let fix = "bring back a majority of the managers, and check the links between them; only if they are lost \
+                           for good, run 'shoal swarm recover'";
                 return vec![error("nodes", failure.to_string(), fix)];
             }
         };

@@ -105,10 +105,11 @@ async fn ensure_no_leader(manager: &ManagerHandle) -> Result<(), SwarmError> {
     let mut leadership = manager.leadership();
     // A follower still treats a lost leader as the leader until the election timeout.
     let lost = leadership.wait_for(|leadership| matches!(leadership, Leadership::Follower { leader: None }));
-    match tokio::time::timeout(LEADER_LOST_TIMEOUT, lost).await {
-        Ok(_) => Ok(()),
-        Err(_) => Err(SwarmError::HasLeader),
+    let has_lost_leader = tokio::time::timeout(LEADER_LOST_TIMEOUT, lost).await.is_ok();
+    if !has_lost_leader || manager.does_another_manager_lead().await {
+        return Err(SwarmError::HasLeader);
     }
+    Ok(())
 }
 
 /// Applies the given address flags and keeps the other addresses. The Docker CLI always sends its default listen
