@@ -20,10 +20,10 @@ use shoal_proto::model::{AlertRequest, ChannelKind, ControlRequest, Reachability
 use shoal_spawn::boxed;
 use tokio::sync::{Mutex, broadcast};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::Clock;
-use crate::limits::{ALERT_PASS_INTERVAL, ALERT_SEND_TIMEOUT, LEADER_WAIT};
+use crate::limits::{ALERT_PASS_INTERVAL, ALERT_SEND_TIMEOUT, LEADER_SEARCH_VALIDITY, LEADER_WAIT};
 use crate::log_broker::now;
 use crate::{ChangeSet, LocalStatus, ManagerHandle};
 pub use channel::parse_channel;
@@ -49,6 +49,15 @@ enum Finished {
     Reported(Box<AlertRequest>),
     /// The planner repeats a report until it is stored, so a failure needs no handling.
     ReportFailed,
+    /// Whether another manager has answered that it leads.
+    Searched(bool),
+}
+
+/// The search for a leader by a manager that knows of none. That leader reports this manager, which then stays silent.
+#[derive(Default)]
+struct LeaderSearch {
+    is_running: bool,
+    found_at: Option<Instant>,
 }
 
 /// Sends the notifications that are due, and plans again after each change. Returns when the manager exits.
@@ -57,10 +66,19 @@ pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
     let mut planner = Planner::new(manager.node(), problems::without_leader, outage_file.report());
     let mut clock = Clock::default();
     let mut jobs = JoinSet::new();
+    let mut search = LeaderSearch::default();
     loop {
         let mut changes = manager.subscribe_changes();
         let status = manager.local_status();
-        let Some(due) = plan(manager, &mut planner, &status, &mut clock).await else {
+        let knows_leader = status.members.iter().any(|member| member.is_leader);
+        if knows_leader {
+            search.found_at = None;
+        } else if !search.is_running {
+            search.is_running = true;
+            jobs.spawn(boxed(search_for_leader(manager.clone())));
+        }
+        let has_leader = knows_leader || search.found_at.is_some_and(|at| at.elapsed() < LEADER_SEARCH_VALIDITY);
+        let Some(due) = plan(manager, &mut planner, &status, has_leader, &mut clock).await else {
             return;
         };
         for message in due.messages {
@@ -75,6 +93,12 @@ pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
                 Finished::Sent(message, result) => planner.sent(*message, result, clock.now()),
                 Finished::Reported(request) => planner.stored(&request),
                 Finished::ReportFailed => {}
+                Finished::Searched(is_found) => {
+                    search.is_running = false;
+                    if is_found {
+                        search.found_at = Some(Instant::now());
+                    }
+                }
             },
             () = relevant_change(&mut changes) => {}
             () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
@@ -82,6 +106,13 @@ pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
         }
         outage_file.set(planner.unreported_outage()).await;
     }
+}
+
+/// Searches after a pause, which an ordinary election does not outlast.
+async fn search_for_leader(manager: ManagerHandle) -> Finished {
+    sleep(LEADER_WAIT).await;
+    let knows_leader = manager.local_status().members.iter().any(|member| member.is_leader);
+    Finished::Searched(!knows_leader && manager.does_another_manager_lead().await)
 }
 
 /// Waits for a change that can affect notifications, and then a little longer, so that one pass handles a burst.
@@ -101,12 +132,17 @@ async fn relevant_change(changes: &mut broadcast::Receiver<Arc<ChangeSet>>) {
 }
 
 /// Asks the planner what is due. Returns `None` if the manager has exited.
-async fn plan(manager: &ManagerHandle, planner: &mut Planner, status: &LocalStatus, clock: &mut Clock) -> Option<Due> {
+async fn plan(
+    manager: &ManagerHandle,
+    planner: &mut Planner,
+    status: &LocalStatus,
+    swarm_has_leader: bool,
+    clock: &mut Clock,
+) -> Option<Due> {
     let mut tables = manager.tables().await?;
     let has_channels = tables.alert_channels().next().is_some();
     // A leader without channels has nothing to send. It plans as a follower, which saves the quorum read.
     let sends_as_leader = status.is_leader && has_channels;
-    let swarm_has_leader = status.members.iter().any(|member| member.is_leader);
     let standing = if sends_as_leader {
         // A read confirms the quorum, and makes a new leader apply its predecessor's last entries. If it fails, the
         // tables may be stale, so send nothing and try again shortly.
