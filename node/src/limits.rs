@@ -132,6 +132,9 @@ pub(crate) const LOW_DISK_BYTES: u64 = 1 << 30;
 /// How long `shoal doctor` waits for a manager to accept a connection.
 pub(crate) const DOCTOR_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A connection that takes this long is reported. It is more than any round trip between continents.
+pub(crate) const DOCTOR_CONNECT_SLOW: Duration = Duration::from_millis(500);
+
 /// The longest host name that the kernel accepts.
 pub(crate) const HOSTNAME_BYTES_MAX: usize = 64;
 

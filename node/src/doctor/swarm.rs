@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures_util::future::join_all;
 use shoal_api::types::{BackupStatus, DoctorCheck, Filters, Node, NodeState, NodeStatus};
@@ -9,7 +10,7 @@ use shoal_api::{BackupBackend, RouteBackend, SwarmBackend, UserBackend};
 use tokio::net::TcpStream;
 
 use super::{FREE_SPACE, error, ok, warning};
-use crate::limits::DOCTOR_CONNECT_TIMEOUT;
+use crate::limits::{DOCTOR_CONNECT_SLOW, DOCTOR_CONNECT_TIMEOUT};
 use crate::swarm::{Membership, SwarmHandle};
 
 /// The parts of the backend that the checks read.
@@ -97,10 +98,20 @@ impl SwarmDoctor {
 async fn manager(address: &str) -> DoctorCheck {
     let name = format!("manager {address}");
     let fix = "check that shoald runs there, and that firewalls allow this TCP port";
+    let began = Instant::now();
     match tokio::time::timeout(DOCTOR_CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        Ok(Ok(_)) if began.elapsed() >= DOCTOR_CONNECT_SLOW => warning(
+            &name,
+            format!("slow: connecting took {} ms", began.elapsed().as_millis()),
+            "check whether the link is saturated, throttled or losing packets; 'shoal service stats' shows the traffic",
+        ),
         Ok(Ok(_)) => ok(&name, "reachable"),
         Ok(Err(failure)) => error(&name, format!("cannot connect: {failure}"), fix),
-        Err(_) => error(&name, "cannot connect: timed out", fix),
+        Err(_) => error(
+            &name,
+            "cannot connect: timed out",
+            format!("{fix}, and that the link is not saturated"),
+        ),
     }
 }
 
