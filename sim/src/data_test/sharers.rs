@@ -301,6 +301,20 @@ fn a_second_restore_from_a_lost_node_leaves_the_shared_volume_alone() {
 }
 
 #[test]
+fn a_restore_does_not_split_a_shared_volume_whose_new_node_is_down() {
+    let mut swarm = with_lost_sharers(&[]);
+    restore_other(&mut swarm).unwrap();
+    swarm.run_for(seconds(30));
+    let node = running_on(&swarm, "other").unwrap();
+    let host = swarm.world.hosts.iter().find(|host| host.node == node).unwrap().id;
+    swarm.begin_fault(host, Fault::Reboot);
+    swarm.run_for(seconds(60));
+    let refusal = backup_request(&mut swarm, RESTORE).unwrap_err().message;
+    assert_has(&refusal, "that node is down");
+    assert_has(&refusal, "shoal backup restore other.1");
+}
+
+#[test]
 fn a_restore_from_a_lost_node_waits_for_the_failover_of_a_service_with_more_data() {
     let mut swarm = with_lost_sharers(&[("shoal.standby", "10s")]);
     let refusal = restore_other(&mut swarm).unwrap_err().message;

@@ -18,6 +18,7 @@ use super::slot::{overlaps_a_directory, unreachable_home};
 use super::standby::check_fit;
 use crate::names::node_name;
 use crate::store::mounts::{file_paths, local_mounts};
+use crate::volumes::advice;
 use crate::volumes::backed_up::{BackedUpSlot, has_path, has_tree, is_bind, is_up};
 
 /// Refuses a restore away from a lost home if another slot can fail over with a part of its data, and has more data in
@@ -46,8 +47,13 @@ pub(super) fn check_no_failover_first(draft: &Draft<'_>, restore: &Switch) -> Re
 pub(super) fn check_departed(slot: &BackedUpSlot<'_>, record: &BackupRecord, switch: &Switch) -> Result<(), String> {
     for volume in slot.departed_volumes(record) {
         let remedy = match switch.cause {
-            _ if volume.node == switch.to.node => continue,
             SwitchCause::Failover { .. } => continue,
+            _ if !is_up(slot.tables, volume.node) => advice::join([
+                Some("that node is down, so wait for it".to_owned()),
+                advice::copy_remedy(slot.tables, &volume),
+                Some(advice::give_up(slot.tables, std::slice::from_ref(&volume))),
+            ]),
+            _ if volume.node == switch.to.node => continue,
             SwitchCause::Restore => "repeat the restore without --node, which brings its other data there".to_owned(),
             SwitchCause::AutomaticFailover => format!(
                 "run shoal service failover {}, and then move its other data there",

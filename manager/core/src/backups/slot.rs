@@ -111,14 +111,21 @@ impl<'a> BackedUpSlot<'a> {
     }
 
     /// Returns the slot's volumes that have left its home, with the restore or failover of a service that shares
-    /// them. They have newer data than its own copies.
+    /// them. They have newer data than its own copies. One on a node that is down counts while another slot uses it.
     pub(super) fn departed_volumes(&self, record: &BackupRecord) -> Vec<Arc<VolumeRecord>> {
         if self.slots.is_group() || self.is_held() {
             return Vec::new();
         }
         let mut volumes = self.needed_volumes();
-        volumes.retain(|volume| Some(volume.node) != record.home && is_up(self.tables, volume.node));
+        volumes.retain(|volume| Some(volume.node) != record.home);
+        volumes.retain(|volume| is_up(self.tables, volume.node) || self.is_shared(volume));
         volumes
+    }
+
+    /// Returns whether another slot uses the same copy.
+    pub(super) fn is_shared(&self, volume: &VolumeRecord) -> bool {
+        let mut users = self.tables.copy_records(volume.node, &volume.name);
+        users.any(|other| self.is_used_by_other(other))
     }
 
     /// Returns the trees that a restore outside a recovery replaces.

@@ -166,6 +166,7 @@ pub(super) fn check_can_commit(
     slot.check_no_other_switch(record).map_err(SwitchError::GroupConflict)?;
     slot.check_takes_group(record, switch)
         .map_err(SwitchError::GroupConflict)?;
+    sharers::check_departed(slot, record, switch).map_err(SwitchError::GroupConflict)?;
     let target = slot.check_node(switch.to.node).map_err(SwitchError::UnsuitableNode)?;
     let is_unfinished = |other: &Move| !other.phase.is_outcome() || other.awaits(target.id);
     let moves_a_tree = |other: &Move| other.subject.volumes().iter().any(|name| has_tree(trees, name));
@@ -173,7 +174,6 @@ pub(super) fn check_can_commit(
     if moves.any(|other| is_unfinished(other) && moves_a_tree(other)) {
         return Err(SwitchError::MoveInProgress);
     }
-    sharers::check_departed(slot, record, switch).map_err(SwitchError::GroupConflict)?;
     if record.home != Some(target.id) {
         check_fit(slot, target).map_err(SwitchError::UnsuitableNode)?;
         slot.check_names_free(target, trees)

@@ -293,6 +293,21 @@ pub(crate) fn record_remedy(tables: &Tables, record: &VolumeRecord) -> Option<St
     remedy(tables, &next)
 }
 
+/// Like [`record_remedy`], for whichever user of the copy has its home there. Only that one's restore or failover
+/// replaces the copy.
+pub(crate) fn copy_remedy(tables: &Tables, copy: &VolumeRecord) -> Option<String> {
+    let is_at_home = |record: &VolumeRecord| {
+        let user = record.user.as_ref();
+        let backups = user.and_then(|user| tables.backup_record_of(&user.service_name, user.slot));
+        record.is_current && record.is_written && backups.is_some_and(|backups| backups.home == Some(copy.node))
+    };
+    if is_at_home(copy) {
+        return record_remedy(tables, copy);
+    }
+    let mut users = tables.copy_records(copy.node, &copy.name);
+    record_remedy(tables, users.find(|record| is_at_home(record))?)
+}
+
 /// Like [`remedy`], but only for a standby copy that has a volume or a directory of the task.
 pub(crate) fn standby_remedy(tables: &Tables, task: &Task) -> Option<String> {
     let way = by_failover(tables, &backup_records_of(tables, &task.service_name, task.slot))?;

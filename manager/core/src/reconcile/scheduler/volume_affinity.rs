@@ -530,7 +530,7 @@ impl<'a> Search<'a, '_> {
         unreachable.retain(|copy| !is_up(self.tables, copy.node));
         let recovery = unreachable
             .first()
-            .and_then(|copy| advice::record_remedy(self.tables, copy));
+            .and_then(|copy| advice::copy_remedy(self.tables, copy));
         advice::join([recovery, Some(advice::give_up(self.tables, &unreachable))])
     }
 
