@@ -7,7 +7,7 @@ use shoal_proto::model::{
 
 use super::backups::{FORCED_FAILOVER, RESTORE, assert_has, backup_record, backup_request, labelled, perform, seconds};
 use super::default_backups::{bind, start, wait_until_protected};
-use super::swarm::{Fault, Swarm};
+use super::swarm::{Fault, Swarm, forget};
 use crate::network::HostId;
 
 /// Returns the error of a restore of `db` on another node, where a service with these labels has data at an outer path.
@@ -228,6 +228,22 @@ fn services_with_a_shared_volume_and_their_own_fail_over_in_any_order() {
         let warning = &second.outcomes[&Activity::Failover].details.warning;
         assert_has(warning, "shared volume data was already on");
     }
+}
+
+#[test]
+fn a_forgotten_volume_returns_from_its_standby_copy_beside_a_shared_one() {
+    let standby = [("shoal.standby", "10s")];
+    let mut swarm = with_lost_services(volume("own"), &standby, labelled(&standby));
+    let old_home = backup_record(&swarm).unwrap().home.unwrap();
+    request_for(&mut swarm, "other", FORCED_FAILOVER).unwrap();
+    swarm.run_for(seconds(20));
+    let old_host = swarm.world.hosts.iter().find(|host| host.node == old_home).unwrap().id;
+    swarm.request(forget("own", old_host)).unwrap();
+    swarm.run_for(seconds(20));
+    assert_eq!(running_on(&swarm, "db"), None);
+    assert_has(&perform(&mut swarm, FORCED_FAILOVER, Activity::Failover), "failed over");
+    swarm.run_for(seconds(20));
+    assert_eq!(assert_together(&swarm), 1);
 }
 
 #[test]

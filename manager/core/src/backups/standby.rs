@@ -135,8 +135,9 @@ fn is_home_stable(draft: &Draft<'_>) -> bool {
 
 fn is_unwanted(draft: &Draft<'_>, copy: StagedCopy) -> bool {
     let is_turned_off = draft.slot.settings.standby.is_none();
-    let is_on_home = draft.record.home == Some(copy.node);
-    is_home_stable(draft) && (is_turned_off || is_on_home)
+    // The home may have followed a shared volume to this node, where only the copy has the slot's other volumes.
+    let is_redundant = draft.record.home == Some(copy.node) && draft.slot.check_complete(&draft.record).is_ok();
+    is_home_stable(draft) && (is_turned_off || is_redundant)
 }
 
 /// Returns whether the copy's snapshot, `point`, has a tree that the home has since replaced or deleted. The next

@@ -88,9 +88,12 @@ pub(super) fn plan_failover(
 ) -> Result<Switch, SwitchError> {
     let tables = slot.tables;
     let standby = record.standby.as_ref().ok_or(SwitchError::NoStandby)?;
-    let departed = slot.departed_volumes(record);
     let mut missing = slot.needed_volumes();
-    missing.retain(|volume| !has_tree(&standby.point.trees, &volume.name) && !departed.contains(volume));
+    missing.retain(|volume| !has_tree(&standby.point.trees, &volume.name));
+    // A shared volume that is not lost with the home stays where it is.
+    let departed = slot.departed_volumes(record);
+    let is_in_use = |volume: &VolumeRecord| is_up(tables, volume.node) && slot.is_shared(volume);
+    missing.retain(|volume| !departed.contains(volume) && !is_in_use(volume));
     if let Some(volume) = missing.first() {
         let remedies = advice::join([restore_remedy(record), Some(advice::give_up(tables, &missing))]);
         return Err(SwitchError::StandbyLacksVolume {
@@ -435,9 +438,9 @@ fn commit(draft: &mut Draft<'_>, switch: Switch) {
     queue_renames(draft, &switch, source);
     // Publishing moves the data out of the copy, and this deletes the manifest that remains. A standby copy also keeps
     // its files of the departed volumes, so it is released below instead.
-    let has_other_files =
-        switch.cause != SwitchCause::Restore && !draft.slot.departed_volumes(&draft.record).is_empty();
-    if !has_other_files {
+    let needed = draft.slot.needed_volumes();
+    let has_all_volumes = needed.iter().all(|volume| has_tree(trees, &volume.name));
+    if switch.cause == SwitchCause::Restore || has_all_volumes {
         draft.discard(switch.to);
     }
     retire_old_copies(draft, &switch);
