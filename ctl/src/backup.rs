@@ -279,7 +279,9 @@ fn undone_restore(before: &BackupStatus, after: &BackupStatus) -> Option<String>
     let previous_restore = before.last.get("restore")?;
     let chosen = before.backup.as_ref()?.time;
     let taken = after.backup.as_ref()?.time;
-    let was_passed_over = chosen < taken && taken < previous_restore.time && !previous_restore.failed;
+    // A slot that has only followed the restore of another one has chosen no backup.
+    let has_chosen = !previous_restore.failed && previous_restore.message.starts_with("restored");
+    let was_passed_over = has_chosen && chosen < taken && taken < previous_restore.time;
     was_passed_over.then(|| {
         format!(
             "WARNING: the previous restore had passed over this backup. To return to the one that it chose, run \
