@@ -139,3 +139,27 @@ fn docker_force_new_cluster_restores_quorum() {
 fn shoal_swarm_recover_restores_quorum() {
     recover_from_lost_quorum(Client::Shoal, &["swarm", "recover"], 7);
 }
+
+#[test]
+fn a_manager_that_the_leader_cannot_reach_refuses_to_recover() {
+    let swarm = Swarm::new(Client::Shoal, 3, 0);
+    let wall = "table inet wall { chain in { type filter hook input priority 0; tcp dport 2377 drop; }; }";
+    assert!(
+        swarm.hosts[SURVIVOR]
+            .command("nft")
+            .arg(wall)
+            .status()
+            .unwrap()
+            .success()
+    );
+    wait_for("the manager knows of no leader", TIMEOUT, || {
+        let list = swarm.cli(SURVIVOR, &["node", "ls"]);
+        if list.err.contains("leader") {
+            Ok(())
+        } else {
+            Err(list.out)
+        }
+    });
+    let refused = swarm.cli(SURVIVOR, &["swarm", "recover"]);
+    assert!(refused.expect_failure().contains("has a leader"), "{}", refused.err);
+}
