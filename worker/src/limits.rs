@@ -255,7 +255,7 @@ pub(crate) const LOAD_QUEUE_CAPACITY: usize = 128;
 /// wiped shrinks more, and ordinary deletions shrink it less.
 pub(crate) const BACKUP_SHRINK_FACTOR: u64 = 2;
 
-/// The interval at which a drill tests its container, and the longest between two checks of the free space.
+/// The interval at which a drill tests its container.
 pub(crate) const DRILL_POLL: Duration = Duration::from_millis(500);
 /// How long a service without any test must run in a drill. Most refuse damaged data sooner.
 pub(crate) const DRILL_UNCHECKED_RUN: Duration = Duration::from_secs(10);
@@ -264,11 +264,8 @@ pub(crate) const DRILL_MEMORY_MIN: u64 = 64 << 20;
 /// The download of a drill leaves the smaller of these free, for what tasks and the drill's container write.
 pub(crate) const DRILL_SPARE_PERCENT: u64 = 10;
 pub(crate) const DRILL_SPARE_BYTES_MAX: u64 = 4 << 30;
-/// The shortest interval between two checks of the free space. At the top speed, a drill writes 20 MiB in it.
-pub(crate) const DRILL_POLL_MIN: Duration = Duration::from_millis(5);
-/// The top speeds at which a drill is assumed to use a disk. They are those of the page cache.
-pub(crate) const DRILL_BYTES_PER_MILLISECOND: u64 = 4 << 20;
-pub(crate) const DRILL_INODES_PER_MILLISECOND: u64 = 200;
+/// A running drill is stopped when only half of that and this much more is free.
+pub(crate) const DRILL_STOP_MARGIN: u64 = 64 << 20;
 /// A drill leaves this many inodes free, or [`DRILL_SPARE_PERCENT`] of all if that is less.
 pub(crate) const DRILL_SPARE_INODES_MAX: u64 = 10_000;
 /// The longest range of one fallocate(2) in a drill. It is not zero, because `postgres` allocates its shared memory that

@@ -80,7 +80,7 @@ mod unreadable;
 mod user_namespace;
 mod volumes;
 
-pub use background::{Background, MemoryBudget};
+pub use background::{Background, DiskReserve, MemoryBudget};
 pub use base::EngineParts;
 pub use build_steps::{BuildStep, BuildSteps, StepNetwork};
 pub use defaults::ContainerDefaults;

@@ -153,3 +153,16 @@ pub(crate) const SYMLINKS_MAX: usize = 40;
 pub(crate) const BACKGROUND_MEMORY_DIVISOR: u64 = 8;
 /// The most memory that they leave available. A large host needs no more to stay responsive.
 pub(crate) const BACKGROUND_RESERVE_BYTES_MAX: u64 = 1 << 30;
+
+/// A build leaves this share of its disk free, up to these amounts. That is room for a database's log while the step is
+/// killed and its files are deleted.
+pub(crate) const BUILD_RESERVE_PERCENT: u64 = 10;
+pub(crate) const BUILD_RESERVE_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const BUILD_RESERVE_INODES_MAX: u64 = 10_000;
+
+/// The intervals between two checks of a disk's reserve. At the top speed, 20 MiB are written in the shortest.
+pub(crate) const DISK_POLL_MIN: Duration = Duration::from_millis(5);
+pub(crate) const DISK_POLL_MAX: Duration = Duration::from_millis(500);
+/// The top speeds at which a disk is assumed to fill. They are those of the page cache.
+pub(crate) const DISK_BYTES_PER_MILLISECOND: u64 = 4 << 20;
+pub(crate) const DISK_INODES_PER_MILLISECOND: u64 = 200;

@@ -7,12 +7,14 @@
 //! The cgroups are created on first use. A host that lacks a controller runs the work without that protection.
 
 mod cgroup;
+mod disk;
 
 use std::fs;
 
 use shoal_runtime::defaults::CGROUP_PARENT;
 
 use self::cgroup::Cgroup;
+pub use self::disk::DiskReserve;
 use crate::limits::{BACKGROUND_MEMORY_DIVISOR, BACKGROUND_RESERVE_BYTES_MAX, MEMORY_BYTES_MIN};
 use crate::{ContainerSpec, HostMemory};
 

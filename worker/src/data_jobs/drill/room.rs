@@ -2,16 +2,13 @@
 
 use std::io;
 use std::path::Path;
-use std::time::Duration;
 
-use shoal_engine::HostMemory;
+use shoal_engine::{DiskReserve, HostMemory};
 use shoal_proto::model::DrillPlan;
-use shoal_transfer::{Size, check_space};
 
 use crate::connection::StepError;
 use crate::limits::{
-    DRILL_BYTES_PER_MILLISECOND, DRILL_INODES_PER_MILLISECOND, DRILL_MEMORY_MIN, DRILL_POLL, DRILL_POLL_MIN,
-    DRILL_SPARE_BYTES_MAX, DRILL_SPARE_INODES_MAX, DRILL_SPARE_PERCENT,
+    DRILL_MEMORY_MIN, DRILL_SPARE_BYTES_MAX, DRILL_SPARE_INODES_MAX, DRILL_SPARE_PERCENT, DRILL_STOP_MARGIN,
 };
 
 /// Fails unless the node has the memory that the service reserves.
@@ -42,43 +39,18 @@ pub(super) fn spare_bytes(path: &Path) -> io::Result<u64> {
 
 /// Returns when the file system of `path` is short of space or inodes, whoever has used them.
 pub(super) async fn until_disk_is_short(path: &Path) -> StepError {
-    loop {
-        match check_disk(path) {
-            Ok(interval) => tokio::time::sleep(interval).await,
-            Err(error) => return StepError(format!("the drill was stopped to protect the node's tasks: {error}")),
-        }
-    }
+    let error = match reserve(path) {
+        Ok(reserve) => reserve.until_reached().await,
+        Err(error) => error,
+    };
+    StepError(format!("the drill was stopped to protect the node's tasks: {error}"))
 }
 
-/// Fails unless half of the spare space and the spare inodes are free. Returns the time until the next check.
-fn check_disk(path: &Path) -> io::Result<Duration> {
+fn reserve(path: &Path) -> io::Result<DiskReserve> {
     let disk = rustix::fs::statvfs(path)?;
-    let bytes = spare_bytes(path)? / 2;
-    let entries = (disk.f_files / 100 * DRILL_SPARE_PERCENT).min(DRILL_SPARE_INODES_MAX);
-    check_space(path, Size { bytes, entries })?;
-    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-    // Some file systems have no fixed number of inodes, and report zero.
-    let free_inodes = if disk.f_files == 0 { u64::MAX } else { disk.f_favail };
-    Ok(poll_interval(
-        free_bytes.saturating_sub(bytes),
-        free_inodes.saturating_sub(entries),
-    ))
-}
-
-/// Returns the time in which a drill at its top speed uses half of this headroom.
-fn poll_interval(bytes: u64, inodes: u64) -> Duration {
-    let milliseconds = (bytes / DRILL_BYTES_PER_MILLISECOND).min(inodes / DRILL_INODES_PER_MILLISECOND);
-    Duration::from_millis(milliseconds / 2).clamp(DRILL_POLL_MIN, DRILL_POLL)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn less_headroom_is_checked_more_often() {
-        assert_eq!(poll_interval(u64::MAX, u64::MAX), DRILL_POLL);
-        assert_eq!(poll_interval(160 << 20, u64::MAX), Duration::from_millis(20));
-        assert_eq!(poll_interval(u64::MAX, 0), DRILL_POLL_MIN);
-    }
+    Ok(DiskReserve {
+        path: path.to_owned(),
+        bytes: spare_bytes(path)? / 2 + DRILL_STOP_MARGIN,
+        inodes: (disk.f_files / 100 * DRILL_SPARE_PERCENT).min(DRILL_SPARE_INODES_MAX),
+    })
 }
