@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use shoal_engine::Engine;
+use shoal_engine::{DiskReserve, Engine};
 use shoal_image::{ImageId, ImageStore, NewImage, Reference};
 use shoal_spawn::boxed;
 use tokio::sync::mpsc;
@@ -15,7 +15,7 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::Context;
-use crate::error::BuildError;
+use crate::error::{BuildError, ErrorKind};
 use crate::events::Event;
 use crate::execute::{self, Built};
 use crate::git::{self, GitSource};
@@ -64,7 +64,7 @@ impl Builder {
     /// Runs a build. The caller must receive the events meanwhile, or close the channel.
     ///
     /// Dropping the future cancels the build, whose steps are then killed and cleaned up in the background. The steps
-    /// that succeeded are cached whatever the outcome is.
+    /// that succeeded are cached whatever the outcome is. The build is stopped before it fills the disk.
     pub async fn build(
         &self,
         request: BuildRequest,
@@ -74,9 +74,21 @@ impl Builder {
         let name = request.dockerfile_name.clone();
         let cancel = self.stop.child_token();
         let _cancel_on_drop = cancel.clone().drop_guard();
-        let build = execute::build(Arc::clone(&self.resources), request, session, events, cancel);
-        let build = self.resources.tasks.spawn(boxed(build));
-        joined(build.await).map_err(|error| error.in_file(&name))
+        let reserve = self.disk_reserve()?;
+        let build = execute::build(Arc::clone(&self.resources), request, session, events, cancel.clone());
+        let mut build = self.resources.tasks.spawn(boxed(build));
+        let outcome = tokio::select! {
+            outcome = &mut build => joined(outcome),
+            shortage = reserve.until_reached() => {
+                cancel.cancel();
+                joined(build.await).map_err(|_cancelled| BuildError::new(ErrorKind::System, stopped_for(&shortage)))
+            }
+        };
+        outcome.map_err(|error| error.in_file(&name))
+    }
+
+    fn disk_reserve(&self) -> Result<DiskReserve, BuildError> {
+        DiskReserve::for_build(&self.resources.images.ingest_directory()).map_err(BuildError::io("measure the disk"))
     }
 
     /// Stores a build's result as an image with these names. Equal results have the same ID.
@@ -108,6 +120,11 @@ impl Builder {
 
     /// Reads a context from a tar archive, which may be compressed. Any other content becomes the file `Dockerfile`.
     pub async fn read_context(&self, archive: BoxStream<'static, io::Result<Bytes>>) -> Result<Context, BuildError> {
+        let reserve = self.disk_reserve()?;
+        let archive = archive.map(move |chunk| match reserve.check() {
+            Ok(_) => chunk,
+            Err(shortage) => Err(io::Error::other(stopped_for(&shortage))),
+        });
         let archive = archive.take_until(self.stop.clone().cancelled_owned()).boxed();
         let resources = Arc::clone(&self.resources);
         let input = SyncIoBridge::new(StreamReader::new(archive));
@@ -143,4 +160,11 @@ impl Builder {
         let resources = Arc::clone(&self.resources);
         blocking(move || spool::read(file, resources.temp_file()?)).await
     }
+}
+
+fn stopped_for(shortage: &io::Error) -> String {
+    format!(
+        "the build was stopped to protect the host's containers: {shortage}; free some space, such as with \
+         shoal builder prune, or build a smaller image"
+    )
 }

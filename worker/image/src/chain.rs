@@ -153,6 +153,12 @@ impl ImageStore {
         .await
     }
 
+    /// Returns the directory in which new layers and temporary files are written.
+    #[must_use]
+    pub fn ingest_directory(&self) -> PathBuf {
+        self.inner.paths.ingest()
+    }
+
     /// Creates a temporary directory with mode 0700. Blocks briefly.
     ///
     /// # Errors

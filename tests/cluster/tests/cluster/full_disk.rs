@@ -65,6 +65,37 @@ fn full_disk_is_reported_and_loses_no_data() {
         .ok();
 }
 
+#[test]
+fn a_build_is_stopped_before_it_fills_the_disk() {
+    let swarm = Swarm::on_small_disk(256);
+    let registry = swarm.start_registry();
+    let shell = registry.push_shell("shell", "1");
+    let host = &swarm.hosts[0];
+    let context = swarm.directory().join("context");
+    fs::create_dir(&context).unwrap();
+    let build = |script: &str| {
+        fs::write(context.join("Dockerfile"), format!("FROM {shell}\nRUN {script}\n")).unwrap();
+        host.shoal(&["build", &context.to_string_lossy()])
+    };
+    let endless_step = "while dd if=/dev/zero bs=1M count=1 >>/file 2>/dev/null; do usleep 20000; done";
+    // Its layer needs as much again for the archive.
+    let large_layer = "dd if=/dev/zero of=/file bs=1M count=150";
+    for script in [endless_step, large_layer] {
+        let error = build(script).expect_failure();
+        assert!(error.contains("the build was stopped to protect"), "{error}");
+        wait_for("the step's files are deleted", TIMEOUT, || {
+            let disk = rustix::fs::statvfs(host.data_root()).unwrap();
+            let free = disk.f_bavail * disk.f_frsize;
+            if free > 200 << 20 {
+                Ok(())
+            } else {
+                Err(format!("{free} bytes are free"))
+            }
+        });
+    }
+    build("touch /file").ok();
+}
+
 /// Updates the service until the manager rejects a write, and returns the last accepted round.
 fn update_until_rejected(swarm: &Swarm) -> usize {
     let big = format!("big={}", "x".repeat(60_000));
