@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{Activity, BackupRecord, ServiceSpec, Switch, SwitchCause, Task, Tree, VolumeRecord};
+use shoal_proto::model::{Activity, BackupRecord, NodeId, ServiceSpec, Switch, SwitchCause, Task, Tree, VolumeRecord};
 
 use super::draft::Draft;
 use super::sharers::{is_changed_by, records_on_home};
@@ -119,8 +119,8 @@ struct Sharer<'a> {
     name: &'a str,
     spec: &'a ServiceSpec,
     volume: &'a VolumeRecord,
-    /// Its listed bind mounts keep it on another node than the switch's.
-    awaits_binds: bool,
+    /// The node to which its listed bind mounts tie it.
+    binds_on: Option<NodeId>,
 }
 
 fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<Sharer<'a>> {
@@ -143,12 +143,12 @@ fn volume_sharers<'a>(draft: &Draft<'a>, switch: &Switch) -> Vec<Sharer<'a>> {
                     "a service of another stack"
                 };
                 let next = next_task(tables, other.id, &spec.name, user.slot);
-                let awaits_binds = home_of_binds(tables, &next).is_some_and(|home| home != switch.to.node);
+                let binds_on = home_of_binds(tables, &next);
                 found.push(Sharer {
                     name,
                     spec,
                     volume,
-                    awaits_binds,
+                    binds_on,
                 });
             }
         }
@@ -190,12 +190,13 @@ fn volume_warnings(draft: &Draft<'_>, switch: &Switch) -> Vec<String> {
         is_on_target(sharer) && paths.any(|path| !has_path(switch.point.trees.iter(), path))
     };
     let host = node_name(draft.tables, target);
-    if let Some(names) = names_of(&sharers, |sharer| lacks_path(sharer) && sharer.awaits_binds) {
+    let awaits_binds = |sharer: &Sharer<'_>| sharer.binds_on.is_some_and(|node| node != target);
+    if let Some(names) = names_of(&sharers, |sharer| lacks_path(sharer) && awaits_binds(sharer)) {
         warnings.push(format!(
             "the bind mounts of {names} are not on {host} yet, so their tasks wait for their own restore or failover"
         ));
     }
-    if let Some(names) = names_of(&sharers, |sharer| lacks_path(sharer) && !sharer.awaits_binds) {
+    if let Some(names) = names_of(&sharers, |sharer| lacks_path(sharer) && sharer.binds_on.is_none()) {
         warnings.push(format!(
             "the host paths of {names} were not copied, and now show the files of {host}: copy them there"
         ));
