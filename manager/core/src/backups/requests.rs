@@ -26,7 +26,7 @@ use crate::names::{name_list, truncate_middle};
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
-use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, is_up};
 use crate::volumes::{default_backups, records};
 
 /// Describes the records that `SERVICE[.SLOT]` names, or all records. An empty reference names the swarm's own state.
@@ -299,7 +299,16 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     if draft.record.jobs.len() >= DATA_JOBS_MAX {
         return Err("too many old copies wait for nodes that are down: remove those nodes".to_owned());
     }
-    let departed = draft.slot.departed_volumes(&draft.record);
+    let mut departed = draft.slot.departed_volumes(&draft.record);
+    if let Some(next) = draft.slot.next()
+        && !draft.slot.slots.is_group()
+        && !draft.slot.is_held()
+    {
+        // The task also waits for the volumes that it only reads.
+        let read = records::read_by(draft.tables, next).into_iter();
+        departed
+            .extend(read.filter(|volume| Some(volume.node) != draft.record.home && is_up(draft.tables, volume.node)));
+    }
     let node_with_read_data = || {
         let node = records::node_of_read_data(draft.tables, draft.slot.next()?)?;
         draft.slot.check_node(node).ok().map(|node| node.id)
