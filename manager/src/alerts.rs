@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::driver::Clock;
 use crate::limits::{ALERT_PASS_INTERVAL, ALERT_SEND_TIMEOUT, LEADER_SEARCH_VALIDITY, LEADER_WAIT};
 use crate::log_broker::now;
-use crate::{ChangeSet, LocalStatus, ManagerHandle};
+use crate::{ChangeSet, LocalStatus, ManagerHandle, OtherManagers};
 pub use channel::parse_channel;
 use outage_file::OutageFile;
 
@@ -112,7 +112,7 @@ pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
 async fn search_for_leader(manager: ManagerHandle) -> Finished {
     sleep(LEADER_WAIT).await;
     let knows_leader = manager.local_status().members.iter().any(|member| member.is_leader);
-    Finished::Searched(!knows_leader && manager.does_another_manager_lead().await)
+    Finished::Searched(!knows_leader && manager.search_for_leader().await == OtherManagers::HaveLeader)
 }
 
 /// Waits for a change that can affect notifications, and then a little longer, so that one pass handles a burst.

@@ -6,12 +6,11 @@
 //! in which case the error message says so.
 
 mod attempt;
+mod leader_search;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use rustls::client::ResolvesClientCert;
 use shoal_manager_core::store::{StoreSnapshot, Tables};
 use shoal_manager_core::{Answer, ChangeSet, Leadership, Member, removal_reply};
@@ -27,14 +26,13 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use self::attempt::{Attempt, RequestFailure, forwarded_attempt, leave_attempt, local_attempt, unavailable};
+pub use self::leader_search::OtherManagers;
 use crate::driver::{CommitLatency, Mailbox, Message, PlaneRequest, View};
 use crate::encryption::DataKey;
 use crate::error::ManagerError;
 use crate::keys::UnlockKey;
 use crate::leader_client::LeaderClient;
-use crate::limits::{
-    CALL_RETRY, CATCH_UP_POLL, LEADER_SEARCH_TIMEOUT, LEADER_WAIT, LOG_NODE_TIMEOUT, REPLY_GRACE, REQUEST_TIMEOUT,
-};
+use crate::limits::{CALL_RETRY, CATCH_UP_POLL, LEADER_WAIT, LOG_NODE_TIMEOUT, REPLY_GRACE, REQUEST_TIMEOUT};
 use crate::log_broker::{LogLines, SubscriptionTask, Subscriptions};
 use crate::tls::{ConnectError, ManagerConnector};
 
@@ -302,31 +300,6 @@ impl ManagerHandle {
         let (subscription, lines) = SubscriptionTask::new(self.clone(), target, service, options).await?;
         shoal_spawn::spawn(subscription.run());
         Ok(lines)
-    }
-
-    /// Asks the other managers directly, and returns whether one leads with a quorum. A manager whose link is slow or
-    /// works in only one direction may know of no leader although the swarm has one.
-    pub async fn does_another_manager_lead(&self) -> bool {
-        let mut members = self.local_status().members;
-        members.retain(|other| other.member.node != self.node());
-        let request = ControlRequest::GetCluster;
-        let mut replies: FuturesUnordered<_> = members
-            .iter()
-            .map(|other| {
-                self.0
-                    .leader
-                    .call(&other.member.address, &request, None, LEADER_SEARCH_TIMEOUT)
-            })
-            .collect();
-        let search = async {
-            while let Some(reply) = replies.next().await {
-                if matches!(reply, Ok(Ok(_))) {
-                    return true;
-                }
-            }
-            false
-        };
-        timeout(LEADER_SEARCH_TIMEOUT, search).await.unwrap_or(false)
     }
 
     /// Asks the leader to send a log request to a node. Idempotent.

@@ -46,7 +46,7 @@ pub mod wal;
 pub use config::{InitParameters, ManagerConfig, RestoreParameters};
 pub use driver::CommitLatency;
 pub use error::ManagerError;
-pub use handle::{LocalStatus, ManagerHandle, MemberStatus};
+pub use handle::{LocalStatus, ManagerHandle, MemberStatus, OtherManagers};
 pub use http::set_outgoing_proxy;
 pub use leader_snapshot::LeaderSnapshot;
 pub use log_broker::{IncompleteLogs, LogLine, LogLines, LogStream};

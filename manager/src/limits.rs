@@ -197,8 +197,8 @@ pub const JOIN_RETRY: Duration = Duration::from_millis(500);
 /// lost, which the user should learn quickly.
 pub const LEADER_WAIT: Duration = Duration::from_secs(3);
 
-/// How long a manager without a leader waits for the others to say whether they lead. It allows for a TLS handshake over
-/// a saturated link.
+/// How long a manager without a leader waits for the others to say whether they lead. It allows for repeated SYN packets
+/// on a saturated link.
 pub(crate) const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a leader that such a search has found counts as present. It spans two failed searches.

@@ -28,6 +28,10 @@ pub enum SwarmError {
         "The swarm has a leader, so there is nothing to recover, and forcing a new cluster would split it in two; remove managers with 'node demote' and 'node rm'"
     )]
     HasLeader,
+    #[error(
+        "A majority of the managers accept connections but do not answer in time. They may have a leader, whose changes a recovery would discard: repair the link to them, or first stop shoald on those hosts"
+    )]
+    MayHaveLeader,
     /// A parameter is invalid.
     #[error("invalid value '{value}' for {field}: {remedy}")]
     Parameter {

@@ -3,7 +3,7 @@
 //! The worker, its tasks and the node's credentials are unchanged. So are the addresses, unless new ones are given,
 //! because workers look for managers at the addresses that they already know.
 
-use shoal_manager::{Leadership, ManagerHandle};
+use shoal_manager::{Leadership, ManagerHandle, OtherManagers};
 use shoal_proto::model::{Availability, NodeId, Role};
 
 use super::actor::SwarmNode;
@@ -106,10 +106,14 @@ async fn ensure_no_leader(manager: &ManagerHandle) -> Result<(), SwarmError> {
     // A follower still treats a lost leader as the leader until the election timeout.
     let lost = leadership.wait_for(|leadership| matches!(leadership, Leadership::Follower { leader: None }));
     let has_lost_leader = tokio::time::timeout(LEADER_LOST_TIMEOUT, lost).await.is_ok();
-    if !has_lost_leader || manager.does_another_manager_lead().await {
+    if !has_lost_leader {
         return Err(SwarmError::HasLeader);
     }
-    Ok(())
+    match manager.search_for_leader().await {
+        OtherManagers::HaveLeader => Err(SwarmError::HasLeader),
+        OtherManagers::MayHaveLeader => Err(SwarmError::MayHaveLeader),
+        OtherManagers::LackLeader => Ok(()),
+    }
 }
 
 /// Applies the given address flags and keeps the other addresses. The Docker CLI always sends its default listen

@@ -160,6 +160,18 @@ fn a_manager_that_the_leader_cannot_reach_refuses_to_recover() {
             Err(list.out)
         }
     });
-    let refused = swarm.cli(SURVIVOR, &["swarm", "recover"]);
-    assert!(refused.expect_failure().contains("has a leader"), "{}", refused.err);
+    let refusal = || swarm.cli(SURVIVOR, &["swarm", "recover"]).expect_failure();
+    assert!(refusal().contains("has a leader"));
+
+    // Only small packets pass, so connections open but no TLS handshake ends.
+    let wall = "table inet wall { chain in { tcp sport 2377 meta length > 200 drop; }; }";
+    assert!(
+        swarm.hosts[SURVIVOR]
+            .command("nft")
+            .arg(wall)
+            .status()
+            .unwrap()
+            .success()
+    );
+    assert!(refusal().contains("may have a leader"));
 }
