@@ -196,6 +196,8 @@ pub(super) enum SharedCause {
     HostMemory(NodeId),
     /// A UDP port of the overlay networks.
     BlockedPort(u16),
+    /// The ports of routes that the hosts' own firewalls close.
+    ClosedRoutePorts(Vec<u16>),
     /// The storage of the swarm's default backups.
     BackupStorage,
 }

@@ -292,10 +292,12 @@ fn check_report(check: &mut Check<'_>, node: NodeId, report: &HealthReport, name
         let fix = format!(
             "Allow that on {name}, for example with `ufw allow {ports}/tcp`. With firewalld, run \
              `firewall-cmd {add_ports} && firewall-cmd --permanent {add_ports}`. With iptables, run \
-             `iptables -I INPUT -p tcp -m multiport --dports {ports} -j ACCEPT`, and save the rules."
+             `iptables -I INPUT -p tcp -m multiport --dports {ports} -j ACCEPT`, and save the rules. \
+             `shoal status` lists any other node that needs the same."
         );
         let title = format!("The firewall of node {name} closes the ports of its routes");
-        check.add(Rule::RoutePortClosed, &title, &cause, &fix);
+        let finding = check.add(Rule::RoutePortClosed, &title, &cause, &fix);
+        finding.shared = Some(SharedCause::ClosedRoutePorts(report.closed_route_ports.clone()));
     }
     if let Some(error) = &report.proxy_error {
         let fix = "If another program has the port, stop it; `ss -lntp` on that host names it. `shoal route ls` shows \

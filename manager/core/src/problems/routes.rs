@@ -285,7 +285,20 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         );
         &status.problem
     };
+    let reports = &check.observed.reports;
+    let firewalled = reports
+        .iter()
+        .find(|(_, report)| report.closed_route_ports.contains(&80));
+    let firewalled = firewalled.map(|(node, _)| node_name(tables, *node));
     let finding = check.add(rule, &format!("The certificate of {host} {state}"), cause, &fix);
+    if let Some(node) = firewalled
+        && cause.contains("port 80")
+    {
+        finding.add_likely_cause(
+            &format!("The firewall of {node} closes port 80, through which the CA checks the name."),
+            "Open TCP port 80 on the nodes; `shoal status` shows the commands.",
+        );
+    }
     if has_expired || status.is_incomplete {
         finding.problem.severity = Severity::Critical;
         finding.delay = ROUTE_DOWN_DELAY;
