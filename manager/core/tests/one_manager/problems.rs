@@ -902,6 +902,24 @@ fn a_closed_port_has_a_command_for_each_firewall() {
 }
 
 #[test]
+fn a_port_that_several_firewalls_close_gives_one_message() {
+    let mut swarm = Swarm::new();
+    let report = HealthReport {
+        closed_route_ports: vec![80],
+        ..HealthReport::default()
+    };
+    swarm.report(report.clone());
+    swarm.host.input(Input::Health {
+        node: node(),
+        session: SESSION,
+        report,
+    });
+    swarm.wait(70);
+    assert_eq!(swarm.records(false).len(), 2);
+    assert_eq!(swarm.announced().len(), 1);
+}
+
+#[test]
 fn a_kill_under_a_lower_limit_does_not_count() {
     for (limit, is_counted) in [(32 << 20, false), (64 << 20, true)] {
         let mut swarm = Swarm::new();
