@@ -639,8 +639,10 @@ impl AvailabilityRules<'_> {
             _ => last_run(service).map(|end| end.outcome),
         };
         let is_retrying = |task: &Task| {
-            let is_retry = is_live(task) && !task.status.state.is_terminal() && task.failures > 1;
-            is_retry && !self.slots.failed.is_empty()
+            // A retry that is rejected while it is prepared has ended long before its restart delay.
+            let is_in_open_run = service.active_iterations().any(|run| Some(run) == task.job_iteration);
+            let is_unfinished = !task.status.state.is_terminal() || (has_failed(task) && is_in_open_run);
+            is_live(task) && is_unfinished && task.failures > 1 && !self.slots.failed.is_empty()
         };
         let mut tasks = check.tables.service_tasks(service.id);
         // `slots` has only the failures of the current spec.

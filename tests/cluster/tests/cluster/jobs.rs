@@ -167,3 +167,21 @@ fn scheduled_job_runs_only_when_due_or_forced() {
         assert!(inspected.ok().contains(": complete after "), "{}", inspected.out);
     }
 }
+
+#[test]
+fn a_job_whose_retries_are_rejected_at_once_is_a_problem() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    let path = swarm.directory().join("missing");
+    swarm.cli_ok(&format!(
+        "service create -d --name export --mode replicated-job --restart-delay 1s \
+         --mount type=bind,source={},target=/out {image} true",
+        path.display()
+    ));
+    wait_for("the job is reported", Duration::from_secs(20), || {
+        let status = swarm.cli(0, &["status"]).out;
+        let is_reported = status.contains("job export keep failing") && status.contains("does not exist");
+        if is_reported { Ok(()) } else { Err(status) }
+    });
+}
