@@ -16,6 +16,7 @@ mod move_target;
 mod node_set;
 mod rebalance;
 mod requirements;
+mod split_data;
 mod spread;
 #[cfg(test)]
 mod tests;

@@ -49,6 +49,19 @@ pub(crate) fn location(tables: &Tables, record: &VolumeRecord) -> String {
     }
 }
 
+/// Says where a task's copies are.
+pub(crate) fn locations(tables: &Tables, copies: &[Arc<VolumeRecord>]) -> String {
+    let describe = |copy: &Arc<VolumeRecord>| format!("its volume {} is on {}", copy.name, location(tables, copy));
+    let all: BTreeSet<String> = copies.iter().map(describe).collect();
+    Vec::from_iter(all).join(", and ")
+}
+
+/// Lists the commands that each drop the records of one of the copies.
+pub(crate) fn forget_commands(tables: &Tables, copies: &[Arc<VolumeRecord>]) -> String {
+    let commands: BTreeSet<String> = copies.iter().map(|copy| forget_command(tables, copy)).collect();
+    Vec::from_iter(commands).join(", or ")
+}
+
 /// Says how to let a waiting task start without these copies.
 pub(crate) fn give_up(tables: &Tables, records: &[Arc<VolumeRecord>]) -> String {
     if records.is_empty() {

@@ -174,6 +174,10 @@ pub(crate) fn last_started(tables: &Tables, slot: SlotKey) -> Option<&Arc<Task>>
     })
 }
 
+pub(crate) fn is_on_one_node(copies: &[Arc<VolumeRecord>]) -> bool {
+    copies.windows(2).all(|pair| pair[0].node == pair[1].node)
+}
+
 /// Returns whether the copy is current, and a task may have written to it.
 pub(crate) fn has_data(record: &VolumeRecord) -> bool {
     record.is_current && record.is_written

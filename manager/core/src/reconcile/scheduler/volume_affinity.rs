@@ -16,11 +16,12 @@ use shoal_proto::model::{
     Availability, Home, Move, MovePhase, Node, NodeId, NodeState, PlacementFilter, Service, ServiceSpec, Task,
     TaskReason, TaskSpec, TaskState, UpdateOrder, VolumeRecord, WaitForVolumes,
 };
-use shoal_syntax::label::{self, SLOTS_ON, SNAPSHOT_BINDS, STANDBY};
+use shoal_syntax::label::{self, SLOTS_ON, STANDBY};
 
 use super::candidate::Candidate;
 use super::filter::{has_room_for, rejections};
 use super::filter_reasons::FilterReason;
+use super::split_data;
 use crate::constraint::satisfies_all;
 use crate::limits::VOLUME_RECORDS_MAX;
 use crate::names::{display_name, node_name, task_name};
@@ -29,13 +30,13 @@ use crate::predicates::{
 };
 use crate::store::mounts::{data_paths, file_paths, has_anonymous_volume, has_local_volumes, is_mounted, local_mounts};
 use crate::store::{Slot, Tables, is_active, occupies};
-use crate::volumes::advice::{self, give_up_home};
-use crate::volumes::backed_up::{home_of_binds, is_up, lacks_volume, switch_of, wants_standby};
+use crate::volumes::advice::{self, give_up_home, locations};
+use crate::volumes::backed_up::{home_of_binds, lacks_volume, switch_of, wants_standby};
 use crate::volumes::evidence::Evidence;
 use crate::volumes::groups::{self, Group, earlier_home, required_home};
 use crate::volumes::lost;
 use crate::volumes::lost_placement::collision;
-use crate::volumes::records::{self, Records};
+use crate::volumes::records::{self, Records, is_on_one_node};
 use crate::volumes::reports::is_being_moved;
 use crate::volumes::waiting::wait_policy;
 
@@ -229,8 +230,6 @@ impl<'a> Search<'a, '_> {
     /// node if it will soon fit there.
     fn node_of_own_volumes(&self, slot_copies: Records) -> Found<'a> {
         self.check_together(&slot_copies)?;
-        self.check_beside_read_volumes(&slot_copies)?;
-        self.check_beside_bind_mounts(&slot_copies)?;
         if lacks_volume(self.tables, self.task) {
             self.check_no_standby()?;
         }
@@ -247,7 +246,7 @@ impl<'a> Search<'a, '_> {
             self.check_no_standby()?;
         }
         let no_copies = Records::new();
-        self.check_beside_read_volumes(&no_copies)?;
+        self.check_together(&no_copies)?;
         let Some(node) = self.tables.node(id) else {
             let reason = format!("its bind mounts are on the removed node {id}");
             return Err(VolumeAffinity::blocked(reason, self.give_up_advice(&no_copies)));
@@ -457,81 +456,14 @@ impl<'a> Search<'a, '_> {
         }
     }
 
-    /// Blocks the task if its own volumes are spread over several nodes.
-    fn check_together(&self, copies: &Records) -> Result<(), Blocked<'a>> {
-        if !self.waits_for_data() || is_on_one_node(copies) {
-            return Ok(());
+    /// Blocks the task if its data, which includes these copies, is spread over several nodes.
+    fn check_together(&self, slot_copies: &Records) -> Result<(), Blocked<'a>> {
+        if self.waits_for_data()
+            && let Some(split) = split_data::find(self.tables, self.task, slot_copies)
+        {
+            return Err(VolumeAffinity::blocked(split.reason, split.remedy));
         }
-        if copies.iter().any(|copy| !is_up(self.tables, copy.node)) {
-            let remedy = self.advice_for_unreachable(copies);
-            return Err(VolumeAffinity::blocked(self.locations(copies), remedy));
-        }
-        // A shared volume cannot move, so the others must go to its node.
-        let is_shared = |copy: &VolumeRecord| {
-            let mut users = self.tables.copy_records(copy.node, &copy.name);
-            users.any(|other| other.is_current && !records::is_user(other, self.task))
-        };
-        let mut shared_first = copies.clone();
-        shared_first.sort_by_key(|copy| !is_shared(copy));
-        let mut nodes = shared_first.iter().filter_map(|copy| self.tables.node(copy.node));
-        let keep = match nodes.find(|node| has_room_for(self.tables, self.task, node)) {
-            Some(node) => format!(
-                "move them to one of those nodes: shoal service move {} {}",
-                task_name(self.task),
-                display_name(node)
-            ),
-            None => "make one of those nodes able to run the task, and move them there".to_owned(),
-        };
-        let remedy = format!("{keep}; to lose one of them: {}", self.forget_commands(copies));
-        Err(VolumeAffinity::blocked(self.locations(copies), remedy))
-    }
-
-    /// Blocks the task if a restore or a failover has separated its own data from a volume that it only reads. A recovery
-    /// has its own rules for that.
-    fn check_beside_read_volumes(&self, slot_copies: &Records) -> Result<(), Blocked<'a>> {
-        let Self { tables, task, .. } = *self;
-        if tables.backup_record_of(&task.service_name, task.slot).is_none() || tables.is_paused() {
-            return Ok(());
-        }
-        let mut copies = records::read_by(tables, task);
-        copies.extend_from_slice(slot_copies);
-        self.check_together(&copies)?;
-        self.check_beside_bind_mounts(&copies)
-    }
-
-    /// Blocks the task if its listed bind mounts are on another node than its volumes, as when the restore of another
-    /// service has moved a shared volume.
-    fn check_beside_bind_mounts(&self, copies: &Records) -> Result<(), Blocked<'a>> {
-        let Some(home) = home_of_binds(self.tables, self.task) else {
-            return Ok(());
-        };
-        let Some(elsewhere) = copies.iter().find(|copy| copy.node != home) else {
-            return Ok(());
-        };
-        if !self.waits_for_data() {
-            return Ok(());
-        }
-        let reason = format!(
-            "{}, but its bind mounts are on {}",
-            self.locations(copies),
-            records::home_name(self.tables, home)
-        );
-        if !is_up(self.tables, elsewhere.node) {
-            return Err(VolumeAffinity::blocked(reason, self.advice_for_unreachable(copies)));
-        }
-        let give_up = format!("to use the other node's files at those paths: remove the label {SNAPSHOT_BINDS}");
-        let remedy = advice::join([advice::remedy(self.tables, self.task), Some(give_up)]);
-        Err(VolumeAffinity::blocked(reason, remedy))
-    }
-
-    /// Says how to recover or give up those of the copies whose nodes are down. They may be another slot's.
-    fn advice_for_unreachable(&self, copies: &Records) -> String {
-        let mut unreachable = copies.clone();
-        unreachable.retain(|copy| !is_up(self.tables, copy.node));
-        let recovery = unreachable
-            .first()
-            .and_then(|copy| advice::copy_remedy(self.tables, copy));
-        advice::join([recovery, Some(advice::give_up(self.tables, &unreachable))])
+        Ok(())
     }
 
     /// Blocks the task if several nodes have a copy that it could take over.
@@ -548,7 +480,7 @@ impl<'a> Search<'a, '_> {
         );
         let remedy = format!(
             "compare them with shoal volume ls --swarm, and forget all but the right one: {}",
-            self.forget_commands(copies)
+            advice::forget_commands(self.tables, copies)
         );
         Err(VolumeAffinity::blocked(reason, remedy))
     }
@@ -762,14 +694,6 @@ impl<'a> Search<'a, '_> {
             Some(advice::give_up(self.tables, copies)),
         ])
     }
-
-    fn forget_commands(&self, copies: &Records) -> String {
-        let commands: BTreeSet<String> = copies
-            .iter()
-            .map(|copy| advice::forget_command(self.tables, copy))
-            .collect();
-        Vec::from_iter(commands).join(", or ")
-    }
 }
 
 /// The remedy for a wait that needs no action from the user.
@@ -802,17 +726,6 @@ fn node_of_recovered_paths(tables: &Tables, task: &Task) -> Option<NodeId> {
     let has_moved = last_node.is_some_and(|last| last.id != node);
     let has_data = file_paths(&task.spec).next().is_some() || has_local_volumes(&task.spec);
     (has_data && !has_moved).then_some(node)
-}
-
-fn is_on_one_node(copies: &Records) -> bool {
-    copies.windows(2).all(|pair| pair[0].node == pair[1].node)
-}
-
-fn locations(tables: &Tables, copies: &Records) -> String {
-    let describe =
-        |copy: &Arc<VolumeRecord>| format!("its volume {} is on {}", copy.name, advice::location(tables, copy));
-    let all: BTreeSet<String> = copies.iter().map(describe).collect();
-    Vec::from_iter(all).join(", and ")
 }
 
 /// Returns whether the reconciler of homes has found none for the task.
