@@ -292,7 +292,9 @@ impl AvailabilityRules<'_> {
             let is_calm = check.now.since(self.slots.last_exit) >= BACKOFF_RESET_AFTER;
             let finding = check.add(Rule::CrashLoop, &title, &cause, &self.failure_advice(check.tables));
             finding.is_over = is_calm && self.slots.has_steady_task && self.slots.blocked.is_empty();
-            finding.problem.since = self.slots.last_exit;
+            // `last_exit` is the present while a task waits for its restart, which would look like a new exit.
+            let last_failure = self.slots.last_failed().map(|task| task.status.timestamp);
+            finding.problem.since = last_failure.unwrap_or(self.slots.last_exit);
             finding.problem.severity = self.loop_severity();
         }
         // A service without any running task reports that before a paused update. If only some tasks are missing, the

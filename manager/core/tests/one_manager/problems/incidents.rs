@@ -150,6 +150,33 @@ fn a_full_disk_names_the_services_with_data() {
     expect(&mut swarm, "the data of web", "shoal system df -v");
 }
 
+fn set_disk_full(swarm: &mut Swarm, disk_space: bool) {
+    swarm.host.input(Input::Shortage {
+        node: worker(),
+        session: WORKER_SESSION,
+        shortage: NodePressure {
+            disk_space,
+            ..NodePressure::default()
+        },
+    });
+}
+
+#[test]
+fn a_task_that_waits_for_its_restart_after_a_full_disk_sends_no_second_message() {
+    let mut swarm = Swarm::new();
+    let mut spec = with_volume(on_worker(service("db", 1)));
+    spec.task.restart.delay = Some(Duration::from_secs(60));
+    swarm.create(spec);
+    set_disk_full(&mut swarm, true);
+    swarm.crashing_image = Some("db");
+    swarm.wait(270);
+    set_disk_full(&mut swarm, false);
+    swarm.crashing_image = None;
+    swarm.wait(100);
+    assert!(swarm.recorded().contains(&(Rule::CrashLoop, true)));
+    assert_eq!(swarm.announced().len(), 1, "{:#?}", swarm.announced());
+}
+
 #[test]
 fn the_repair_of_a_certificate_is_in_the_fix() {
     let mut swarm = Swarm::new();
