@@ -247,6 +247,9 @@ pub const RESTART_BACKOFF: Backoff = Backoff {
     longest: Duration::from_secs(5 * 60),
 };
 
+/// While a node has a full disk, the restart delay stops growing once it is this long.
+pub(crate) const FULL_DISK_RESTART_DELAY: Duration = Duration::from_secs(12);
+
 /// How long a task without a health check must run to reset the restart backoff.
 pub const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 

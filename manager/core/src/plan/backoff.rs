@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use shoal_proto::model::{Service, Task, Timestamp, Version};
 
-use crate::limits::{BACKOFF_RESET_AFTER, COMPOSE_BACKOFF_RESET_AFTER, COMPOSE_RESTART_BACKOFF, RESTART_BACKOFF};
+use crate::limits::{
+    BACKOFF_RESET_AFTER, COMPOSE_BACKOFF_RESET_AFTER, COMPOSE_RESTART_BACKOFF, FULL_DISK_RESTART_DELAY, RESTART_BACKOFF,
+};
 use crate::predicates::exited_on_its_own;
 use crate::store::{Slot, Tables};
 
@@ -23,7 +25,11 @@ pub(crate) fn failures(tables: &Tables, service: &Service, slot: Slot, job_itera
     }
     // The delay does not grow during an atomic release, which is waiting for the task to become stable.
     let holds_delay = !previous.has_compose_life_cycle() && tables.watching_release(&service.spec).is_some();
-    if holds_delay {
+    // Nor does it grow long on a full disk, so that the task starts soon after the repair.
+    let node = previous.node.and_then(|node| tables.node(node));
+    let awaits_space =
+        delay(previous) >= FULL_DISK_RESTART_DELAY && node.is_some_and(|node| node.status.pressure.disk_space);
+    if holds_delay || awaits_space {
         previous.failures.max(1)
     } else {
         previous.failures.saturating_add(1)

@@ -1,5 +1,7 @@
 //! An incident gives one message, whose fix begins with what ends it.
 
+use std::time::Duration;
+
 use shoal_manager_core::Input;
 use shoal_proto::model::{
     ActorKind, HealthReport, Mount, MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, RestartCondition,
@@ -175,6 +177,17 @@ fn a_task_that_waits_for_its_restart_after_a_full_disk_sends_no_second_message()
     swarm.wait(100);
     assert!(swarm.recorded().contains(&(Rule::CrashLoop, true)));
     assert_eq!(swarm.announced().len(), 1, "{:#?}", swarm.announced());
+}
+
+#[test]
+fn a_task_starts_soon_after_its_disk_has_room_again() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_volume(on_worker(service("db", 1))));
+    set_disk_full(&mut swarm, true);
+    swarm.crashing_image = Some("db");
+    swarm.wait(900);
+    let tasks = swarm.host.plane.tables().tasks();
+    assert_eq!(tasks.map(|task| task.failures).max(), Some(3));
 }
 
 #[test]
