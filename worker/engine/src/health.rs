@@ -331,15 +331,17 @@ impl Health {
         self.log.push(result);
     }
 
-    /// The first line of the latest check's output, or its exit code.
+    /// The first and the last line of the latest check's output, or its exit code.
     fn failure_reason(&self) -> String {
         let Some(last) = self.log.last() else {
             return "no health check has completed".to_owned();
         };
-        let first_line = last.output.lines().map(str::trim).find(|line| !line.is_empty());
-        match first_line {
-            Some(line) => line.chars().take(HEALTH_REASON_LENGTH).collect(),
-            None => format!("the health check exited with code {} and no output", last.exit_code),
+        let lines = last.output.lines().map(str::trim).filter(|line| !line.is_empty());
+        let mut lines = lines.map(|line| line.chars().take(HEALTH_REASON_LENGTH).collect::<String>());
+        match (lines.next(), lines.next_back()) {
+            (Some(first_line), Some(last_line)) => format!("{first_line} ... {last_line}"),
+            (Some(only_line), None) => only_line,
+            (None, _) => format!("the health check exited with code {} and no output", last.exit_code),
         }
     }
 }
@@ -462,9 +464,9 @@ mod tests {
             health.failure_reason(),
             "the health check exited with code 1 and no output"
         );
-        let output = format!("\n  curl: (7) refused \n{}", "x".repeat(HEALTH_REASON_LENGTH));
+        let output = "\n  page ok \ndatabase ok\ncurl: (7) refused\n".to_owned();
         health.record(HealthResult { output, ..result(1) }, 1, false);
-        assert_eq!(health.failure_reason(), "curl: (7) refused");
+        assert_eq!(health.failure_reason(), "page ok ... curl: (7) refused");
         health.record(
             HealthResult {
                 output: "é".repeat(2 * HEALTH_REASON_LENGTH),

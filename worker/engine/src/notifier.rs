@@ -14,7 +14,7 @@ pub enum Notification {
     /// Delivered before a stop request for the container returns.
     Exited(ExitInfo),
     Healthy,
-    /// Carries the first line of the failed check's output.
+    /// Carries the first and the last line of the failed check's output.
     Unhealthy(String),
 }
 
