@@ -7,7 +7,8 @@ use shoal_proto::model::{
     UpdateState, Workload,
 };
 use shoal_syntax::label::{
-    ROUTE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_SIGN_IN_PATH, ROUTE_TIMEOUT,
+    ROUTE, ROUTE_CERTIFICATE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_SIGN_IN_PATH,
+    ROUTE_TIMEOUT,
 };
 
 use super::check::{AVAILABILITY, Check, Observations, Subject, Suspect, family, sentence};
@@ -540,6 +541,22 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
         )),
         ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => None,
     }
+}
+
+/// Returns the cause and the fix if the service's last update has removed the label with its own certificate.
+pub(super) fn removed_certificate(service: &Service, host: &str) -> Option<(String, String)> {
+    let secret = service.previous_spec.as_deref()?.labels.get(ROUTE_CERTIFICATE)?;
+    if service.spec.labels.contains_key(ROUTE_CERTIFICATE) || !is_safe_to_paste(secret) || secret.contains(' ') {
+        return None;
+    }
+    let how = set_option(service, &format!("https://{host}"), ROUTE_CERTIFICATE, secret);
+    Some((
+        format!(
+            "The last update of {} removed its label {ROUTE_CERTIFICATE}.",
+            service.spec.name
+        ),
+        format!("Set it again {how}."),
+    ))
 }
 
 /// Continues a sentence with the command that sets an option of the route.

@@ -8,7 +8,8 @@ use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause,
 use super::dependencies::{Dependencies, route_suspects};
 use super::error_remedies::with_remedy;
 use super::route_causes::{
-    failing_since, full_disks, likely_cause, short_timeout, sign_in_of, without_sign_in, without_tasks,
+    failing_since, full_disks, likely_cause, removed_certificate, short_timeout, sign_in_of, without_sign_in,
+    without_tasks,
 };
 use super::shared_causes::{relate_to_overlay, repair};
 use super::task_fixes::logs_command;
@@ -298,6 +299,9 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
             &format!("The firewall of {node} closes port 80, through which the CA checks the name."),
             "Open TCP port 80 on the nodes; `shoal status` shows the commands.",
         );
+    }
+    if let Some((cause, fix)) = removed_certificate(service, host) {
+        finding.add_likely_cause(&cause, &fix);
     }
     if has_expired || status.is_incomplete {
         finding.problem.severity = Severity::Critical;

@@ -191,6 +191,24 @@ fn a_task_starts_soon_after_its_disk_has_room_again() {
 }
 
 #[test]
+fn an_update_that_removes_the_own_certificate_is_named() {
+    let mut swarm = Swarm::new();
+    let spec = labelled("route", "a.com:80", service("web", 1));
+    swarm.create(spec.clone());
+    swarm.host = swarm.host.restart_with(|pending| {
+        let id = pending.tables().service_named("web").unwrap().id;
+        let earlier = labelled("route.certificate", "a-com", spec);
+        pending.change(id, |service| service.previous_spec = Some(earlier.into()));
+    });
+    swarm.connect();
+    expect(
+        &mut swarm,
+        "removed its label",
+        "shoal service update --label-add shoal.route.certificate=a-com web",
+    );
+}
+
+#[test]
 fn the_repair_of_a_certificate_is_in_the_fix() {
     let mut swarm = Swarm::new();
     swarm.create(labelled("route", "a.com:80", service("web", 1)));
