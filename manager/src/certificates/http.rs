@@ -18,6 +18,8 @@ use super::job::JobError;
 use crate::http::{Connector, https_connector, retry_after};
 use crate::limits::{ACME_PAUSE, ACME_PAUSE_MAX, ACME_REQUEST_TIMEOUT, ACME_RESPONSE_BYTES_MAX};
 
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
 #[derive(Clone)]
 pub(super) struct Http {
     client: Client<Connector, BodyWrapper<Bytes>>,
@@ -47,17 +49,15 @@ impl Http {
         }
     }
 
-    async fn send(
-        self,
-        mut request: Request<BodyWrapper<Bytes>>,
-    ) -> Result<BytesResponse, Box<dyn std::error::Error + Send + Sync>> {
+    async fn send(self, mut request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, BoxError> {
         request.headers_mut().insert(
             USER_AGENT,
             HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))),
         );
         let url = request.uri().clone();
         let is_post = request.method() == Method::POST;
-        let (parts, body) = self.client.request(request).await?.into_parts();
+        let response = self.client.request(request).await;
+        let (parts, body) = response.map_err(with_trust_advice)?.into_parts();
         let requested_pause = parts.headers.get(RETRY_AFTER).and_then(retry_after);
         let is_overloaded = parts.status.is_server_error() && requested_pause.is_some();
         if parts.status == StatusCode::TOO_MANY_REQUESTS || is_overloaded {
@@ -78,6 +78,15 @@ impl Http {
     }
 }
 
+/// Adds the remedy to an error about the certificate of the ACME server itself.
+fn with_trust_advice(error: impl std::error::Error + Send + Sync + 'static) -> BoxError {
+    let text = shoal_fs::chain(&error);
+    if !text.contains("invalid peer certificate") {
+        return error.into();
+    }
+    format!("{text}; set the root certificate of a private CA with shoal swarm update --acme-ca FILE").into()
+}
+
 /// Returns whether the CA objects to the request itself. A server error or a stale nonce may pass with a retry.
 fn is_refusal(problem: &Problem) -> bool {
     let is_server_error = problem.status.is_some_and(|status| status >= 500);
@@ -94,5 +103,21 @@ impl HttpClient for Http {
                 .unwrap_or_else(|_| Err("the ACME server did not respond in time".into()))
                 .map_err(Error::Other)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_untrusted_server_names_the_flag_for_its_root() {
+        let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
+        assert!(with_trust_advice(untrusted).to_string().contains("--acme-ca FILE"));
+        assert!(
+            !with_trust_advice(rustls::Error::DecryptError)
+                .to_string()
+                .contains("--acme-ca")
+        );
     }
 }
