@@ -129,6 +129,9 @@ impl CommandError {
             Self::Simulator { .. } => {
                 "shoald runs the simulation: install it in the same directory as shoal, or on the PATH".into()
             }
+            Self::Doctor { reason, .. } if reason.contains("configuration file") => {
+                "correct that file; `shoald --validate` checks it".into()
+            }
             Self::Doctor { .. } => {
                 "install the same release of shoald in the same directory as shoal, or on the PATH".into()
             }
