@@ -236,6 +236,10 @@ impl Finding {
 
     /// Appends a sentence each to the cause and the fix.
     pub(super) fn add_texts(&mut self, cause: &str, fix: &str) {
+        // A cause that quotes an error may lack its full stop.
+        if !cause.is_empty() && self.problem.cause.ends_with(char::is_alphanumeric) {
+            self.problem.cause.push('.');
+        }
         self.problem.cause = one_line(&format!("{} {cause}", self.problem.cause), PROBLEM_TEXT_BYTES);
         self.problem.fix = one_line(&format!("{} {fix}", self.problem.fix), PROBLEM_TEXT_BYTES);
     }
