@@ -136,6 +136,56 @@ pub(super) fn release_before_errors(tables: &Tables, service: &Service, since: T
     Some(culprit.describe(tables, service))
 }
 
+/// Returns when a user last rolled the service or its stack back.
+pub(super) fn last_rollback_at(tables: &Tables, service: &Service) -> Option<Timestamp> {
+    let mut times = Vec::new();
+    if let Some(status) = &service.update_status
+        && matches!(
+            status.state,
+            UpdateState::RollbackStarted | UpdateState::RollbackCompleted
+        )
+        && status.cause().is_none()
+    {
+        times.push(status.started_at);
+    }
+    for revision in tables.stack_revisions(service.spec.stack().unwrap_or_default()) {
+        let is_rollback = matches!(revision.origin, RevisionOrigin::Rollback(_)) && revision.failure.is_none();
+        if is_rollback && tables.entry_named(revision.id, &service.spec.name).is_some() {
+            times.push(revision.meta.created_at);
+        }
+    }
+    times.into_iter().max()
+}
+
+/// Names a rollback after which the site began to fail, as when a second person has undone the first one's. The errors
+/// were first reported at `onset`.
+pub(super) fn rollback_before_errors(tables: &Tables, service: &Service, onset: Timestamp) -> Option<Suspicion> {
+    let at = last_rollback_at(tables, service)?;
+    let replaced = service.previous_spec.as_deref()?;
+    let is_last_change = service.update_status.as_ref()?.started_at < at + INCIDENT_WINDOW;
+    let follows_closely = at < onset && onset.since(at) < ROUTE_RELEASE_PROVEN;
+    if !is_last_change
+        || !follows_closely
+        || !serves_differently(replaced, &service.spec)
+        || was_repair(tables, service, at)
+    {
+        return None;
+    }
+    Some(Suspicion {
+        cause: format!(
+            "This began after a rollback at {} ({}).",
+            utc(at),
+            changes(replaced, &service.spec)
+        ),
+        fix: format!(
+            "Check whether the version before it worked. {}",
+            service_rollback(tables, service, "that rollback")
+        ),
+        has_command: true,
+        rolled_out_at: None,
+    })
+}
+
 /// Returns when a release last changed the service's tasks or route labels, unless it was rolled back.
 pub(super) fn last_release_at(tables: &Tables, service: &Service, now: Timestamp) -> Option<Timestamp> {
     find_culprit(tables, service, now, serves_differently).map(|culprit| culprit.last_at)

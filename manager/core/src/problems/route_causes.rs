@@ -3,8 +3,7 @@
 //! A recent change is only a suspect. Its advice is added to the advice for the symptom, and never replaces it.
 
 use shoal_proto::model::{
-    Condition, ForwardAuth, ProbeFault, Problem, RevisionOrigin, Rule, Service, Severity, TaskState, Timestamp,
-    UpdateState, Workload,
+    Condition, ForwardAuth, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload,
 };
 use shoal_syntax::label::{
     ROUTE, ROUTE_CERTIFICATE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_SIGN_IN_PATH,
@@ -16,7 +15,8 @@ use super::dependencies::{Dependencies, names_host, removed_dependency, removed_
 use super::disks;
 use super::probes::has_task_tls;
 use super::rollbacks::{
-    Suspicion, change_elsewhere, last_release_at, release_before_errors, release_of_stack, reverted_migration,
+    Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
+    reverted_migration, rollback_before_errors,
 };
 use super::slots::Slots;
 use super::task_fixes::{is_safe_to_paste, logs_command};
@@ -76,6 +76,9 @@ pub(super) fn likely_cause(
         release = reverted_migration(tables, service, since).or_else(|| release_before_errors(tables, service, since));
     }
     let onset = first_reported(check, fault).min(since);
+    if release.is_none() && may_blame_change {
+        release = rollback_before_errors(tables, service, first_reported(check, fault));
+    }
     let has_rollback = release
         .as_ref()
         .is_some_and(|release| release.has_command && release.explains(onset));
@@ -143,26 +146,7 @@ fn was_just_corrected(
 
 /// Returns whether a user has rolled the service back after its errors began, so recently that the nodes still count them.
 fn was_just_rolled_back(check: &Check<'_>, service: &Service, since: Timestamp) -> bool {
-    let tables = check.tables;
-    let mut times = Vec::new();
-    if let Some(status) = &service.update_status
-        && matches!(
-            status.state,
-            UpdateState::RollbackStarted | UpdateState::RollbackCompleted
-        )
-        && status.cause().is_none()
-    {
-        times.push(status.started_at);
-    }
-    for revision in tables.stack_revisions(service.spec.stack().unwrap_or_default()) {
-        let is_rollback = matches!(revision.origin, RevisionOrigin::Rollback(_)) && revision.failure.is_none();
-        if is_rollback && tables.entry_named(revision.id, &service.spec.name).is_some() {
-            times.push(revision.meta.created_at);
-        }
-    }
-    times
-        .into_iter()
-        .any(|at| at > since && check.now.since(at) < ERROR_RATE_LINGERS)
+    last_rollback_at(check.tables, service).is_some_and(|at| at > since && check.now.since(at) < ERROR_RATE_LINGERS)
 }
 
 /// Returns whether the route's errors began with the loss of a node, and are still recorded as its effect. The error rate

@@ -386,6 +386,22 @@ fn the_errors_from_before_a_rollback_are_not_blamed_on_another_change() {
 }
 
 #[test]
+fn a_rollback_after_which_a_site_fails_is_named() {
+    let mut swarm = Swarm::new();
+    for image in ["web:1", "web:2"] {
+        swarm.release(site(image), false);
+        swarm.wait(1000);
+    }
+    roll_back(&mut swarm, 1);
+    swarm.wait(30);
+    let fix = fix_for_failing_site(&mut swarm);
+    assert!(
+        fix.contains("To undo that rollback, run `shoal service rollback shop_web`"),
+        "{fix}"
+    );
+}
+
+#[test]
 fn a_corrected_release_is_not_undone_while_the_reports_include_earlier_errors() {
     let mut swarm = Swarm::new();
     switch_database(&mut swarm);
