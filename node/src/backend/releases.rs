@@ -266,7 +266,7 @@ impl Releases {
             .iter()
             .filter_map(|(entry, _)| entry.before.as_ref().zip(entry.after.as_ref()));
         let weakened: Vec<String> = changes
-            .filter_map(|(before, after)| shoal_manager::backups::warnings::of_change(&tables, before, after))
+            .flat_map(|(before, after)| shoal_manager::backups::warnings::of_change(&tables, before, after))
             .collect();
         let with_changes = true;
         let mut revision = convert::api_revision(view, with_changes);

@@ -132,7 +132,7 @@ fn a_label_wins_over_the_default_and_does_no_harm_without_it() {
         (&plain, &left_out, "ends its backups"),
     ] {
         assert_has(
-            &warnings::of_change(swarm.tables().unwrap(), before, after).unwrap(),
+            &warnings::of_change(swarm.tables().unwrap(), before, after).concat(),
             expected,
         );
     }

@@ -1,7 +1,9 @@
 //! Warns if a service's *copies*, which are its backups and its standby copy, protect less than the user may expect, or
 //! if an update ends or weakens them.
 
-use shoal_proto::model::{Mount, MountKind, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes};
+use shoal_proto::model::{
+    Mount, MountKind, ServiceMode, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes,
+};
 use shoal_syntax::label::{BACKUP_COMMAND, BACKUP_KEEP, BACKUP_SCHEDULE};
 
 use crate::labels::backups::{BackupSettings, MANUAL, Settings, StandbySettings, bind_source, without_adjustments};
@@ -55,10 +57,10 @@ pub(super) fn no_schedule(settings: &BackupSettings) -> Option<String> {
     })
 }
 
-/// Returns one warning with everything that an update ends or weakens. A deploy or a rollback replaces all labels, so
-/// the user may not have meant to.
+/// Warns of everything that an update ends or weakens, and of replicas that it adds on the same data. A deploy or a
+/// rollback replaces all labels, so the user may not have meant to.
 #[must_use]
-pub fn of_change(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+pub fn of_change(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     // It makes no difference here which member of a group makes the default backups.
     let effective = |spec: &ServiceSpec| {
         let mut spec = spec.clone();
@@ -69,7 +71,27 @@ pub fn of_change(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> 
         }
         spec
     };
-    describe_change(&effective(before), &effective(after))
+    let after = effective(after);
+    let mut warnings = Vec::from_iter(describe_change(&effective(before), &after));
+    warnings.extend(second_replica(before, &after));
+    warnings
+}
+
+/// Warns if a service whose data matters goes from one replica to several with the same volume.
+fn second_replica(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+    let is_scaled_out = before.mode == (ServiceMode::Replicated { replicas: 1 })
+        && matches!(after.mode, ServiceMode::Replicated { replicas: 2.. });
+    let settings = Settings::from_labels(&without_adjustments(&after.labels)).unwrap_or_default();
+    let keeps_data = after.has_home() || has_copies(&settings);
+    if !is_scaled_out || !keeps_data {
+        return None;
+    }
+    let volume = local_mounts(&after.task).find(|mount| mount.is_writable && !mount.source.contains(".Task."))?;
+    Some(format!(
+        "WARNING: replicas of service {0} on one node write to volume {1} at once, which corrupts a database. Unless the \
+         program allows this, run shoal service scale {0}=1 now",
+        after.name, volume.source
+    ))
 }
 
 fn describe_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
@@ -231,6 +253,17 @@ mod tests {
         assert!(warnings(unscheduled).contains("no backup is scheduled"));
         assert_eq!(warnings(&format!("{unscheduled} backup.schedule=manual")), "");
         assert!(warnings(&format!("{unscheduled} backup.schedule=manual backup.keep=7")).contains("has no effect"));
+    }
+
+    #[test]
+    fn a_second_replica_on_protected_data_gets_a_warning() {
+        let scaled = |labels: &str, replicas| ServiceSpec {
+            mode: ServiceMode::Replicated { replicas },
+            ..spec(labels)
+        };
+        let warns = |labels, from, to| second_replica(&scaled(labels, from), &scaled(labels, to)).is_some();
+        assert!(warns("home=true", 1, 2) && warns(BACKUPS, 1, 3));
+        assert!(!warns("home=true", 2, 3) && !warns("home=true", 0, 1) && !warns("", 1, 2));
     }
 
     #[test]
