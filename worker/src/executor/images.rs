@@ -73,7 +73,14 @@ impl Images for StoreImages {
                     tracing::warn!(image, %reason, "failed to pull the image; using the local copy");
                     Ok(id)
                 }
-                None => Err(pull_failure(&error)),
+                None => {
+                    let mut failure = pull_failure(&error);
+                    // The store does not know under which names such an image would be found.
+                    if !self.store.unreadable().is_empty() {
+                        failure.message += "; this node has a damaged image, which may be this one";
+                    }
+                    Err(failure)
+                }
             },
         }
     }

@@ -32,6 +32,18 @@ pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
         }
     } else if error.contains("no space left") {
         "free disk space with `shoal builder prune -f`, and see what else uses it with `shoal system df -v`".to_owned()
+    } else if error.contains("has a damaged image") {
+        "`shoal info` names the damaged image. Remove it with shoal rmi -f ID, so that it is fetched again".to_owned()
+    } else if error.contains("/image/layers/") {
+        "the image's files are damaged. If a registry or another node has it, remove it with shoal rmi -f IMAGE, so that \
+         it is fetched again"
+            .to_owned()
+    } else if error.contains("volume.json") {
+        format!(
+            "repair or restore that file. Or delete it, which keeps the data, and accept the volume with \
+             shoal volume forget NAME --node {}",
+            node_name(tables, task.node?)
+        )
     } else if let Some(id) = port_holder(error) {
         format!("stop the container that has the port with `shoal stop {id}`")
     } else if error.contains("already in use") || error.contains("already allocated") {

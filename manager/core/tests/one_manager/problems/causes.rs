@@ -24,6 +24,11 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
         "error-device" => (TaskState::Rejected, "error gathering device information"),
         "error-killed" => (TaskState::Failed, "task: non-zero exit (137)"),
         "error-registry" => (TaskState::Rejected, "registry r.example cannot be reached"),
+        "error-damaged" => (
+            TaskState::Rejected,
+            "registry r.example cannot be reached; this node has a damaged image, which may be this one",
+        ),
+        "error-record" => (TaskState::Rejected, "failed to read /volumes/data/volume.json: EOF"),
         "error-tag" => (TaskState::Rejected, "manifest for web:2 not found: manifest unknown"),
         _ => (TaskState::Failed, "task: nothing listened on the route's port 80"),
     };
@@ -51,6 +56,20 @@ pub(super) fn expect(swarm: &mut Swarm, cause: &str, command: &str) {
     let problem = &records[0].problem;
     assert!(problem.cause.contains(cause), "{problem:?}");
     assert_eq!(problem.fix.split('`').nth(1), Some(command), "{problem:?}");
+}
+
+#[test]
+fn a_damaged_image_or_volume_record_has_its_own_repair() {
+    for (image, step) in [
+        ("error-damaged", "shoal rmi -f ID"),
+        ("error-record", "shoal volume forget NAME --node two"),
+    ] {
+        let mut swarm = Swarm::new();
+        swarm.create(on_worker(service(image, 1)));
+        swarm.wait(100);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert!(fix.contains(step) && !fix.contains("Bring the registry back"), "{fix}");
+    }
 }
 
 #[test]
