@@ -9,7 +9,7 @@ use shoal_proto::model::{
     Activity, ActivityView, BackupRecord, BackupView, DataJob, DataJobReports, NodeId, Service, Switch, SwitchStage,
     Timestamp,
 };
-use shoal_syntax::label::STANDBY;
+use shoal_syntax::label::{BACKUP_COMMAND, STANDBY};
 
 use super::assignments::repository;
 use super::risk::{DAMAGE_WARNING, age, has_failed_verification};
@@ -205,11 +205,35 @@ fn check_can_back_up(slot: &BackedUpSlot<'_>, record: &BackupRecord, home: NodeI
 fn late_backup(settings: &BackupSettings, record: &BackupRecord, now: Timestamp) -> Option<String> {
     let schedule = settings.schedule.as_ref()?;
     let due = schedule.after(record.scheduled_until)?;
-    let is_running = record.job(Activity::Backup).is_some_and(|job| job.issued_at.is_some());
-    let deadline = if is_running { schedule.after(due)? } else { due };
+    let running_since = record.job(Activity::Backup).and_then(|job| job.issued_at);
+    let deadline = if running_since.is_some() {
+        schedule.after(due)?
+    } else {
+        due
+    };
     let has_schedule_started = record.scheduled_until != Timestamp::default();
     let is_late = has_schedule_started && now > deadline + BACKUP_SLACK;
-    is_late.then(|| format!("the backup that was due at {} is late", utc(due)))
+    if !is_late {
+        return None;
+    }
+    let mut text = format!("the backup that was due at {} is late", utc(due));
+    if let Some(since) = running_since {
+        let suspect = if settings.command.is_some() {
+            format!("its {BACKUP_COMMAND} may wait for something, such as a lock, or its storage is slow")
+        } else {
+            "its storage may be slow".to_owned()
+        };
+        let target = if record.service.is_empty() {
+            "--swarm".to_owned()
+        } else {
+            record.subject()
+        };
+        text += &format!(
+            ". It has been running since {}, so {suspect}; run shoal backup cancel {target} if it hangs",
+            utc(since)
+        );
+    }
+    Some(text)
 }
 
 fn check_can_begin_standby(slot: &BackedUpSlot<'_>, home: NodeId) -> Result<(), String> {
