@@ -138,8 +138,8 @@ fn a_drill_that_fails_in_an_outage_of_the_storage_is_an_effect_of_that() {
     assert!(swarm.recorded().contains(&(Rule::DrillFailed, true)));
 }
 
-#[test]
-fn a_repository_that_cannot_be_opened_names_its_secret() {
+/// Returns a swarm whose service has its own repository and a backup command.
+fn with_own_repository(schedule: &str) -> Swarm {
     let mut swarm = Swarm::new();
     let spec = Box::new(SecretOrConfigSpec {
         name: "restic".to_owned(),
@@ -152,9 +152,25 @@ fn a_repository_that_cannot_be_opened_names_its_secret() {
         .request(ControlRequest::CreateSecretOrConfig { kind, spec })
         .unwrap();
     let db = labelled("backup.secret", "restic", with_volume(on_worker(service("db", 1))));
-    let db = labelled("backup.schedule", "0 0 29 2 *", db);
+    let db = labelled("backup.command", "dump", labelled("backup.schedule", schedule, db));
     swarm.create(labelled("backup.to", "rest:http://backups/db", db));
     swarm.wait(5);
+    swarm
+}
+
+#[test]
+fn a_backup_that_hangs_names_its_command() {
+    let mut swarm = with_own_repository("* * * * *");
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    swarm.wait(900);
+    swarm.assert_outage("shoal.backup.command may wait");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("shoal backup cancel web.1"), "{fix}");
+}
+
+#[test]
+fn a_repository_that_cannot_be_opened_names_its_secret() {
+    let mut swarm = with_own_repository("0 0 29 2 *");
     end_jobs(&mut swarm, Err("wrong password".to_owned()));
     swarm.assert_outage("wrong password");
     assert!(
