@@ -77,9 +77,9 @@ pub fn of_change(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> 
     warnings
 }
 
-/// Warns if a service whose data matters goes from one replica to several with the same volume.
+/// Warns if a service whose data matters goes from at most one replica to several with the same volume.
 fn second_replica(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
-    let is_scaled_out = before.mode == (ServiceMode::Replicated { replicas: 1 })
+    let is_scaled_out = matches!(before.mode, ServiceMode::Replicated { replicas: 0 | 1 })
         && matches!(after.mode, ServiceMode::Replicated { replicas: 2.. });
     let settings = Settings::from_labels(&without_adjustments(&after.labels)).unwrap_or_default();
     let keeps_data = after.has_home() || has_copies(&settings);
@@ -262,7 +262,7 @@ mod tests {
             ..spec(labels)
         };
         let warns = |labels, from, to| second_replica(&scaled(labels, from), &scaled(labels, to)).is_some();
-        assert!(warns("home=true", 1, 2) && warns(BACKUPS, 1, 3));
+        assert!(warns("home=true", 1, 2) && warns(BACKUPS, 0, 3));
         assert!(!warns("home=true", 2, 3) && !warns("home=true", 0, 1) && !warns("", 1, 2));
     }
 
