@@ -23,7 +23,7 @@ use crate::store::{Slot, Tables};
 #[must_use]
 pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64, total: u64) -> Plan {
     let mut plan = clean_up_old_runs(tables, service);
-    replace_outdated_retries(tables, service, &mut plan);
+    replace_outdated_tasks(tables, service, &mut plan);
     if is_stuck(tables, service) || awaits_old_run(tables, service) {
         return plan;
     }
@@ -52,7 +52,7 @@ pub fn decide_replicated(tables: &Tables, service: &Service, max_concurrent: u64
 #[must_use]
 pub fn decide_global(tables: &Tables, service: &Service) -> Plan {
     let mut plan = clean_up_old_runs(tables, service);
-    replace_outdated_retries(tables, service, &mut plan);
+    replace_outdated_tasks(tables, service, &mut plan);
     let may_create = !awaits_old_run(tables, service);
     for run in service.active_iterations() {
         for node in tables.nodes() {
@@ -177,16 +177,17 @@ fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
     plan
 }
 
-/// Replaces the tasks that wait to retry a scheduled run with an earlier spec. The update may have repaired the job,
-/// and such a task would only fail again and delay the next run.
-fn replace_outdated_retries(tables: &Tables, service: &Service, plan: &mut Plan) {
+/// Replaces the tasks of a scheduled run that have an earlier spec, and wait for a retry or for a node. The update may have
+/// repaired the job, and such a task would only fail again or go on waiting, and delay the next run.
+fn replace_outdated_tasks(tables: &Tables, service: &Service, plan: &mut Plan) {
     if service.cron_state.is_none() {
         return;
     }
     for task in tables.service_tasks(service.id) {
         let is_waiting_retry = task.failures > 0 && task.desired == TaskState::Ready;
+        let awaits_node = is_live(task) && task.status.state == TaskState::Pending;
         let is_active = || service.active_iterations().any(|run| task.job_iteration == Some(run));
-        if !is_waiting_retry || !is_active() || is_current(tables, service, task) {
+        if !(is_waiting_retry || awaits_node) || !is_active() || is_current(tables, service, task) {
             continue;
         }
         plan.push(Step::SetDesired {

@@ -102,6 +102,21 @@ fn an_update_replaces_the_waiting_retry_of_a_scheduled_run() {
 }
 
 #[test]
+fn an_update_replaces_a_scheduled_run_that_fits_on_no_node() {
+    let mut swarm = Swarm::new();
+    let mut spec = labelled("schedule", "0 0 1 1 *", job("works"));
+    spec.task.resources.reservations.memory_bytes = 1 << 50;
+    swarm.create(spec);
+    edit_web(&mut swarm, |spec| spec.task.force_update = 1);
+    swarm.wait(30);
+    edit_web(&mut swarm, |spec| spec.task.resources.reservations.memory_bytes = 0);
+    swarm.wait(10);
+    let tables = swarm.host.plane.tables();
+    let state = tables.service_named("web").unwrap().cron_state.as_ref().unwrap();
+    assert!(state.runs.iter().all(|run| run.end.is_some()), "{state:?}");
+}
+
+#[test]
 fn neither_a_raised_limit_nor_an_update_during_the_incident_is_blamed() {
     let mut swarm = Swarm::new();
     let mut spec = probed(service("web", 1));
