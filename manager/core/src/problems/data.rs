@@ -10,7 +10,7 @@ use shoal_proto::model::{
     Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
 };
 
-use super::check::{Check, Finding, Key, SharedCause, Subject, Suspect, subject};
+use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, subject};
 use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
@@ -313,17 +313,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     if is_data_missing {
         fix += &recovery_advice(tables, &[record]);
     } else if activity == Activity::Backup {
-        // Only a scheduled backup is retried.
-        let target = if service.is_empty() { "--swarm" } else { owner.as_str() };
-        fix += &format!(" {next} run `shoal backup create {target}`.");
-        let verification = record.outcomes.get(&Activity::Verify);
-        if verification.is_some_and(|outcome| outcome.failures > 0) {
-            fix += &format!(
-                " Repeat the failed verification with `shoal backup verify {target}`. If the storage has lost files for \
-                 good, back up to a new location, with the label shoal.backup.to or with shoal backup enable, \
-                 and run both commands again."
-            );
-        }
+        fix += &repetition_advice(record, next);
     } else {
         fix += " Shoal keeps trying.";
     }
@@ -333,6 +323,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     }
     finding.cause = lost_node;
     finding.problem.severity = severity;
+    finding.suspects.extend(waiting_service(&slot, record));
     let uses_default = slot.has_default_backups() || (service.is_empty() && default_backups::is_enabled(tables));
     let has_failed = matches!(fault, Some(BackupFault::Failed | BackupFault::FailedEarly));
     if uses_default && has_failed {
@@ -358,6 +349,36 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
             .suspects
             .push(Suspect::possible(Subject::Node(node.id), Rule::DiskFull));
     }
+}
+
+/// Says how to repeat a backup, because only a scheduled one is retried. `opening` begins the first sentence.
+fn repetition_advice(record: &BackupRecord, opening: &str) -> String {
+    let target = if record.service.is_empty() {
+        "--swarm".to_owned()
+    } else {
+        record.subject()
+    };
+    let mut advice = format!(" {opening} run `shoal backup create {target}`.");
+    let verification = record.outcomes.get(&Activity::Verify);
+    if verification.is_some_and(|outcome| outcome.failures > 0) {
+        advice += &format!(
+            " Repeat the failed verification with `shoal backup verify {target}`. If the storage has lost files for good, \
+             back up to a new location, with the label shoal.backup.to or with shoal backup enable, and run both \
+             commands again."
+        );
+    }
+    advice
+}
+
+/// Returns the service's problem if its home has been removed. Such a node has no problem of its own.
+fn waiting_service(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Option<Suspect> {
+    if slot.tables.node(record.home?).is_some() {
+        return None;
+    }
+    Some(Suspect {
+        key: Key::new(Subject::Service(slot.service?.id), AVAILABILITY),
+        is_certain: true,
+    })
 }
 
 /// Names the secret with which the repository could not be opened. Each new version of the secret repeats the check.

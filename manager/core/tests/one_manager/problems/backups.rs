@@ -159,6 +159,20 @@ fn with_own_repository(schedule: &str) -> Swarm {
 }
 
 #[test]
+fn the_removal_of_a_node_with_backed_up_data_gives_one_message() {
+    let mut swarm = with_own_repository("0 0 29 2 *");
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    swarm.is_worker_up = false;
+    swarm.send(ControlRequest::RemoveNode {
+        reference: "two".to_owned(),
+        force: true,
+    });
+    swarm.wait(300);
+    assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
+    swarm.assert_outage("removed node two");
+}
+
+#[test]
 fn a_backup_that_hangs_names_its_command() {
     let mut swarm = with_own_repository("* * * * *");
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
