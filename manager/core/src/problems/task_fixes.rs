@@ -40,8 +40,9 @@ pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
             .to_owned()
     } else if error.contains("volume.json") {
         format!(
-            "repair or restore that file. Or delete it, which keeps the data, and accept the volume with \
-             shoal volume forget NAME --node {}",
+            "repair or restore that file. Or delete it, which keeps the data; once `shoal explain {}` calls the \
+             volume replaced, accept it with shoal volume forget NAME --node {}",
+            task.service_name,
             node_name(tables, task.node?)
         )
     } else if let Some(id) = port_holder(error) {
