@@ -18,15 +18,15 @@ use crate::store::mounts::{data_paths, writes_local_data};
 const FREE_SPACE: &str = "On that host, `shoal builder prune -f` removes unused build cache, and \
     `shoal system df -v` shows what uses the space. `shoal image prune` removes unused untagged images, and with -a \
     those of old releases, even if no other host has them; prune the build cache again after that. If that is not \
-    enough, limit large logs, move a service to another node, or enlarge the disk. If a task's container is large, \
-    shoal rm -f ID deletes its own files, and a new task gets its named volumes.";
+    enough, limit large logs, move a service to another node, or enlarge the disk. If a task's container or log is large, \
+    shoal rm -f ID deletes both, and a new task gets its named volumes.";
 
 /// No prune frees what services have written.
 const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what uses the space, and `du` does for a \
     host path. If it is a service's data, enlarge the disk, delete files that the service does not need, or move it to \
     another node. shoal volume rm NAME deletes a volume that nobody needs any more. Otherwise limit large logs. `shoal image prune` removes unused untagged images, and with -a those of \
     old releases, even if no other host has them. After that, `shoal builder prune -f` removes unused build cache. If a \
-    task's container is large, shoal rm -f ID deletes its own files, and a new task gets its named volumes.";
+    task's container or log is large, shoal rm -f ID deletes both, and a new task gets its named volumes.";
 
 const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, delete files there, however small. In its \
     mount point, `du --inodes -xS . | sort -n | tail` lists the directories with the most files.";
