@@ -35,8 +35,8 @@ pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
     } else if error.contains("has a damaged image") {
         "`shoal info` names the damaged image. Remove it with shoal rmi -f ID, so that it is fetched again".to_owned()
     } else if error.contains("/image/layers/") {
-        "the image's files are damaged. If a registry or another node has it, remove it with shoal rmi -f IMAGE, so that \
-         it is fetched again"
+        "the image's files are damaged. If a registry or another node has it, find it with `shoal images`, and \
+         remove it with shoal rmi -f ID, so that it is fetched again"
             .to_owned()
     } else if error.contains("volume.json") {
         format!(
