@@ -130,7 +130,10 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         .and_then(|task| task_fixes::on_node(tables, task));
     // A higher limit would only delay the next kill of a release that leaks, so its rollback comes first.
     let lacks_server = is_failing && !has_kills && availability.absent_server(tables).is_some();
-    let has_own_fix = node_fix.is_some() || lacks_server;
+    // Nor can a node repair a mount that the release should not have had.
+    let previous = service.previous_spec.as_deref();
+    let has_new_mounts = previous.is_some_and(|spec| spec.task.container.mounts != service.spec.task.container.mounts);
+    let has_own_fix = (node_fix.is_some() && !has_new_mounts) || lacks_server;
     relate_to_release(check, service, suspicion, has_own_fix);
     if is_failing
         && !has_kills

@@ -24,9 +24,11 @@ pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
     }
     let error = &task.status.error;
     let step = if let Some((_, path)) = error.split_once("bind source path does not exist: ") {
-        let warning = "If you create it, the service starts without its earlier files";
+        let warning = "A new directory is empty, and cannot stand in for a file";
         if is_safe_to_paste(path) {
-            format!("restore or mount that path, or create it with `mkdir -p '{path}'`. {warning}")
+            format!(
+                "restore or mount that path, or if it is a directory, create it with `mkdir -p '{path}'`. {warning}"
+            )
         } else {
             format!("restore, mount or create that path. {warning}")
         }

@@ -9,6 +9,7 @@ use shoal_proto::model::{
     TaskStatus, Timestamp, UpdateOrder,
 };
 
+use super::incidents::with_volume;
 use super::{OTHER_SITE, SITE, Swarm, in_stack, on_worker, service, shop, with_routes, worker};
 use crate::changes::{change, update};
 use crate::host::{SESSION, get, node};
@@ -70,6 +71,18 @@ fn a_damaged_image_or_volume_record_has_its_own_repair() {
         let fix = &swarm.announced()[0].problem.fix;
         assert!(fix.contains(step) && !fix.contains("Bring the registry back"), "{fix}");
     }
+}
+
+#[test]
+fn a_release_with_a_missing_mount_is_rolled_back_first() {
+    let mut swarm = Swarm::new();
+    swarm.create(service("web", 1));
+    swarm.wait(300);
+    change(&mut swarm.host, |spec| {
+        spec.task.container.image = "error-bind".to_owned();
+        *spec = with_volume(spec.clone());
+    });
+    expect(&mut swarm, "does not exist", "shoal service rollback web");
 }
 
 #[test]
