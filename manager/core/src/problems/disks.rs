@@ -24,7 +24,8 @@ const FREE_SPACE: &str = "On that host, `shoal builder prune -f` removes unused 
 /// No prune frees what services have written.
 const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what uses the space, and `du` does for a \
     host path. If it is a service's data, enlarge the disk, delete files that the service does not need, or move it to \
-    another node. shoal volume rm NAME deletes a volume that nobody needs any more. Otherwise limit large logs. `shoal image prune` removes unused untagged images, and with -a those of \
+    another node. shoal volume rm NAME deletes a volume that nobody needs any more, after shoal rm ID of any \
+    container that has it. Otherwise limit large logs. `shoal image prune` removes unused untagged images, and with -a those of \
     old releases, even if no other host has them. After that, `shoal builder prune -f` removes unused build cache. If a \
     task's container or log is large, shoal rm -f ID deletes both, and a new task gets its named volumes.";
 
