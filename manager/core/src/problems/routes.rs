@@ -280,7 +280,7 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         // A shell would expand a wildcard.
         let retry = format!("shoal route retry {}", if host.starts_with('*') { "" } else { host });
         fix = format!(
-            "{} The leader must be able to reach and trust the CA. After a repair, `{}` tries again at once.",
+            "{} If the CA has not answered, check that the leader can reach it. After a repair, `{}` tries again at once.",
             with_remedy(&status.problem, &fix),
             retry.trim_end()
         );
