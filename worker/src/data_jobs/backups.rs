@@ -63,8 +63,8 @@ fn list_or_init(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepErro
     match list(job, restic) {
         Err(StepError(reason)) if says_repository_is_missing(&reason) && restic.repository.has_backups => {
             Err(StepError(format!(
-                "repository {} had backups, but is missing now: mount or repair its storage; to begin without them, create it \
-             with restic init",
+                "repository {} had backups, but is missing now: mount or repair its storage; to begin without them, move \
+                 any of its remaining files away and create it with restic init, or choose a new location",
                 restic.repository.location
             )))
         }
