@@ -70,8 +70,8 @@ fn outside_advice(path: &str) -> String {
         return String::new();
     }
     format!(
-        " For files outside Shoal, `du -xh $(stat -c %m {path}) | sort -h | tail` lists the disk's largest \
-         directories. {FIND_DELETED}"
+        " For files outside Shoal, `du -axh $(stat -c %m {path}) | sort -h | tail` lists the disk's largest \
+         directories and files. {FIND_DELETED}"
     )
 }
 
