@@ -72,10 +72,14 @@ fn effects_on_data(tables: &Tables, current: Option<&ServiceSpec>, earlier: Opti
         }
         (None, Some(created)) => {
             if let Some(data) = first_data(created) {
-                clauses.push(format!(
-                    "starts {} again on {data}, which may be out of date",
-                    created.name
-                ));
+                // After a rename, the service with the new name has gone on writing there.
+                let is_successor =
+                    |spec: &ServiceSpec| spec.stack() == created.stack() && first_data(spec) == Some(data);
+                let state = match tables.services().find(|other| is_successor(&other.spec)) {
+                    Some(successor) => format!("{} uses now", successor.spec.name),
+                    None => "may be out of date".to_owned(),
+                };
+                clauses.push(format!("starts {} again on {data}, which {state}", created.name));
             }
         }
         (None, None) => {}

@@ -311,7 +311,7 @@ fn a_rollback_names_the_services_with_data_or_routes_that_it_removes_or_brings_b
     let warnings = roll_back(&mut swarm, 1);
     for effect in [
         "removes shop_db",
-        "starts shop_web again on data",
+        "starts shop_web again on data, which shop_db uses now",
         "gives shop_web the route",
     ] {
         assert!(warnings.contains(effect), "{warnings}");
