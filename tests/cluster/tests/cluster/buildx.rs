@@ -359,9 +359,12 @@ fn a_context_that_does_not_fit_leaves_the_disk_free() {
     let error = project
         .run("truncate --size 80M large; docker buildx build .")
         .expect_failure();
-    assert_contains(
-        &error,
-        &["failed to store the build context", "No space left on device"],
+    // The reserve of this disk is so small that the transfer can use it up between two checks.
+    let has_filled_disk =
+        error.contains("failed to store the build context") && error.contains("No space left on device");
+    assert!(
+        error.contains("the build was stopped to protect") || has_filled_disk,
+        "{error}"
     );
     project.ok("printf 'FROM %s\\nRUN head -c 4000000 /dev/zero > /file\\n' $SHELL_IMAGE | docker buildx build -");
 }
