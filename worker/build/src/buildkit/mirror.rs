@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest as _, Sha256};
@@ -127,17 +127,6 @@ impl Mirror {
         self.files = Vec::new();
     }
 
-    /// Removes the pack after a failed transfer, which may have filled the disk.
-    pub(super) fn discard(&mut self, directory: &Path) {
-        self.forget();
-        if let Err(error) = std::fs::remove_file(directory.join(PACK)) {
-            tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                "failed to remove an incomplete build context"
-            );
-        }
-    }
-
     /// Records the result of a complete transfer.
     pub(super) fn remember(&mut self, key: &str, entries: &[Listed]) {
         let stored = |listed: &Listed| {
@@ -150,6 +139,33 @@ impl Mirror {
         self.files = entries.iter().filter_map(stored).take(MIRROR_FILES_MAX).collect();
         self.files.sort_by_key(|stored| stored.fingerprint);
         self.files.shrink_to_fit();
+    }
+}
+
+/// Removes a pack unless its transfer completes. One that has failed or was cancelled may have filled the disk. It must
+/// be dropped while the mirror is locked, whose next transfer then starts a new pack.
+pub(super) struct IncompletePack(Option<PathBuf>);
+
+impl IncompletePack {
+    pub(super) fn new(directory: &Path) -> Self {
+        Self(Some(directory.join(PACK)))
+    }
+
+    pub(super) fn keep(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for IncompletePack {
+    fn drop(&mut self) {
+        if let Some(path) = &self.0
+            && let Err(error) = std::fs::remove_file(path)
+        {
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to remove an incomplete build context"
+            );
+        }
     }
 }
 

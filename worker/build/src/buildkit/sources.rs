@@ -17,7 +17,7 @@ use super::client::{Client, call_error};
 use super::file_sync::{STORE, Transfer};
 use super::limits::DOCKERIGNORE_BYTES_MAX;
 use super::listing::Listed;
-use super::mirror::{Mirrors, reserve};
+use super::mirror::{IncompletePack, Mirrors, reserve};
 use super::options::SourceOptions;
 use super::policy;
 use super::progress::{Progress, Vertex};
@@ -236,10 +236,10 @@ impl Sources {
         })
         .await?;
 
-        let received = transfer.receive(pack, vertex, "transferring context:").await;
-        let path = cache.path().to_owned();
+        let incomplete = IncompletePack::new(cache.path());
+        let mut received = transfer.receive(pack, vertex, "transferring context:").await?;
+        incomplete.keep();
         blocking(move || {
-            let mut received = received.inspect_err(|_| mirror.discard(&path))?;
             mirror.remember(&key, &received.entries);
             received.entries.extend(directories);
             received.into_context()
