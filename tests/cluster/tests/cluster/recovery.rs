@@ -143,15 +143,11 @@ fn shoal_swarm_recover_restores_quorum() {
 #[test]
 fn a_manager_that_the_leader_cannot_reach_refuses_to_recover() {
     let swarm = Swarm::new(Client::Shoal, 3, 0);
-    let wall = "table inet wall { chain in { type filter hook input priority 0; tcp dport 2377 drop; }; }";
-    assert!(
-        swarm.hosts[SURVIVOR]
-            .command("nft")
-            .arg(wall)
-            .status()
-            .unwrap()
-            .success()
-    );
+    let add_rules = |rules: &str| {
+        let status = swarm.hosts[SURVIVOR].command("nft").arg(rules).status().unwrap();
+        assert!(status.success());
+    };
+    add_rules("table inet wall { chain in { type filter hook input priority 0; tcp dport 2377 drop; }; }");
     wait_for("the manager knows of no leader", TIMEOUT, || {
         let list = swarm.cli(SURVIVOR, &["node", "ls"]);
         if list.err.contains("leader") {
@@ -164,14 +160,6 @@ fn a_manager_that_the_leader_cannot_reach_refuses_to_recover() {
     assert!(refusal().contains("has a leader"));
 
     // Only small packets pass, so connections open but no TLS handshake ends.
-    let wall = "table inet wall { chain in { tcp sport 2377 meta length > 200 drop; }; }";
-    assert!(
-        swarm.hosts[SURVIVOR]
-            .command("nft")
-            .arg(wall)
-            .status()
-            .unwrap()
-            .success()
-    );
+    add_rules("table inet wall { chain in { tcp sport 2377 meta length > 200 drop; }; }");
     assert!(refusal().contains("may have a leader"));
 }
