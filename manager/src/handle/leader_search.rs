@@ -12,12 +12,12 @@ use super::ManagerHandle;
 use crate::leader_client::ForwardError;
 use crate::limits::{CONNECT_TIMEOUT, LEADER_SEARCH_TIMEOUT};
 
-/// What a manager has found out about the others.
+/// The result of a search for a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OtherManagers {
     /// One has confirmed its leadership with a quorum.
     HaveLeader,
-    /// Enough for a quorum are running, and none of those has said that it lacks a leader.
+    /// A quorum of managers either name a leader, or accept connections but do not reply in time.
     MayHaveLeader,
     LackLeader,
 }

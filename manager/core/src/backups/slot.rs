@@ -136,7 +136,7 @@ impl<'a> BackedUpSlot<'a> {
         trees
     }
 
-    /// Returns the nodes to which the other users of the slot's volumes on `home` would fail over, or have gone ahead.
+    /// Returns the nodes to which the other users of the slot's volumes on `home` would fail over, or have already moved.
     pub(super) fn nodes_of_sharers(&self, home: NodeId) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         for next in &self.slots.next {

@@ -351,7 +351,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     }
 }
 
-/// Says how to repeat a backup, because only a scheduled one is retried. `opening` begins the first sentence.
+/// Returns the commands that repeat a failed backup and verification. `opening` begins the first sentence.
 fn repetition_advice(record: &BackupRecord, opening: &str) -> String {
     let target = if record.service.is_empty() {
         "--swarm".to_owned()

@@ -24,7 +24,7 @@ pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
     }
     let error = &task.status.error;
     let step = if let Some((_, path)) = error.split_once("bind source path does not exist: ") {
-        let warning = "A new directory is empty, and cannot stand in for a file";
+        let warning = "The new directory will be empty. Do not create one if the service expects a file";
         if is_safe_to_paste(path) {
             format!(
                 "restore or mount that path, or if it is a directory, create it with `mkdir -p '{path}'`. {warning}"

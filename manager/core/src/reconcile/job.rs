@@ -177,8 +177,8 @@ fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
     plan
 }
 
-/// Replaces the tasks of a scheduled run that have an earlier spec, and wait for a retry or for a node. The update may have
-/// repaired the job, and such a task would only fail again or go on waiting, and delay the next run.
+/// Replaces a scheduled run's outdated tasks that wait for a retry or for a node. The update may have repaired the job,
+/// and a task with the earlier spec would only delay the next run.
 fn replace_outdated_tasks(tables: &Tables, service: &Service, plan: &mut Plan) {
     if service.cron_state.is_none() {
         return;

@@ -49,7 +49,7 @@ pub(crate) fn location(tables: &Tables, record: &VolumeRecord) -> String {
     }
 }
 
-/// Says where a task's copies are.
+/// Lists each volume of a task with its node.
 pub(crate) fn locations(tables: &Tables, copies: &[Arc<VolumeRecord>]) -> String {
     let describe = |copy: &Arc<VolumeRecord>| format!("its volume {} is on {}", copy.name, location(tables, copy));
     let all: BTreeSet<String> = copies.iter().map(describe).collect();

@@ -11,7 +11,7 @@ use crate::limits::{
     DISK_INODES_PER_MILLISECOND, DISK_POLL_MAX, DISK_POLL_MIN,
 };
 
-/// What must stay free on the file system of `path`.
+/// The minimum free space and inodes on the file system of `path`.
 #[derive(Debug, Clone)]
 pub struct DiskReserve {
     pub path: PathBuf,
@@ -56,7 +56,7 @@ impl DiskReserve {
         ))
     }
 
-    /// Returns when less than the reserve is free, whoever has used the rest.
+    /// Waits until less than the reserve is free, regardless of which process has used the space.
     pub async fn until_reached(&self) -> io::Error {
         loop {
             match self.check() {

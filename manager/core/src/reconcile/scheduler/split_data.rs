@@ -13,7 +13,7 @@ use crate::volumes::advice::{self, forget_commands, locations};
 use crate::volumes::backed_up::{home_of_binds, is_up};
 use crate::volumes::records::{self, Records, is_on_one_node};
 
-/// Why the task waits, and what ends the wait.
+/// The explanation of a task that is blocked because its data is on several nodes.
 pub(super) struct Split {
     pub(super) reason: String,
     pub(super) remedy: String,
@@ -60,7 +60,8 @@ fn from_bind_mounts(tables: &Tables, task: &Task, copies: &Records) -> Option<Sp
     Some(Split { reason, remedy })
 }
 
-/// Says how to recover or give up the copies whose nodes are down, if there are any. They may be another slot's.
+/// Returns the commands that recover or abandon the volumes on unreachable nodes, if there are any. Such a volume may
+/// belong to another service.
 fn recovery_advice(tables: &Tables, copies: &Records) -> Option<String> {
     let mut unreachable = copies.clone();
     unreachable.retain(|copy| !is_up(tables, copy.node));
