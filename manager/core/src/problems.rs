@@ -25,6 +25,7 @@ mod shared_causes;
 mod slots;
 mod swarm;
 mod task_fixes;
+mod task_moves;
 mod tracker;
 mod undo;
 mod views;

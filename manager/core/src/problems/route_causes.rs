@@ -20,6 +20,7 @@ use super::rollbacks::{
 };
 use super::slots::Slots;
 use super::task_fixes::{is_safe_to_paste, logs_command};
+use super::task_moves::move_before;
 use super::undo::service_rollback;
 use super::workloads::has_raised_limit;
 use crate::alerts::causes;
@@ -105,6 +106,10 @@ pub(super) fn likely_cause(
             leads.push((cause.to_owned(), NOTHING_NEEDED.to_owned()));
         } else if may_blame_change && !lacks_server && !has_rollback {
             leads.extend(change_nearby(tables, service, dependencies, since, onset));
+        }
+        // A release often moves its tasks too.
+        if leads.is_empty() {
+            leads.extend(moved_nearby(tables, service, dependencies, onset));
         }
         let (cause, fix) = for_symptom(tables, service, dependencies, fault);
         // Its cause is only a guess, which would distract from the others.
@@ -325,6 +330,17 @@ fn change_nearby(
         .filter(|release| release.explains(onset))
         .map(|release| (release.cause, release.fix))
         .or_else(|| swarm_setting(tables, service, since))
+}
+
+/// Names a recent move of a task of the site, or of one of its servers.
+fn moved_nearby(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
+    services.find_map(|service| move_before(tables, service, onset))
 }
 
 /// Returns what the kind of failure alone suggests.

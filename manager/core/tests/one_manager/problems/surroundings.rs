@@ -1,14 +1,14 @@
 //! Incidents whose cause lies outside the failing service.
 
 use shoal_proto::model::{
-    ActorKind, ControlRequest, FailingRoute, HealthReport, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec, Rule,
-    ServiceSpec,
+    ActorKind, Availability, ControlRequest, FailingRoute, HealthReport, Mount, MountKind, NetworkAttachmentSpec,
+    NetworkSpec, Rule, ServiceSpec,
 };
 
 use super::causes::expect;
 use super::{SITE, Swarm, in_stack, service, shop, with_routes, worker};
 use crate::changes::{change, update};
-use crate::host::get;
+use crate::host::{get, node};
 
 fn attached(alias: &str, mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.networks = vec![NetworkAttachmentSpec {
@@ -180,4 +180,30 @@ fn errors_follow_a_default_of_the_swarm() {
         "swarm's settings",
         "shoal swarm update --label-rm shoal.route.timeout",
     );
+}
+
+#[test]
+fn errors_after_a_drain_name_the_move() {
+    let set_availability = |swarm: &mut Swarm, node, availability| {
+        let stored = swarm.host.plane.tables().node(node).unwrap();
+        let version = stored.meta.version;
+        let mut spec = stored.spec.clone();
+        spec.availability = availability;
+        swarm.send(ControlRequest::UpdateNode { node, version, spec });
+        swarm.wait(10);
+    };
+    for (delay, cause, command) in [
+        (0, "after web.1 moved from two to one", "shoal service move web.1 two"),
+        (600, "5xx status", "shoal service logs --tail 20 web"),
+    ] {
+        let mut swarm = Swarm::new();
+        set_availability(&mut swarm, node(), Availability::Pause);
+        swarm.create(with_routes(&[SITE], service("web", 1)));
+        set_availability(&mut swarm, node(), Availability::Active);
+        set_availability(&mut swarm, worker(), Availability::Drain);
+        set_availability(&mut swarm, worker(), Availability::Active);
+        swarm.wait(delay);
+        swarm.fail_routes(&[SITE]);
+        expect(&mut swarm, cause, command);
+    }
 }
