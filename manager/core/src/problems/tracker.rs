@@ -552,14 +552,11 @@ impl Tracker {
                 (None, _) => return None,
             };
             let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
-            let caused_by = cause.map(|cause| cause.finding.problem.key());
-            Some((
-                Problem {
-                    caused_by,
-                    ..entry.finding.problem.clone()
-                },
-                state,
-            ))
+            let problem = Problem {
+                caused_by: cause.map(|cause| cause.shown().key()),
+                ..entry.shown().clone()
+            };
+            Some((problem, state))
         })
     }
 }
@@ -576,6 +573,15 @@ impl Entry {
             is_inherited: false,
             lacked_node: None,
             repeated: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the latest finding, or the record of a recovering problem. Its last finding may describe the repair, such
+    /// as a disk that is no longer full, with the figure of an older report.
+    fn shown(&self) -> &Problem {
+        match (&self.written, self.cleared) {
+            (Some(written), Some(_)) => &written.problem,
+            (Some(_) | None, _) => &self.finding.problem,
         }
     }
 

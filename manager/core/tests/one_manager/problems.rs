@@ -881,6 +881,17 @@ fn a_disk_that_fills_up_stays_one_record() {
     let problem = &swarm.records(false)[0].problem;
     assert!(problem.cause.contains("inodes are the likely cause"), "{problem:?}");
     assert!(problem.fix.contains("`du --inodes "), "{problem:?}");
+
+    // The shortage ends before the next report.
+    swarm.host.input(Input::Shortage {
+        node: worker(),
+        session: WORKER_SESSION,
+        shortage: NodePressure::default(),
+    });
+    swarm.wait(1);
+    swarm.report(HealthReport::default());
+    swarm.wait(1);
+    assert_eq!(swarm.listed(), [(Rule::DiskFull, ProblemState::Recovering)]);
 }
 
 #[test]
