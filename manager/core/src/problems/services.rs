@@ -253,7 +253,7 @@ fn relate_to_loss(tables: &Tables, finding: &mut Finding, loss: Option<Key>) {
             );
             finding.problem.fix = format!(
                 "Turn {name} on, or run `systemctl start shoald` there. If the daemon does not start, \
-                 `systemctl status shoald` shows why."
+                 `systemctl status shoald` shows why; if the unit is missing, install the package again."
             );
             finding.add_texts(&cause, &fix);
             finding.shared = Some(SharedCause::Shutdown(node.id));

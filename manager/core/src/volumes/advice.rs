@@ -359,7 +359,7 @@ fn by_failover(tables: &Tables, records: &[&Arc<BackupRecord>]) -> Option<Recove
 
 fn by_restore(backup_record: &BackupRecord) -> Option<Recovery> {
     backup_record.repository.as_ref()?;
-    let mut purpose = "to start it from its last backup";
+    let mut purpose = "to start it from its last backup, without the later writes";
     let mut command = format!("shoal backup restore {}", backup_record.subject());
     if backup_record.backup.is_none() {
         // The repository may still have backups of an earlier service with this name.
