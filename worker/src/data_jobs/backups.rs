@@ -240,7 +240,12 @@ impl BackupRun<'_> {
         }
         let mut snapshotters = source.snapshotters(&workspace.path)?;
         let needed: Size = snapshotters.iter().map(Snapshotter::local_size).sum::<Result<_, _>>()?;
-        check_space(&workspace.path, needed)?;
+        check_space(&workspace.path, needed).map_err(|error| {
+            StepError(format!(
+                "cannot make a temporary copy of the data in the data root: {error}; free space on that disk, enlarge \
+                 it, or use XFS or btrfs, where the copy needs almost none"
+            ))
+        })?;
         let directory = workspace.path.join("snapshot");
         let snapshot = Replica::open(directory.clone())?;
         let mut receivers = job
