@@ -13,6 +13,7 @@ use shoal_syntax::label::{
 use super::check::{AVAILABILITY, Check, Observations, Subject, Suspect, family, sentence};
 use super::dependencies::{Dependencies, names_host, removed_dependency, removed_external};
 use super::disks;
+use super::placement::placement_before;
 use super::probes::has_task_tls;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
@@ -20,7 +21,6 @@ use super::rollbacks::{
 };
 use super::slots::Slots;
 use super::task_fixes::{is_safe_to_paste, logs_command};
-use super::task_moves::move_before;
 use super::undo::service_rollback;
 use super::workloads::has_raised_limit;
 use crate::alerts::causes;
@@ -109,7 +109,7 @@ pub(super) fn likely_cause(
         }
         // A release often moves its tasks too.
         if leads.is_empty() {
-            leads.extend(moved_nearby(tables, service, dependencies, onset));
+            leads.extend(placement_nearby(tables, service, dependencies, onset));
         }
         let (cause, fix) = for_symptom(tables, service, dependencies, fault);
         // Its cause is only a guess, which would distract from the others.
@@ -332,15 +332,15 @@ fn change_nearby(
         .or_else(|| swarm_setting(tables, service, since))
 }
 
-/// Names a recent move of a task of the site, or of one of its servers.
-fn moved_nearby(
+/// Names a recent scaling or move of the site, or of one of its servers.
+fn placement_nearby(
     tables: &Tables,
     service: &Service,
     dependencies: &Dependencies<'_>,
     onset: Timestamp,
 ) -> Option<(String, String)> {
     let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
-    services.find_map(|service| move_before(tables, service, onset))
+    services.find_map(|service| placement_before(tables, service, onset))
 }
 
 /// Returns what the kind of failure alone suggests.

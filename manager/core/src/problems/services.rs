@@ -22,9 +22,9 @@ use super::check::{
 use super::data::shares_with_other_stack;
 use super::dependencies::{Dependencies, names_host, removed_dependency};
 use super::error_remedies::remedy_in;
+use super::placement::placement_before;
 use super::route_causes::{absent_external, without_tasks};
 use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
-use super::task_moves::move_before;
 use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
 use super::{disks, excuses, nodes, releases, rollbacks, schedules, shared_causes, task_fixes};
@@ -136,7 +136,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     let has_new_mounts = previous.is_some_and(|spec| spec.task.container.mounts != service.spec.task.container.mounts);
     let has_own_fix = (node_fix.is_some() && !has_new_mounts) || lacks_server;
     if is_failing && !has_kills && !has_own_fix && suspicion.is_none() {
-        relate_to_move(check, service);
+        relate_to_placement(check, service);
     }
     relate_to_release(check, service, suspicion, has_own_fix);
     if is_failing
@@ -168,9 +168,9 @@ fn health_reports<'a>(check: &mut Check<'a>, id: ServiceId) -> Vec<&'a HealthRep
     reports
 }
 
-/// Names a task's recent move to another node in the finding about availability.
-fn relate_to_move(check: &mut Check<'_>, service: &Service) {
-    if let Some((cause, fix)) = move_before(check.tables, service, check.now)
+/// Names a recent scaling, or a task's move to another node, in the finding about availability.
+fn relate_to_placement(check: &mut Check<'_>, service: &Service) {
+    if let Some((cause, fix)) = placement_before(check.tables, service, check.now)
         && let Some(finding) = check.availability()
     {
         finding.add_texts(&cause, &fix);

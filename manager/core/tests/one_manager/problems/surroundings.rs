@@ -2,10 +2,11 @@
 
 use shoal_proto::model::{
     ActorKind, Availability, ControlRequest, FailingRoute, HealthReport, Mount, MountKind, NetworkAttachmentSpec,
-    NetworkSpec, Rule, ServiceSpec,
+    NetworkSpec, Rule, ServiceMode, ServiceSpec,
 };
 
 use super::causes::expect;
+use super::incidents::with_volume;
 use super::{SITE, Swarm, in_stack, service, shop, with_routes, worker};
 use crate::changes::{change, update};
 use crate::host::{get, node};
@@ -192,18 +193,44 @@ fn errors_after_a_drain_name_the_move() {
         swarm.send(ControlRequest::UpdateNode { node, version, spec });
         swarm.wait(10);
     };
-    for (delay, cause, command) in [
-        (0, "after web.1 moved from two to one", "shoal service move web.1 two"),
-        (600, "5xx status", "shoal service logs --tail 20 web"),
+    let moved = "after web.1 moved from two to one";
+    let constrain = format!("shoal service update --constraint-add node.id=={} web", worker());
+    let inspect = format!("shoal node inspect --pretty {}", worker());
+    for (delay, availability, cause, command) in [
+        (0, Availability::Active, moved, constrain.as_str()),
+        (0, Availability::Drain, moved, inspect.as_str()),
+        (
+            600,
+            Availability::Active,
+            "5xx status",
+            "shoal service logs --tail 20 web",
+        ),
     ] {
         let mut swarm = Swarm::new();
         set_availability(&mut swarm, node(), Availability::Pause);
         swarm.create(with_routes(&[SITE], service("web", 1)));
         set_availability(&mut swarm, node(), Availability::Active);
         set_availability(&mut swarm, worker(), Availability::Drain);
-        set_availability(&mut swarm, worker(), Availability::Active);
+        set_availability(&mut swarm, worker(), availability);
         swarm.wait(delay);
         swarm.fail_routes(&[SITE]);
         expect(&mut swarm, cause, command);
     }
+}
+
+#[test]
+fn errors_after_a_scale_name_the_empty_volumes() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_volume(with_routes(&[SITE], service("web", 1))));
+    swarm.wait(600);
+    change(&mut swarm.host, |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 3 }
+    });
+    swarm.wait(30);
+    swarm.fail_routes(&[SITE]);
+    expect(
+        &mut swarm,
+        "from 1 to 3 replicas. Each node has its own volume",
+        "shoal service scale web=1",
+    );
 }

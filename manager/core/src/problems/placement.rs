@@ -1,0 +1,100 @@
+//! Finds a change in where a service's tasks run, or in how many there are, shortly before it began to fail. A drain
+//! or a scale is no release, so there is nothing to roll back.
+
+use shoal_proto::model::{Node, Service, Task, TaskState, Timestamp};
+
+use super::check::sentence;
+use crate::explain::remedies::in_compose_file;
+use crate::limits::ROUTE_RELEASE_PROVEN;
+use crate::names::{display_name, node_name, task_name, utc};
+use crate::predicates::{accepts_tasks, has_failed, is_eligible, is_live};
+use crate::store::mounts::local_mounts;
+use crate::store::{Slot, Tables};
+use crate::volumes::records;
+
+/// Returns the cause and the fix if the service was scaled, or one of its tasks moved, shortly before `since`.
+pub(super) fn placement_before(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
+    let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
+    describe_scaling(service, since).or_else(|| live.find_map(|task| describe_move(tables, service, task, since)))
+}
+
+fn is_shortly_before(change: Timestamp, since: Timestamp) -> bool {
+    change <= since && since.since(change) < ROUTE_RELEASE_PROVEN
+}
+
+fn describe_scaling(service: &Service, since: Timestamp) -> Option<(String, String)> {
+    let spec = &service.spec;
+    let before = service.previous_spec.as_deref()?.mode.replicas()?;
+    let after = spec.mode.replicas()?;
+    let at = service.meta.updated_at;
+    if before == 0 || before == after || !is_shortly_before(at, since) {
+        return None;
+    }
+    let name = &spec.name;
+    let mut cause = format!("This began after {name} was scaled from {before} to {after} replicas.");
+    if after > before
+        && !spec.has_home()
+        && let Some(volume) = local_mounts(&spec.task).next()
+    {
+        cause += &format!(
+            " Each node has its own volume {}, so a replica on another node starts with an empty one.",
+            volume.source
+        );
+    }
+    let keep = in_compose_file(spec, "deploy.replicas", &before.to_string());
+    Some((
+        cause,
+        sentence(&format!("run `shoal service scale {name}={before}`{keep}")),
+    ))
+}
+
+fn describe_move(tables: &Tables, service: &Service, task: &Task, since: Timestamp) -> Option<(String, String)> {
+    let new_node = task.node?;
+    let mut history = tables.slot_tasks((task.service, Slot::of(task)));
+    history.retain(|other| other.node.is_some());
+    let last_elsewhere = history.iter().rposition(|other| other.node != task.node)?;
+    let departed = history.get(last_elsewhere)?;
+    let moved_at = history.get(last_elsewhere + 1)?.meta.created_at;
+    // A task that failed there too shows that the node makes no difference.
+    let worked_there = departed.status.state >= TaskState::Running && !has_failed(departed);
+    if !worked_there || !is_shortly_before(moved_at, since) {
+        return None;
+    }
+    let old_node = departed.node?;
+    let name = task_name(task);
+    let from = node_name(tables, old_node);
+    let to = node_name(tables, new_node);
+    let cause = format!(
+        "This began after {name} moved from {from} to {to} at {}.",
+        utc(moved_at)
+    );
+    let mut fix = format!(
+        "Check whether {to} lacks something that {from} has, such as a file, a route or a place on an outside service's \
+         allow list."
+    );
+    if let Some(node) = tables.node(old_node) {
+        fix = format!("{fix} {}", way_back(tables, service, task, node));
+    }
+    Some((cause, fix))
+}
+
+/// Says how to return a task to its earlier node.
+fn way_back(tables: &Tables, service: &Service, task: &Task, node: &Node) -> String {
+    let host = display_name(node);
+    let spec = &service.spec;
+    if !accepts_tasks(node) || !is_eligible(service, node) {
+        return format!(
+            "The task cannot return to {host} now: compare `shoal node inspect --pretty {}` with its constraints, and \
+             see whether that node is ready and active.",
+            node.id
+        );
+    }
+    if spec.has_home() || !records::slot_data(tables, task).is_empty() {
+        return format!("`shoal service move {} {host}` moves it back.", task_name(task));
+    }
+    let keep = in_compose_file(spec, "deploy.placement.constraints", "include that constraint");
+    format!(
+        "To run the service only there, use `shoal service update --constraint-add node.id=={} {}`{keep}.",
+        node.id, spec.name
+    )
+}
