@@ -351,6 +351,7 @@ impl BackupRun<'_> {
         let uploaded = self.upload(upload, &tags);
         // Apply retention even if the upload has failed, because the cause may be a full repository.
         if has_retention && let Err(StepError(reason)) = self.apply_retention(&tags) {
+            // The managers recognize this warning by its first words.
             success.warn(&format!("old backups were not removed: {reason}"));
         }
         let Summary {

@@ -63,6 +63,9 @@ pub(super) fn has_failed_verification(tables: &Tables, record: &BackupRecord) ->
 pub(super) const DAMAGE_WARNING: &str = "the repository failed its last verification, and this backup may reuse damaged \
     data: repair or replace the repository, and run shoal backup verify";
 
+/// Begins a node's warning that it could not apply the retention rules.
+pub(crate) const RETENTION_WARNING: &str = "old backups were not removed";
+
 /// Returns whether the record's last verification or drill has failed.
 pub(super) fn has_failed_proof(record: &BackupRecord) -> bool {
     let mut outcomes = PROOFS.iter().filter_map(|activity| record.outcomes.get(activity));

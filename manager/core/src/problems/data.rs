@@ -15,6 +15,7 @@ use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
 use crate::allowances::ownership::VolumeOwner;
+use crate::backups::risk::RETENTION_WARNING;
 use crate::backups::{self, BackupFault};
 use crate::names::utc;
 use crate::store::Tables;
@@ -24,6 +25,12 @@ use crate::volumes::{advice, default_backups, records};
 
 /// How many slots the advice for a recovery names. `shoal backup status` lists the others.
 const SLOTS_NAMED: usize = 3;
+
+const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age of each copy.";
+
+const RETENTION_ADVICE: &str = "Let the storage delete files, and the next scheduled backup ends this. If it is meant \
+    to be append-only, remove the retention rules instead: the label shoal.backup.keep, or the default, by running \
+    shoal backup enable again with --keep ''.";
 
 /// The words with which restic reports that a storage has refused its credentials.
 const REFUSALS: [&str; 6] = [
@@ -299,24 +306,17 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     };
 
     let is_data_missing = slot.check_intact(record).is_err();
-    // The advice for missing data has its own order, in which giving it up comes last.
-    let remedy = if is_data_missing { None } else { remedy_in(cause) };
-    let next = if remedy.is_some() {
-        "Then"
-    } else if has_succeeded {
-        "The next backup without a warning ends this. To make one now,"
-    } else {
-        "Remove the cause, then"
-    };
-    let mut fix =
-        remedy.unwrap_or_else(|| "Run `shoal backup status` to see the cause and the age of each copy.".to_owned());
-    if is_data_missing {
-        fix += &recovery_advice(tables, &[record]);
+    let fix = if is_data_missing {
+        // This advice has its own order, in which giving the data up comes last.
+        format!("{SEE_STATUS}{}", recovery_advice(tables, &[record]))
     } else if activity == Activity::Backup {
-        fix += &repetition_advice(record, next);
+        backup_advice(record, cause, has_succeeded)
     } else {
-        fix += " Shoal keeps trying.";
-    }
+        format!(
+            "{} Shoal keeps trying.",
+            remedy_in(cause).as_deref().unwrap_or(SEE_STATUS)
+        )
+    };
     let finding = check.add(Rule::DataCopyProblem, &title, cause, &fix);
     if fault == Some(BackupFault::Failed) && !may_name_other_services {
         name_secret(tables, finding, record);
@@ -349,6 +349,22 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
             .suspects
             .push(Suspect::possible(Subject::Node(node.id), Rule::DiskFull));
     }
+}
+
+fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> String {
+    let (first_step, next) = if has_succeeded && cause.contains(RETENTION_WARNING) {
+        (RETENTION_ADVICE.to_owned(), "After removing the rules,")
+    } else if let Some(remedy) = remedy_in(cause) {
+        (remedy, "Then")
+    } else if has_succeeded {
+        (
+            SEE_STATUS.to_owned(),
+            "The next backup without a warning ends this. To make one now,",
+        )
+    } else {
+        (SEE_STATUS.to_owned(), "Remove the cause, then")
+    };
+    first_step + &repetition_advice(record, next)
 }
 
 /// Returns the commands that repeat a failed backup and verification. `opening` begins the first sentence.

@@ -2,8 +2,8 @@
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    BackupAction, ControlRequest, DataJobReport, DataJobReports, DataJobSuccess, NodePressure, Rotation, Rule,
-    SecretOrConfigKind, SecretOrConfigSpec, Severity,
+    Activity, BackupAction, ControlRequest, DataJobReport, DataJobReports, DataJobSuccess, NodePressure, Rotation,
+    Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity,
 };
 
 use super::causes::labelled;
@@ -32,6 +32,7 @@ fn with_default_backups() -> Swarm {
         ("services-to", "rest:http://backups/services"),
         ("secret", "shoal.recovery-keys"),
         ("schedule", "0 0 29 2 *"),
+        ("keep", "7"),
     ] {
         spec.labels.insert(format!("shoal.backup.{key}"), value.to_owned());
     }
@@ -192,5 +193,31 @@ fn a_repository_that_cannot_be_opened_names_its_secret() {
             .problem
             .fix
             .contains("`shoal secret update restic FILE`")
+    );
+}
+
+#[test]
+fn a_manual_backup_does_not_end_a_failure_of_retention() {
+    let mut swarm = with_default_backups();
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    let mut warned = DataJobSuccess::default();
+    warned.warn("old backups were not removed: 403 Forbidden");
+    end_jobs(&mut swarm, Ok(warned));
+    swarm.send(ControlRequest::RequestBackupAction {
+        reference: "shop_db".to_owned(),
+        request: BackupAction::Backup,
+    });
+    swarm.wait(5);
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    let record = swarm.host.plane.tables().backup_record_of("shop_db", 1).unwrap();
+    let outcome = &record.outcomes[&Activity::Backup];
+    assert!(swarm.host.now.since(outcome.at).as_secs() <= 170, "{outcome:?}");
+    assert_eq!(outcome.details.warning, "old backups were not removed: 403 Forbidden");
+    swarm.assert_outage("403 Forbidden");
+    assert!(
+        swarm.announced()[0]
+            .problem
+            .fix
+            .starts_with("Let the storage delete files")
     );
 }
