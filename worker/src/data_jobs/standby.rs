@@ -137,6 +137,7 @@ fn connect(job: &Job, to: StagedCopy, offer: &Offer) -> Result<(BlockingStream, 
 }
 
 fn refusal(mut reason: String) -> StepError {
+    // The managers add that node's name after these words.
     reason.insert_str(0, "on the standby's node: ");
     StepError(reason)
 }
@@ -255,7 +256,8 @@ fn receive(job: &Job, offer: &Offer, stream: &mut BlockingStream) -> Result<(), 
         bytes: offer.bytes,
         entries: offer.entries,
     })?;
-    check_space(&directory.path, growth)?;
+    check_space(&directory.path, growth)
+        .map_err(|error| StepError(format!("{error}; free space on that node's disk, or enlarge it")))?;
     let names: Vec<String> = job.trees().iter().map(Tree::name).map(str::to_owned).collect();
     // The sender needs the index unless the copy holds exactly the snapshot that the sender remembers.
     let index_follows = stored_manifest.is_none_or(|manifest| Some(manifest.job) != offer.base);

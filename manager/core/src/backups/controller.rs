@@ -338,9 +338,22 @@ fn job_result(tables: &Tables, reports: &DataJobReports, job: &DataJob) -> Optio
     }
     match reported {
         Some(Ok(details)) => Some(Ok(details)),
-        Some(Err(error)) => Some(Err(format!("node {}: {error}", node_name(tables, job.node)))),
+        Some(Err(error)) => Some(Err(with_node_names(tables, job, error))),
         None => job.nodes().find_map(|node| check_node(tables, node).err()).map(Err),
     }
+}
+
+/// Says on which node a job has failed. A node knows its peer only by its ID.
+fn with_node_names(tables: &Tables, job: &DataJob, mut error: String) -> String {
+    const STANDBY_NODE: &str = "on the standby's node";
+    if let DataWork::Sync { to } = job.work {
+        error = error.replacen(
+            STANDBY_NODE,
+            &format!("{STANDBY_NODE} {}", node_name(tables, to.node)),
+            1,
+        );
+    }
+    format!("node {}: {error}", node_name(tables, job.node))
 }
 
 fn is_follow_up(job: &DataJob) -> bool {
