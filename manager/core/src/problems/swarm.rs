@@ -34,10 +34,17 @@ pub fn without_leader(tables: &Tables, own: NodeId, since: Timestamp) -> Problem
     let title = format!("The swarm has no leader that {name} can reach");
     let others_may_lead = managers.len() > majority;
     let mut cause = format!(
-        "A leader needs {majority} of these managers: {}. Without one, containers keep running, but failed tasks are \
-         not replaced.",
+        "A leader needs {majority} of these managers: {}. Without one, the containers of working hosts keep running, \
+         but lost tasks are not replaced.",
         name_list(managers)
     );
+    let hosts = sites_on_other_managers(tables, own);
+    if !hosts.is_empty() {
+        cause += &format!(
+            " These sites have tasks only on the other managers, and are down if those hosts are: {}.",
+            name_list(hosts)
+        );
+    }
     if others_may_lead {
         cause += &format!(
             " If enough of the others still reach each other, they have a leader, and {name} is only cut off."
@@ -48,6 +55,22 @@ pub fn without_leader(tables: &Tables, own: NodeId, since: Timestamp) -> Problem
          are lost for good, run `shoal swarm recover` on {name}, and on no other host."
     );
     problem(Rule::NoLeader, swarm_subject(tables), since, &title, &cause, &fix)
+}
+
+/// Returns the host names of the routes whose tasks are all on managers other than `own`.
+fn sites_on_other_managers(tables: &Tables, own: NodeId) -> Vec<String> {
+    let is_other_manager = |id: NodeId| id != own && tables.node(id).is_some_and(|node| node.manager.is_some());
+    let mut hosts = BTreeSet::new();
+    for service in tables.services() {
+        let Some(routes) = tables.route_spec(service.id) else {
+            continue;
+        };
+        let mut nodes = tables.nodes_with(service.id).peekable();
+        if nodes.peek().is_some() && nodes.all(|(node, _)| is_other_manager(node)) {
+            hosts.extend(routes.to_tasks().map(|route| route.host.clone()));
+        }
+    }
+    hosts.into_iter().collect()
 }
 
 pub(super) fn check(check: &mut Check<'_>) {

@@ -1,5 +1,6 @@
 //! Incidents whose cause lies outside the failing service.
 
+use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, Availability, ControlRequest, FailingRoute, HealthReport, Mount, MountKind, NetworkAttachmentSpec,
     NetworkSpec, Rule, ServiceMode, ServiceSpec,
@@ -233,4 +234,12 @@ fn errors_after_a_scale_name_the_empty_volumes() {
         "from 1 to 3 replicas. Each node has its own volume",
         "shoal service scale web=1",
     );
+}
+
+#[test]
+fn a_lost_quorum_names_the_sites_on_other_managers() {
+    let swarm = shop();
+    let cause_on = |own| without_leader(swarm.host.plane.tables(), own, swarm.host.now).cause;
+    assert!(cause_on(worker()).contains("are down if those hosts are"));
+    assert!(!cause_on(node()).contains("These sites"));
 }
