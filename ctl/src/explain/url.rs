@@ -12,7 +12,7 @@ use shoal_client::floating::fetch_floating;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::human::timestamp_unix;
-use shoal_syntax::problem::SubjectKind;
+use shoal_syntax::problem::{Rule, SubjectKind};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
@@ -124,10 +124,18 @@ async fn fetch_alerts(client: &Client, list: &RouteList) -> Option<Vec<Problem>>
 }
 
 fn concerns(problem: &Problem, list: &RouteList) -> bool {
-    problem.affected.iter().chain([&problem.subject]).any(|subject| {
-        let is_service = subject.kind == SubjectKind::Service;
-        let mut routes = list.routes.iter();
-        routes.any(|route| subject.id == route.url || (is_service && subject.name == route.service))
+    // Without a leader, nothing finds the routes' own problems.
+    if problem.rule == Rule::NoLeader {
+        return true;
+    }
+    let mut subjects = problem.affected.iter().chain([&problem.subject]);
+    subjects.any(|subject| {
+        list.routes.iter().any(|route| {
+            // The subject of a certificate's problem is its host.
+            let is_route = subject.kind == SubjectKind::Route && [&route.url, &route.host].contains(&&subject.id);
+            let is_service = subject.kind == SubjectKind::Service && subject.name == route.service;
+            is_route || is_service
+        })
     })
 }
 
@@ -224,7 +232,33 @@ async fn resolve(host: &str) -> BTreeSet<IpAddr> {
 
 #[cfg(test)]
 mod tests {
+    use shoal_api::types::{ProblemSubject, Route};
+
     use super::*;
+
+    #[test]
+    fn the_alerts_include_the_certificate_and_a_lost_quorum() {
+        let list = RouteList {
+            routes: vec![Route {
+                host: "a.test".to_owned(),
+                ..Route::default()
+            }],
+            ..RouteList::default()
+        };
+        let about = |rule, kind, id: &str| Problem {
+            rule,
+            subject: ProblemSubject {
+                kind,
+                id: id.to_owned(),
+                ..ProblemSubject::default()
+            },
+            ..Problem::default()
+        };
+        let certificate = |host| about(Rule::RouteCertificateProblem, SubjectKind::Route, host);
+        assert!(concerns(&certificate("a.test"), &list));
+        assert!(!concerns(&certificate("b.test"), &list));
+        assert!(concerns(&about(Rule::NoLeader, SubjectKind::Swarm, "swarm"), &list));
+    }
 
     #[test]
     fn dns_should_lead_to_the_floating_address() {
