@@ -1,12 +1,14 @@
 //! The checks of `shoal doctor` that concern the other nodes.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::join_all;
 use shoal_api::types::{BackupStatus, DoctorCheck, Filters, Node, NodeState, NodeStatus};
 use shoal_api::{BackupBackend, RouteBackend, SwarmBackend, UserBackend};
+use shoal_spawn::spawn_blocking;
 use tokio::net::TcpStream;
 
 use super::{FREE_SPACE, error, ok, warning};
@@ -23,8 +25,8 @@ pub(crate) struct SwarmDoctor {
 }
 
 impl SwarmDoctor {
-    /// Checks that this node reaches every manager. A manager also reports the nodes that are down, have a full disk or
-    /// have found a fault.
+    /// Checks that this node reaches every manager, and that no other machine has its address. A manager also reports
+    /// the nodes that are down, have a full disk or have found a fault.
     pub(crate) async fn checks(&self) -> Vec<DoctorCheck> {
         let view = self.swarm.view();
         match view.membership {
@@ -34,7 +36,9 @@ impl SwarmDoctor {
             Membership::Locked => return vec![error("swarm", "this manager is locked", "run 'shoal swarm unlock'")],
             Membership::Error => return vec![error("swarm", view.error.clone(), "read the daemon's log")],
         }
-        let mut checks = join_all(view.managers.iter().map(|address| manager(address))).await;
+        let managers = join_all(view.managers.iter().map(|address| manager(address)));
+        let (duplicate, mut checks) = tokio::join!(duplicate_address(&view.address), managers);
+        checks.extend(duplicate);
         if view.manager.is_some() {
             checks.extend(self.manager_checks().await);
         }
@@ -92,6 +96,28 @@ impl SwarmDoctor {
             }
         }
         checks
+    }
+}
+
+/// Reports another machine that answers for the node's address. The other nodes then reach either one at random.
+async fn duplicate_address(address: &str) -> Option<DoctorCheck> {
+    let address: IpAddr = address.parse().ok()?;
+    let name = format!("address {address}");
+    match spawn_blocking(move || shoal_network::find_duplicate(address))
+        .await
+        .ok()?
+    {
+        Ok(None) => None,
+        Ok(Some(mac)) => Some(warning(
+            &name,
+            format!("another machine has it too, with the MAC address {mac}"),
+            "give that machine another address, or turn it off",
+        )),
+        Err(failure) => Some(warning(
+            &name,
+            format!("cannot check whether another machine has it: {failure}"),
+            "check it with 'arping -D'",
+        )),
     }
 }
 

@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use crate::limits::FLOATING_TICK;
 use crate::netlink::RouteChannel;
 use crate::{NetworkError, Tag};
+pub use conflicts::find_duplicate;
 pub use holder::FloatingProbes;
 use holder::{Holder, Wanted};
 

@@ -64,7 +64,7 @@ pub use desired::{
     PortRange, PublishedPort, PublishedService, TunnelEnd, VirtualService,
 };
 pub use error::NetworkError;
-pub use floating::{FloatingAddresses, FloatingProbes, floating_addresses, release_floating_addresses};
+pub use floating::{FloatingAddresses, FloatingProbes, find_duplicate, floating_addresses, release_floating_addresses};
 pub use host::{
     ContainerEndpoint, ContainerInterface, ContainerRef, EndpointConfig, HostNetworkError, HostNetworks, LocalMember,
     LocalNetworkRecord, LocalNetworkSpec, LocalNetworkView, NetworkEvent, PortRequest, RequestedAttachments,

@@ -89,6 +89,23 @@ fn cleanup_leaves_only_the_data() {
 }
 
 #[test]
+fn doctor_names_a_machine_with_the_same_address() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let finding = "another machine has it too";
+    assert!(!swarm.cli_ok("doctor").contains(finding));
+
+    let address = format!("{}/24", swarm.hosts[0].address());
+    let mut add = swarm.hosts[1].command("ip");
+    run(
+        add.args(["addr", "add", &address, "dev", "eth0"]),
+        Duration::from_secs(30),
+    )
+    .ok();
+    let report = swarm.cli(0, &["doctor"]).out;
+    assert!(report.contains(finding), "{report}");
+}
+
+#[test]
 fn doctor_names_an_unreachable_manager() {
     let mut swarm = Swarm::new(Client::Shoal, 1, 1);
     let healthy = swarm.cli_ok("doctor");

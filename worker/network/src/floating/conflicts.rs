@@ -8,12 +8,15 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddrV6, UdpSocket};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt};
+use shoal_proto::model::HoldTerms;
 
 use super::announcer::{ADVERTISED_ADDRESS, ADVERTISED_MAC, ARP_ETHERTYPE, ARP_HEADER, ARP_SENDER_ADDRESS};
 use super::routers::RouterTest;
 use crate::MacAddress;
-use crate::limits::{FLOATING_PACKETS_PER_TICK, FLOATING_PROBE_PAUSE_TICKS, FLOATING_PROBE_TICKS, FLOATING_PROBES};
-use crate::netlink::FrameSocket;
+use crate::limits::{
+    FLOATING_PACKETS_PER_TICK, FLOATING_PROBE_PAUSE_TICKS, FLOATING_PROBE_TICKS, FLOATING_PROBES, FLOATING_TICK,
+};
+use crate::netlink::{FrameSocket, RouteChannel};
 
 /// The type, the code, room for the checksum, and reserved bytes.
 const SOLICITATION_HEADER: [u8; 8] = [135, 0, 0, 0, 0, 0, 0, 0];
@@ -151,6 +154,32 @@ impl ConflictCheck {
             (Socket::Arp(_), IpAddr::V6(_)) | (Socket::Icmpv6(_), IpAddr::V4(_)) => Ok(()),
         }
     }
+}
+
+/// Returns the MAC address of another machine that has one of this host's addresses. Blocks for half a second.
+pub fn find_duplicate(address: IpAddr) -> io::Result<Option<MacAddress>> {
+    let mut routes = RouteChannel::open_without_retiring()?;
+    let Some(link) = routes.link_of_address(address)? else {
+        return Ok(None);
+    };
+    let Some(mac) = link.mac else { return Ok(None) };
+    let mut check = ConflictCheck::new(address, link.index, mac);
+    let terms = HoldTerms {
+        ignores_gateway: true,
+        ..HoldTerms::NONE
+    };
+    check.router_test = RouterTest::new(address, terms, &routes.destinations(address)?);
+    check.tick()?;
+    while check.usage == Usage::Unknown {
+        std::thread::sleep(FLOATING_TICK);
+        check.tick()?;
+    }
+    let Usage::Taken(owner) = check.usage else {
+        return Ok(None);
+    };
+    // A second interface on the same LAN answers for all of the host's addresses.
+    let is_own = routes.links()?.iter().any(|link| link.mac == Some(owner));
+    Ok(if is_own { None } else { Some(owner) })
 }
 
 impl Socket {
