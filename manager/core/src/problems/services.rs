@@ -30,7 +30,8 @@ use super::workloads::{OomKill, REPORTED, Target, is_recent};
 use super::{disks, excuses, nodes, releases, rollbacks, schedules, shared_causes, task_fixes};
 use crate::explain::{self, remedies};
 use crate::limits::{
-    BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, STUCK_UPDATE, UNHEALTHY_DELAY,
+    BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, EXIT_RECENT, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, STUCK_UPDATE,
+    UNHEALTHY_DELAY,
 };
 use crate::names::display_name;
 use crate::predicates::{has_failed, is_current, is_live, is_lost, update_state};
@@ -170,7 +171,20 @@ fn health_reports<'a>(check: &mut Check<'a>, id: ServiceId) -> Vec<&'a HealthRep
 
 /// Names a recent scaling, or a task's move to another node, in the finding about availability.
 fn relate_to_placement(check: &mut Check<'_>, service: &Service) {
-    if let Some((cause, fix)) = placement_before(check.tables, service, check.now)
+    // A change after the first failure may be an attempt at a repair.
+    let tables = check.tables;
+    let failures = tables.service_tasks(service.id).filter(|task| has_failed(task));
+    let failure_times = failures.map(|task| task.status.timestamp);
+    let recent = failure_times.filter(|at| check.now.since(*at) < EXIT_RECENT);
+    let id = service.id.to_string();
+    let open = tables
+        .problem_records()
+        .filter(|record| record.end.is_none() && record.problem.subject.id == id);
+    let since = recent
+        .chain(open.map(|record| record.problem.since))
+        .min()
+        .unwrap_or(check.now);
+    if let Some((cause, fix)) = placement_before(tables, service, since)
         && let Some(finding) = check.availability()
     {
         finding.add_texts(&cause, &fix);

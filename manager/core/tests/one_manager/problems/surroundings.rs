@@ -243,3 +243,16 @@ fn a_lost_quorum_names_the_sites_on_other_managers() {
     assert!(cause_on(worker()).contains("are down if those hosts are"));
     assert!(!cause_on(node()).contains("These sites"));
 }
+
+#[test]
+fn a_scale_is_not_blamed_for_earlier_exits() {
+    let mut swarm = Swarm::new();
+    swarm.create(service("crash", 1));
+    swarm.wait(20);
+    change(&mut swarm.host, |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 2 }
+    });
+    swarm.wait(100);
+    let views = swarm.list(ActorKind::Host, None);
+    assert!(!views[0].problem.cause.contains("was scaled"), "{views:?}");
+}
