@@ -4,10 +4,11 @@
 use shoal_proto::model::{Node, Service, Task, TaskState, Timestamp};
 
 use super::check::sentence;
+use crate::constraint::first_unmet;
 use crate::explain::remedies::in_compose_file;
 use crate::limits::ROUTE_RELEASE_PROVEN;
 use crate::names::{display_name, node_name, task_name, utc};
-use crate::predicates::{accepts_tasks, has_failed, is_eligible, is_live};
+use crate::predicates::{accepts_tasks, has_failed, is_live};
 use crate::store::mounts::local_mounts;
 use crate::store::{Slot, Tables};
 use crate::volumes::records;
@@ -82,12 +83,15 @@ fn describe_move(tables: &Tables, service: &Service, task: &Task, since: Timesta
 fn way_back(tables: &Tables, service: &Service, task: &Task, node: &Node) -> String {
     let host = display_name(node);
     let spec = &service.spec;
-    if !accepts_tasks(node) || !is_eligible(service, node) {
+    if let Some(constraint) = first_unmet(&spec.task.placement.constraints, node) {
         return format!(
-            "The task cannot return to {host} now: compare `shoal node inspect --pretty {}` with its constraints, and \
-             see whether that node is ready and active.",
-            node.id
+            "It cannot return, because {host} does not meet its constraint {constraint:?}. If that is a mistake, correct \
+             it, and run `shoal service update --force {}`.",
+            spec.name
         );
+    }
+    if !accepts_tasks(node) {
+        return format!("It can return only once {host} is ready and active; `shoal node ls` shows that.");
     }
     if spec.has_home() || !records::slot_data(tables, task).is_empty() {
         return format!("`shoal service move {} {host}` moves it back.", task_name(task));

@@ -196,10 +196,9 @@ fn errors_after_a_drain_name_the_move() {
     };
     let moved = "after web.1 moved from two to one";
     let constrain = format!("shoal service update --constraint-add node.id=={} web", worker());
-    let inspect = format!("shoal node inspect --pretty {}", worker());
     for (delay, availability, cause, command) in [
         (0, Availability::Active, moved, constrain.as_str()),
-        (0, Availability::Drain, moved, inspect.as_str()),
+        (0, Availability::Drain, moved, "shoal node ls"),
         (
             600,
             Availability::Active,
