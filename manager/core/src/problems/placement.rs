@@ -1,5 +1,5 @@
-//! Finds a change in where a service's tasks run, or in how many there are, shortly before it began to fail. A drain
-//! or a scale is no release, so there is nothing to roll back.
+//! Finds a scaling, a restart or a move of a service's tasks shortly before it began to fail. These are no releases, so
+//! there is nothing to roll back.
 
 use shoal_proto::model::{Node, Service, Task, TaskState, Timestamp};
 
@@ -13,10 +13,12 @@ use crate::store::mounts::local_mounts;
 use crate::store::{Slot, Tables};
 use crate::volumes::records;
 
-/// Returns the cause and the fix if the service was scaled, or one of its tasks moved, shortly before `since`.
+/// Returns the cause and the fix if the service was scaled or restarted, or one of its tasks moved, shortly before `since`.
 pub(super) fn placement_before(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
     let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
-    describe_scaling(service, since).or_else(|| live.find_map(|task| describe_move(tables, service, task, since)))
+    describe_scaling(service, since)
+        .or_else(|| live.find_map(|task| describe_move(tables, service, task, since)))
+        .or_else(|| describe_restart(service, since))
 }
 
 fn is_shortly_before(change: Timestamp, since: Timestamp) -> bool {
@@ -47,6 +49,24 @@ fn describe_scaling(service: &Service, since: Timestamp) -> Option<(String, Stri
         cause,
         sentence(&format!("run `shoal service scale {name}={before}`{keep}")),
     ))
+}
+
+/// A restart gives a service whose image is not pinned whatever its tag names by then.
+fn describe_restart(service: &Service, since: Timestamp) -> Option<(String, String)> {
+    let spec = &service.spec;
+    let image = &spec.task.container.image;
+    let was_restarted = service.previous_spec.as_deref()?.task.force_update != spec.task.force_update;
+    let is_pinned = image.contains("sha256:");
+    if !was_restarted || is_pinned || !is_shortly_before(service.meta.updated_at, since) {
+        return None;
+    }
+    let cause = format!(
+        "This began after {} was restarted, and its tag {image} may name another image than before.",
+        spec.name
+    );
+    let fix = "If `shoal image ls` on its node shows that the image is new, give the earlier one that tag again, and \
+               restart the service. It may be listed without a name.";
+    Some((cause, fix.to_owned()))
 }
 
 fn describe_move(tables: &Tables, service: &Service, task: &Task, since: Timestamp) -> Option<(String, String)> {

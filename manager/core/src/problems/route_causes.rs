@@ -332,7 +332,7 @@ fn change_nearby(
         .or_else(|| swarm_setting(tables, service, since))
 }
 
-/// Names a recent scaling or move of the site, or of one of its servers.
+/// Names a recent scaling, restart or move of the site, or of one of its servers.
 fn placement_nearby(
     tables: &Tables,
     service: &Service,

@@ -169,7 +169,7 @@ fn health_reports<'a>(check: &mut Check<'a>, id: ServiceId) -> Vec<&'a HealthRep
     reports
 }
 
-/// Names a recent scaling, or a task's move to another node, in the finding about availability.
+/// Names a recent scaling, restart or move in the finding about availability.
 fn relate_to_placement(check: &mut Check<'_>, service: &Service) {
     // A change after the first failure may be an attempt at a repair.
     let tables = check.tables;

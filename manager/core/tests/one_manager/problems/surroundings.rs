@@ -8,7 +8,7 @@ use shoal_proto::model::{
 
 use super::causes::expect;
 use super::incidents::with_volume;
-use super::{SITE, Swarm, in_stack, service, shop, with_routes, worker};
+use super::{SITE, Swarm, in_stack, on_worker, service, shop, with_routes, worker};
 use crate::changes::{change, update};
 use crate::host::{get, node};
 
@@ -254,4 +254,15 @@ fn a_scale_is_not_blamed_for_earlier_exits() {
     swarm.wait(100);
     let views = swarm.list(ActorKind::Host, None);
     assert!(!views[0].problem.cause.contains("was scaled"), "{views:?}");
+}
+
+#[test]
+fn errors_after_a_restart_name_an_unpinned_tag() {
+    let mut swarm = Swarm::new();
+    swarm.create(on_worker(with_routes(&[SITE], service("web:latest", 1))));
+    swarm.wait(600);
+    change(&mut swarm.host, |spec| spec.task.force_update += 1);
+    swarm.wait(30);
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "web:latest may name another image", "shoal image ls");
 }
