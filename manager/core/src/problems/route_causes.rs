@@ -94,6 +94,8 @@ pub(super) fn likely_cause(
     if let Some(advice) = label_advice {
         if fault == Some(ProbeFault::NoSignInService) && !has_rollback {
             leads.extend(sign_in_release(tables, service, url, since));
+        } else if fault == Some(ProbeFault::Slow) {
+            leads.push((String::new(), slowness_advice(tables, service, dependencies)));
         }
         leads.push((String::new(), advice));
     } else {
@@ -341,6 +343,17 @@ fn placement_nearby(
 ) -> Option<(String, String)> {
     let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
     services.find_map(|service| placement_before(tables, service, onset))
+}
+
+fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {
+    let needed = needed_in_stack(tables, service, dependencies);
+    let services = std::iter::once(service).chain(needed.into_iter().take(DEPENDENCIES_NAMED_MAX));
+    let mut logs: Vec<String> = services.map(|service| logs_command(&service.spec.name)).collect();
+    logs.dedup();
+    format!(
+        "To see what it waits for, run {}. `shoal service stats` shows which service is busy.",
+        logs.join(" and ")
+    )
 }
 
 /// Returns what the kind of failure alone suggests.
