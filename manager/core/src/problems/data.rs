@@ -29,8 +29,8 @@ const SLOTS_NAMED: usize = 3;
 const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age of each copy.";
 
 const RETENTION_ADVICE: &str = "Let the storage delete files, and the next scheduled backup ends this. If it is meant \
-    to be append-only, remove the retention rules instead: the label shoal.backup.keep, or the default, by running \
-    shoal backup enable again with --keep ''.";
+    to be append-only, remove the retention rules instead. They are in the service's label shoal.backup.keep; without \
+    that label, repeat your command shoal backup enable with --keep ''.";
 
 /// The words with which restic reports that a storage has refused its credentials.
 const REFUSALS: [&str; 6] = [

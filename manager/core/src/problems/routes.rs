@@ -3,6 +3,7 @@
 use shoal_proto::model::{
     NodeId, NodeState, ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity, SubjectKind, Timestamp,
 };
+use shoal_syntax::label::ROUTE_CERTIFICATE;
 
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::dependencies::{Dependencies, route_suspects};
@@ -21,6 +22,9 @@ use crate::limits::{
 use crate::names::{node_name, utc};
 use crate::routes::{Leaf, certificate_status, named_service};
 use crate::store::Tables;
+
+/// The type of an ACME error, as RFC 8555 defines it.
+const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
 
 /// What parsing a certificate adds to [`Check::work`].
 const WORK_PER_CERTIFICATE: usize = 20;
@@ -276,6 +280,12 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         repair.cause.as_str()
     } else if status.problem.is_empty() {
         "Its renewal has not finished."
+    } else if status.problem.contains(RATE_LIMITED) {
+        fix = format!(
+            "Wait: Shoal tries again as soon as the CA allows it, and `shoal route ls` shows when. For a certificate before \
+             then, supply your own with the label {ROUTE_CERTIFICATE}, or choose another CA."
+        );
+        &status.problem
     } else {
         // A shell would expand a wildcard.
         let retry = format!("shoal route retry {}", if host.starts_with('*') { "" } else { host });
