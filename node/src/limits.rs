@@ -132,6 +132,9 @@ pub(crate) const LOW_DISK_BYTES: u64 = 1 << 30;
 /// How long `shoal doctor` waits for a manager to accept a connection.
 pub(crate) const DOCTOR_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How many connections it opens to each manager. If a link loses one packet in ten, one of them is usually delayed.
+pub(crate) const DOCTOR_CONNECTIONS: usize = 8;
+
 /// A connection that takes this long is reported. It is more than any round trip between continents.
 pub(crate) const DOCTOR_CONNECT_SLOW: Duration = Duration::from_millis(500);
 

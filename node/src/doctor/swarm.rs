@@ -1,18 +1,20 @@
 //! The checks of `shoal doctor` that concern the other nodes.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use shoal_api::types::{BackupStatus, DoctorCheck, Filters, Node, NodeState, NodeStatus};
 use shoal_api::{BackupBackend, RouteBackend, SwarmBackend, UserBackend};
+use shoal_proto::model::ErrorCode;
 use shoal_spawn::spawn_blocking;
 use tokio::net::TcpStream;
 
 use super::{FREE_SPACE, error, ok, warning};
-use crate::limits::{DOCTOR_CONNECT_SLOW, DOCTOR_CONNECT_TIMEOUT};
+use crate::limits::{DOCTOR_CONNECT_SLOW, DOCTOR_CONNECT_TIMEOUT, DOCTOR_CONNECTIONS};
 use crate::swarm::{Membership, SwarmHandle};
 
 /// The parts of the backend that the checks read.
@@ -50,8 +52,12 @@ impl SwarmDoctor {
         let nodes = match self.nodes.list_nodes(Filters::default()).await {
             Ok(nodes) => nodes,
             Err(failure) => {
-                let fix = "bring back a majority of the managers, and check the links between them; only if they are lost \
-                           for good, run 'shoal swarm recover'";
+                let fix = if failure.code == Some(ErrorCode::NoLeader) {
+                    "bring back a majority of the managers, and check the links between them; only if they are lost for \
+                     good, run 'shoal swarm recover'"
+                } else {
+                    "check the links between the managers, and run this command again"
+                };
                 return vec![error("nodes", failure.to_string(), fix)];
             }
         };
@@ -121,23 +127,52 @@ async fn duplicate_address(address: &str) -> Option<DoctorCheck> {
     }
 }
 
+/// Opens several connections at once. A lost packet delays its connection by a second, which tells loss from latency.
 async fn manager(address: &str) -> DoctorCheck {
-    let name = format!("manager {address}");
-    let fix = "check that shoald runs there, and that firewalls allow this TCP port";
+    let attempts = join_all([address; DOCTOR_CONNECTIONS].map(time_connection)).await;
+    judge_link(&format!("manager {address}"), &attempts)
+}
+
+async fn time_connection(address: &str) -> io::Result<Duration> {
     let began = Instant::now();
-    match tokio::time::timeout(DOCTOR_CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-        Ok(Ok(_)) if began.elapsed() >= DOCTOR_CONNECT_SLOW => warning(
-            &name,
-            format!("slow: connecting took {} ms", began.elapsed().as_millis()),
+    tokio::time::timeout(DOCTOR_CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+    Ok(began.elapsed())
+}
+
+fn judge_link(name: &str, attempts: &[io::Result<Duration>]) -> DoctorCheck {
+    let times: Vec<Duration> = attempts.iter().flatten().copied().collect();
+    let Some(fastest) = times.iter().min() else {
+        let fix = "check that shoald runs there, and that firewalls allow this TCP port";
+        return match attempts.first() {
+            Some(Err(failure)) if failure.kind() != io::ErrorKind::TimedOut => {
+                error(name, format!("cannot connect: {failure}"), fix)
+            }
+            Some(_) | None => error(
+                name,
+                "cannot connect: timed out",
+                format!("{fix}, and that the link is not saturated"),
+            ),
+        };
+    };
+    let prompt = times.iter().filter(|time| **time < DOCTOR_CONNECT_SLOW).count();
+    if prompt == 0 {
+        warning(
+            name,
+            format!("slow: connecting took {} ms", fastest.as_millis()),
             "check whether the link is saturated, throttled or losing packets; 'shoal service stats' shows the traffic",
-        ),
-        Ok(Ok(_)) => ok(&name, "reachable"),
-        Ok(Err(failure)) => error(&name, format!("cannot connect: {failure}"), fix),
-        Err(_) => error(
-            &name,
-            "cannot connect: timed out",
-            format!("{fix}, and that the link is not saturated"),
-        ),
+        )
+    } else if prompt < attempts.len() {
+        warning(
+            name,
+            format!(
+                "the link loses packets: {} of {} connections were delayed or failed",
+                attempts.len() - prompt,
+                attempts.len()
+            ),
+            "check the cable, the switch and the interface of both hosts; 'ip -s link' shows errors",
+        )
+    } else {
+        ok(name, "reachable")
     }
 }
 
@@ -208,6 +243,18 @@ mod tests {
 
     fn node(status: &serde_json::Value) -> Node {
         from_value(json!({ "Description": { "Hostname": "a" }, "Status": status })).unwrap()
+    }
+
+    #[test]
+    fn packet_loss_is_told_from_latency() {
+        let message = |times: [Option<u64>; 3]| {
+            let attempts = times.map(|millis| millis.map(Duration::from_millis).ok_or(io::ErrorKind::TimedOut.into()));
+            judge_link("manager", &attempts).message
+        };
+        assert_eq!(message([Some(1), Some(2), Some(1)]), "reachable");
+        assert!(message([Some(1), Some(1001), None]).contains("loses packets: 2 of 3"));
+        assert!(message([Some(900), Some(800), None]).contains("took 800 ms"));
+        assert_eq!(message([None; 3]), "cannot connect: timed out");
     }
 
     #[test]

@@ -93,7 +93,7 @@ fn daemon_advice(tables: &Tables, node: &Node) -> String {
     format!(
         "If the host is up, run `systemctl restart shoald` on {name}{unlock}. If that does not help, read \
          `systemctl status shoald`, and check that TCP port 2377 is open between it and the managers. `shoal doctor` there \
-         shows if that link is slow, or if another machine has its address."
+         shows if that link is slow or loses packets, or if another machine has its address."
     )
 }
 
