@@ -14,7 +14,7 @@ mod error_remedies;
 mod events;
 mod excuses;
 mod nodes;
-mod placement;
+mod other_changes;
 mod probes;
 mod releases;
 mod rollbacks;

@@ -119,6 +119,9 @@ pub(crate) const INCIDENT_WINDOW: Duration = Duration::from_mins(3);
 /// the three minutes over which the nodes count errors.
 pub(crate) const ROUTE_RELEASE_PROVEN: Duration = Duration::from_mins(5);
 
+/// A restore is named as the cause of errors that began at most this long before it ended.
+pub(crate) const RESTORE_ERRORS_LEAD: Duration = Duration::from_secs(20);
+
 /// A release's rollback is offered for a route's errors if they begin within this time after it.
 pub(crate) const ROUTE_RELEASE_SUSPECTED: Duration = Duration::from_mins(15);
 

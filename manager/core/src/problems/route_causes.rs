@@ -13,7 +13,7 @@ use shoal_syntax::label::{
 use super::check::{AVAILABILITY, Check, Observations, Subject, Suspect, family, sentence};
 use super::dependencies::{Dependencies, names_host, removed_dependency, removed_external};
 use super::disks;
-use super::placement::placement_before;
+use super::other_changes::change_before;
 use super::probes::has_task_tls;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
@@ -111,7 +111,7 @@ pub(super) fn likely_cause(
         }
         // A release often moves its tasks too.
         if leads.is_empty() {
-            leads.extend(placement_nearby(tables, service, dependencies, onset));
+            leads.extend(other_change_nearby(tables, service, dependencies, onset));
         }
         let (cause, fix) = for_symptom(tables, service, dependencies, fault);
         // Its cause is only a guess, which would distract from the others.
@@ -334,15 +334,15 @@ fn change_nearby(
         .or_else(|| swarm_setting(tables, service, since))
 }
 
-/// Names a recent scaling, restart or move of the site, or of one of its servers.
-fn placement_nearby(
+/// Names a recent restore, scaling, restart or move of the site, or of one of its servers.
+fn other_change_nearby(
     tables: &Tables,
     service: &Service,
     dependencies: &Dependencies<'_>,
     onset: Timestamp,
 ) -> Option<(String, String)> {
     let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
-    services.find_map(|service| placement_before(tables, service, onset))
+    services.find_map(|service| change_before(tables, service, onset))
 }
 
 fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {

@@ -22,7 +22,7 @@ use super::check::{
 use super::data::shares_with_other_stack;
 use super::dependencies::{Dependencies, names_host, removed_dependency};
 use super::error_remedies::remedy_in;
-use super::placement::placement_before;
+use super::other_changes::change_before;
 use super::route_causes::{absent_external, without_tasks};
 use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
 use super::undo::service_rollback;
@@ -137,7 +137,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     let has_new_mounts = previous.is_some_and(|spec| spec.task.container.mounts != service.spec.task.container.mounts);
     let has_own_fix = (node_fix.is_some() && !has_new_mounts) || lacks_server;
     if is_failing && !has_kills && !has_own_fix && suspicion.is_none() {
-        relate_to_placement(check, service);
+        relate_to_other_change(check, service);
     }
     relate_to_release(check, service, suspicion, has_own_fix);
     if is_failing
@@ -169,8 +169,8 @@ fn health_reports<'a>(check: &mut Check<'a>, id: ServiceId) -> Vec<&'a HealthRep
     reports
 }
 
-/// Names a recent scaling, restart or move in the finding about availability.
-fn relate_to_placement(check: &mut Check<'_>, service: &Service) {
+/// Names a recent restore, scaling, restart or move in the finding about availability.
+fn relate_to_other_change(check: &mut Check<'_>, service: &Service) {
     // A change after the first failure may be an attempt at a repair.
     let tables = check.tables;
     let failures = tables.service_tasks(service.id).filter(|task| has_failed(task));
@@ -184,7 +184,7 @@ fn relate_to_placement(check: &mut Check<'_>, service: &Service) {
         .chain(open.map(|record| record.problem.since))
         .min()
         .unwrap_or(check.now);
-    if let Some((cause, fix)) = placement_before(tables, service, since)
+    if let Some((cause, fix)) = change_before(tables, service, since)
         && let Some(finding) = check.availability()
     {
         finding.add_texts(&cause, &fix);

@@ -6,9 +6,9 @@ use shoal_proto::model::{
     Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity,
 };
 
-use super::causes::labelled;
+use super::causes::{expect, labelled};
 use super::incidents::with_volume;
-use super::{Swarm, WORKER_SESSION, in_stack, on_manager, on_worker, service, worker};
+use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_manager, on_worker, service, with_routes, worker};
 use crate::host::{SESSION, node};
 
 /// Returns a swarm whose service `shop_db` waits for the check of its repository.
@@ -52,6 +52,11 @@ fn with_default_backups() -> Swarm {
 
 /// Ends all data jobs, and waits for longer than the delays of the first backup and of a problem.
 fn end_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>) {
+    report_jobs(swarm, result);
+    swarm.wait(170);
+}
+
+fn report_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>) {
     let report = DataJobReport {
         result: Some(result),
         ..DataJobReport::default()
@@ -68,7 +73,6 @@ fn end_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>) {
             reports: reports.clone(),
         });
     }
-    swarm.wait(170);
 }
 
 #[test]
@@ -108,6 +112,33 @@ fn a_backup_that_fails_when_its_disk_fills_is_an_effect_of_that() {
     end_jobs(&mut swarm, Err("no space left".to_owned()));
     swarm.assert_outage("full disk");
     assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
+}
+
+#[test]
+fn errors_after_a_restore_name_it() {
+    let mut swarm = with_default_backups();
+    swarm.create(with_routes(&[SITE], in_stack("shop", "web", service("web", 1))));
+    for _check_then_backups in 0..3 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    swarm.send(ControlRequest::RequestBackupAction {
+        reference: "shop_db".to_owned(),
+        request: BackupAction::Restore { at: None, node: None },
+    });
+    let downloaded = DataJobSuccess {
+        backup: Some(("0a1b2c3d".to_owned(), swarm.host.now)),
+        ..DataJobSuccess::default()
+    };
+    for _download_then_publication in 0..4 {
+        swarm.wait(5);
+        report_jobs(&mut swarm, Ok(downloaded.clone()));
+    }
+    swarm.fail_routes(&[SITE]);
+    expect(
+        &mut swarm,
+        "when shop_db.1 restored the backup of",
+        "shoal backup ls shop_db.1",
+    );
 }
 
 #[test]

@@ -1,28 +1,49 @@
-//! Finds a scaling, a restart or a move of a service's tasks shortly before it began to fail. These are no releases, so
-//! there is nothing to roll back.
+//! Finds a change other than a release shortly before a service began to fail: a restore of its data, or a scaling, a
+//! restart or a move of its tasks. No rollback undoes these.
 
-use shoal_proto::model::{Node, Service, Task, TaskState, Timestamp};
+use shoal_proto::model::{Activity, Node, Service, Task, TaskState, Timestamp};
 
 use super::check::sentence;
 use crate::constraint::first_unmet;
 use crate::explain::remedies::in_compose_file;
-use crate::limits::ROUTE_RELEASE_PROVEN;
+use crate::limits::{RESTORE_ERRORS_LEAD, ROUTE_RELEASE_PROVEN};
 use crate::names::{display_name, node_name, task_name, utc};
 use crate::predicates::{accepts_tasks, has_failed, is_live};
 use crate::store::mounts::local_mounts;
 use crate::store::{Slot, Tables};
 use crate::volumes::records;
 
-/// Returns the cause and the fix if the service was scaled or restarted, or one of its tasks moved, shortly before `since`.
-pub(super) fn placement_before(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
+/// Returns the cause and the fix for such a change shortly before `since`.
+pub(super) fn change_before(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
     let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
-    describe_scaling(service, since)
+    describe_restore(tables, service, since)
+        .or_else(|| describe_scaling(service, since))
         .or_else(|| live.find_map(|task| describe_move(tables, service, task, since)))
         .or_else(|| describe_restart(service, since))
 }
 
 fn is_shortly_before(change: Timestamp, since: Timestamp) -> bool {
     change <= since && since.since(change) < ROUTE_RELEASE_PROVEN
+}
+
+fn describe_restore(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
+    for record in tables.service_backup_records(&service.spec.name) {
+        let Some(outcome) = record.outcomes.get(&Activity::Restore) else {
+            continue;
+        };
+        // The task is stopped during the restore, so the errors may begin just before it ends.
+        if outcome.failures > 0 || !is_shortly_before(outcome.at, since + RESTORE_ERRORS_LEAD) {
+            continue;
+        }
+        let subject = record.subject();
+        let cause = format!("This began when {subject} {}.", outcome.message);
+        let fix = format!(
+            "If the program needs a later schema or later data, run its migration again, or choose another time from \
+             `shoal backup ls {subject}` for shoal backup restore {subject} --at TIME."
+        );
+        return Some((cause, fix));
+    }
+    None
 }
 
 fn describe_scaling(service: &Service, since: Timestamp) -> Option<(String, String)> {
