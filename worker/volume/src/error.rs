@@ -47,7 +47,9 @@ pub enum VolumeError {
     #[error("create {name}: driver '{driver}' already has volume '{name}': volume name must be unique")]
     OtherDriver { name: String, driver: String },
     /// The options are not shown, because any of them may be a password.
-    #[error("volume {0} already exists with different options: remove it first or use another name")]
+    #[error(
+        "volume {0} already exists with different options: use another name, or remove it once no service has its earlier options"
+    )]
     OtherPluginOptions(String),
     #[error(
         "a plugin's volume is unavailable: failed to read {}: {reason}; repair or restore the file, or delete it to have \
@@ -65,7 +67,9 @@ pub enum VolumeError {
         remedy: &'static str,
     },
     /// A volume with this name exists with different options.
-    #[error("volume {name} already exists with different options ({options}): remove it first or use another name")]
+    #[error(
+        "volume {name} already exists with different options ({options}): use another name, or remove it once no service has those options"
+    )]
     OtherOptions {
         name: String,
         /// The existing volume's options.

@@ -826,7 +826,7 @@ mod tests {
         }
         assert_eq!(
             create(options("size=2m")).unwrap_err().to_string(),
-            "volume fast already exists with different options (device=tmpfs o=size=1m type=tmpfs): remove it first or use another name"
+            "volume fast already exists with different options (device=tmpfs o=size=1m type=tmpfs): use another name, or remove it once no service has those options"
         );
         let metadata = fs::metadata(root.path().join("volumes/fast/volume.json")).unwrap();
         assert_eq!(metadata.mode() & 0o777, 0o600);
