@@ -144,6 +144,11 @@ fn judge_link(name: &str, attempts: &[io::Result<Duration>]) -> DoctorCheck {
     let Some(fastest) = times.iter().min() else {
         let fix = "check that shoald runs there, and that firewalls allow this TCP port";
         return match attempts.first() {
+            Some(Err(failure)) if failure.kind() == io::ErrorKind::NetworkUnreachable => error(
+                name,
+                format!("cannot connect: {failure}"),
+                "this host has no route to it: check its own address, netmask and routes with 'ip address' and 'ip route'",
+            ),
             Some(Err(failure)) if failure.kind() != io::ErrorKind::TimedOut => {
                 error(name, format!("cannot connect: {failure}"), fix)
             }
