@@ -259,6 +259,22 @@ fn a_lost_quorum_and_its_end_arrive_once() {
 }
 
 #[test]
+fn each_manager_that_announces_a_lost_quorum_gets_a_resolution() {
+    let mut harness = Harness::new(8);
+    let isolated = [HostId(0), HostId(1)];
+    for host in isolated {
+        harness.swarm.begin_fault(host, Fault::Partition);
+    }
+    harness.run_for(seconds(120));
+    assert!(harness.receiver.open(OPS).len() > 1);
+    for host in isolated {
+        harness.swarm.repair(host);
+    }
+    harness.settle();
+    assert!(harness.receiver.open(OPS).is_empty());
+}
+
+#[test]
 fn a_manager_that_speaks_after_the_end_of_another_outage_gets_its_own_resolution() {
     let mut harness = Harness::new(8);
     harness.swarm.begin_fault(HostId(0), Fault::Partition);

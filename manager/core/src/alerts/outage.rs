@@ -94,18 +94,18 @@ impl Outage {
     }
 }
 
-/// Stores a reported outage as ended. `told` lists the channels that have heard of its start.
+/// Stores a reported outage as ended. `told` lists the channels that have heard of its start. Each manager's report
+/// gets its own record, because a receiver matches an end to its start by the record's ID.
 pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem, told: &[AlertChannelId]) {
     let tables = pending.tables();
     let now = pending.now();
-    let had_leader = had_leader_during(tables, &problem);
-    // Only the reporting manager was cut off, and it told nobody, so there is nothing to announce.
-    if had_leader && told.is_empty() {
+    // Either only the reporting manager was cut off, or another has reported the same outage.
+    let is_known = had_leader_during(tables, &problem) || has_other_report(tables, id, &problem);
+    if is_known && told.is_empty() {
         return;
     }
     let start = Announced::Start(problem.severity);
-    let shared = record_to_share(tables, &problem, told);
-    let mut record = match tables.problem_record(id).or(shared) {
+    let mut record = match tables.problem_record(id) {
         Some(record) => ProblemRecord::clone(record),
         None => {
             let meta = Meta {
@@ -128,8 +128,8 @@ pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem
     for channel in tables.alert_channels() {
         if told.contains(&channel.id) {
             record.announced.entry(channel.id).or_insert(start);
-        } else if had_leader {
-            // The swarm as a whole had no outage, so a channel that has not heard of one gets no message.
+        } else if is_known {
+            // A channel that has not heard of this report's start needs no message about its end.
             record.announced.entry(channel.id).or_insert(Announced::End);
         }
     }
@@ -146,20 +146,8 @@ fn had_leader_during(tables: &Tables, outage: &Problem) -> bool {
     })
 }
 
-/// Returns the record of an earlier report of the same outage, if this report can share it.
-///
-/// Several managers may report the same outage. Overlapping reports share one record, so that the end is announced
-/// once. But if a channel in `told` has already heard of that end, the report gets a new record: the reporter's message
-/// about the start may have arrived last, and must be followed by another end.
-fn record_to_share<'a>(
-    tables: &'a Tables,
-    outage: &Problem,
-    told: &[AlertChannelId],
-) -> Option<&'a Arc<ProblemRecord>> {
-    let record = tables.newest_problem_record(&outage.key())?;
-    let overlaps = record.end.is_some_and(|end| end.at >= outage.since);
-    let has_heard_end = told
-        .iter()
-        .any(|channel| record.announced.get(channel) == Some(&Announced::End));
-    (overlaps && !has_heard_end).then_some(record)
+/// Returns whether another manager's report overlaps this one.
+fn has_other_report(tables: &Tables, id: ProblemId, outage: &Problem) -> bool {
+    let newest = tables.newest_problem_record(&outage.key());
+    newest.is_some_and(|record| record.id != id && record.end.is_some_and(|end| end.at >= outage.since))
 }

@@ -513,7 +513,7 @@ fn only_a_leader_sends_the_heartbeat_and_no_restored_copy_does() {
 }
 
 #[test]
-fn an_outage_is_announced_by_one_of_those_that_hear_each_other_and_ends_once() {
+fn an_outage_is_announced_by_one_of_those_that_hear_each_other_and_each_start_gets_an_end() {
     let mut swarm = Swarm::new();
     swarm.planner = planner(2);
     swarm.standing = leaderless(&[1]);
@@ -529,8 +529,8 @@ fn an_outage_is_announced_by_one_of_those_that_hear_each_other_and_ends_once() {
     swarm.standing = Standing::Leader;
     assert_eq!(swarm.run(0), [""; 0]);
     swarm.planner = Planner::new(node(2), without_leader, second.unreported_outage());
-    assert_eq!(swarm.run(600), ["ops -quorum"]);
-    assert_eq!(swarm.pending.tables().problem_records().count(), 1);
+    assert_eq!(swarm.run(600), ["ops -quorum -quorum"]);
+    assert_eq!(swarm.pending.tables().problem_records().count(), 2);
 }
 
 #[test]

@@ -26,10 +26,8 @@ impl Received {
         self.news == Announced::End
     }
 
-    /// Each manager reports the lack of a leader separately, and a single resolution ends all of those reports.
     fn is_resolved_by(&self, later: &Self) -> bool {
-        let are_both_no_leader = self.problem.rule == Rule::NoLeader && later.problem.rule == Rule::NoLeader;
-        later.is_resolution() && later.channel == self.channel && (later.record == self.record || are_both_no_leader)
+        later.is_resolution() && later.channel == self.channel && later.record == self.record
     }
 }
 
