@@ -52,13 +52,13 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     pub(super) async fn fetch(client: &Client, stack: &str) -> Result<Self, Error> {
-        let nodes = client.get("/nodes", "list the nodes").fetch().await?;
-        let tasks = client
-            .get("/tasks", "list the tasks")
-            .filters(&stack_filters(stack))
-            .fetch()
-            .await?;
-        Ok(Self { tasks, nodes })
+        let nodes = client.get("/nodes", "list the nodes");
+        let tasks = client.get("/tasks", "list the tasks").filters(&stack_filters(stack));
+        let (nodes, tasks) = tokio::join!(nodes.fetch(), tasks.fetch());
+        Ok(Self {
+            nodes: nodes?,
+            tasks: tasks?,
+        })
     }
 
     pub(super) fn tasks_of<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Task> {
