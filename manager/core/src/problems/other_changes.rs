@@ -9,7 +9,7 @@ use crate::explain::remedies::in_compose_file;
 use crate::limits::{RESTORE_ERRORS_LEAD, ROUTE_RELEASE_PROVEN};
 use crate::names::{display_name, node_name, task_name, utc};
 use crate::predicates::{accepts_tasks, has_failed, is_live};
-use crate::store::mounts::local_mounts;
+use crate::store::mounts::{local_mounts, writes_local_data};
 use crate::store::{Slot, Tables};
 use crate::volumes::records;
 
@@ -52,6 +52,10 @@ fn describe_scaling(service: &Service, since: Timestamp) -> Option<(String, Stri
     let after = spec.mode.replicas()?;
     let at = service.meta.updated_at;
     if before == 0 || before == after || !is_shortly_before(at, since) {
+        return None;
+    }
+    // More replicas on the same data could corrupt it.
+    if after < before && writes_local_data(&spec.task) {
         return None;
     }
     let name = &spec.name;

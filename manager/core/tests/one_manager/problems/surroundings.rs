@@ -266,3 +266,16 @@ fn errors_after_a_restart_name_an_unpinned_tag() {
     swarm.fail_routes(&[SITE]);
     expect(&mut swarm, "web:latest may name another image", "shoal image ls");
 }
+
+#[test]
+fn no_second_writer_is_advised_after_a_scale_to_one() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_volume(on_worker(with_routes(&[SITE], service("web", 2)))));
+    swarm.wait(600);
+    change(&mut swarm.host, |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 1 }
+    });
+    swarm.wait(30);
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "5xx status", "shoal service logs --tail 20 web");
+}
