@@ -13,7 +13,7 @@ use shoal_proto::model::{
 
 use crate::limits::{PLACEMENT_SETTLE, PLACEMENT_WAIT};
 use crate::plan::backoff;
-use crate::predicates::{exited_on_its_own, has_run_for, is_current, is_live, is_stopping};
+use crate::predicates::{exited_on_its_own, has_failed, has_run_for, is_current, is_live, is_stopping};
 use crate::reconcile::early_exits::{is_fatal, may_exit_early, tolerates_failures};
 use crate::reconcile::readiness::{
     Readiness, compose, dependencies, failure, last_failed_task, last_failure, readiness, task_failure,
@@ -187,7 +187,10 @@ fn is_recovering(tables: &Tables, revision: &StackRevision, service: &Service, n
         Some(EntryStage::Waiting | EntryStage::Hook { .. } | EntryStage::Blocked) | None => revision.meta.created_at,
     };
     let has_exited_early = || may_exit_early(tables, service) && last_failed_task(tables, service, since).is_some();
-    let has_exited = is_disturbed(tables, revision, service) || has_exited_early();
+    let is_changed = entry.is_some_and(|entry| entry.is_applied());
+    let has_exited = is_disturbed(tables, revision, service)
+        || has_exited_early()
+        || (is_changed && has_kept_task_failed(tables, service, since));
     let period = revision.policy.monitor.max(service.spec.update.monitor);
     let is_unproven = |task: &Arc<Task>| {
         is_live(task)
@@ -196,4 +199,12 @@ fn is_recovering(tables: &Tables, revision: &StackRevision, service: &Service, n
             && !has_run_for(task, period, now)
     };
     has_exited && tables.service_tasks(service.id).any(is_unproven)
+}
+
+/// Returns whether a task that the release has kept has failed since. A change of labels keeps even a task that waits
+/// for its restart.
+fn has_kept_task_failed(tables: &Tables, service: &Service, since: Timestamp) -> bool {
+    let is_kept = |task: &Task| task.meta.created_at < since && is_current(tables, service, task);
+    let mut tasks = tables.service_tasks(service.id);
+    !tolerates_failures(service) && tasks.any(|task| is_kept(task) && has_failed(task) && task.meta.updated_at >= since)
 }

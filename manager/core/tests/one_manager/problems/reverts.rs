@@ -432,3 +432,19 @@ fn an_image_that_fails_after_a_revert_may_have_met_converted_files() {
     );
     assert!(!problem.fix.contains("rollback"), "{problem:?}");
 }
+
+#[test]
+fn a_release_does_not_succeed_while_a_kept_task_keeps_exiting() {
+    let mut swarm = Swarm::new();
+    let mut spec = in_stack("shop", "web", service("web", 1));
+    spec.task.restart.delay = Some(Duration::from_secs(40));
+    swarm.release(spec.clone(), true);
+    swarm.wait(30);
+    swarm.crashing_image = Some("web");
+    swarm.wait(50);
+    spec.labels.insert("team".to_owned(), "sales".to_owned());
+    swarm.release(spec, true);
+    swarm.wait(600);
+    let revisions = swarm.host.plane.tables().stack_revisions("shop");
+    assert!(revisions[1].failure.is_some(), "{revisions:#?}");
+}
