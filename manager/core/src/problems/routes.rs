@@ -23,7 +23,8 @@ use crate::names::{node_name, utc};
 use crate::routes::{Leaf, certificate_status, named_service};
 use crate::store::Tables;
 
-/// The type of an ACME error, as RFC 8555 defines it.
+/// Types of ACME errors, as RFC 8555 defines them.
+const INVALID_CONTACT: &str = "urn:ietf:params:acme:error:invalidContact";
 const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
 
 /// What parsing a certificate adds to [`Check::work`].
@@ -280,6 +281,9 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         repair.cause.as_str()
     } else if status.problem.is_empty() {
         "Its renewal has not finished."
+    } else if status.problem.contains(INVALID_CONTACT) {
+        fix = "Correct the contact address with `shoal swarm update --acme-email ADDRESS`.".to_owned();
+        &status.problem
     } else if status.problem.contains(RATE_LIMITED) {
         fix = format!(
             "Wait: Shoal tries again as soon as the CA allows it, and `shoal route ls` shows when. For a certificate before \
