@@ -115,8 +115,9 @@ fn for_failed_start(tables: &Tables, task: &Task) -> String {
         |kind: &MountKind| matches!(kind, MountKind::Volume { options, .. } if !options.driver_options.is_empty());
     if container.mounts.iter().any(|mount| has_storage(&mount.kind)) {
         steps.push(format!(
-            "If a volume cannot be mounted, make its server, disk or directory available to {node}. If that has a new \
-             name, correct the volume's options and rename the volume too, because a node keeps its first options."
+            "If a volume cannot be mounted, make its server, disk or directory available to {node}. If a device or a \
+             share has a new name, correct the volume's options and rename the volume too, because a node keeps its \
+             first options. Do not rename a plugin's volume, which would start empty."
         ));
     }
     if let Some(driver) = &task.spec.log_driver
