@@ -127,7 +127,7 @@ async fn duplicate_address(address: &str) -> Option<DoctorCheck> {
     }
 }
 
-/// Opens several connections at once. A lost packet delays its connection by a second, which tells loss from latency.
+/// Opens several connections at once. Packet loss delays only some of them, whereas high latency delays all.
 async fn manager(address: &str) -> DoctorCheck {
     let attempts = join_all([address; DOCTOR_CONNECTIONS].map(time_connection)).await;
     judge_link(&format!("manager {address}"), &attempts)

@@ -94,7 +94,7 @@ impl Outage {
     }
 }
 
-/// Stores a reported outage as ended. `told` lists the channels that have heard of its start. Each manager's report
+/// Stores a reported outage as ended. `told` lists the channels that received the start message. Each manager's report
 /// gets its own record, because a receiver matches an end to its start by the record's ID.
 pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem, told: &[AlertChannelId]) {
     let tables = pending.tables();
@@ -129,7 +129,7 @@ pub(super) fn record(pending: &mut PendingState, id: ProblemId, problem: Problem
         if told.contains(&channel.id) {
             record.announced.entry(channel.id).or_insert(start);
         } else if is_known {
-            // A channel that has not heard of this report's start needs no message about its end.
+            // This channel did not receive this report's start message, so it needs no end message.
             record.announced.entry(channel.id).or_insert(Announced::End);
         }
     }

@@ -343,7 +343,7 @@ fn job_result(tables: &Tables, reports: &DataJobReports, job: &DataJob) -> Optio
     }
 }
 
-/// Says on which node a job has failed. A node knows its peer only by its ID.
+/// Adds the names of the job's nodes to its error. The worker that reports the error knows only the standby node's ID.
 fn with_node_names(tables: &Tables, job: &DataJob, mut error: String) -> String {
     const STANDBY_NODE: &str = "on the standby's node";
     if let DataWork::Sync { to } = job.work {

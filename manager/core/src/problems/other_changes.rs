@@ -124,7 +124,7 @@ fn describe_move(tables: &Tables, service: &Service, task: &Task, since: Timesta
     Some((cause, fix))
 }
 
-/// Says how to return a task to its earlier node.
+/// Returns the advice for moving a task back to its earlier node.
 fn way_back(tables: &Tables, service: &Service, task: &Task, node: &Node) -> String {
     let host = display_name(node);
     let spec = &service.spec;

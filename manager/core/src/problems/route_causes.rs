@@ -351,7 +351,7 @@ fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependenci
     let mut logs: Vec<String> = services.map(|service| logs_command(&service.spec.name)).collect();
     logs.dedup();
     format!(
-        "To see what it waits for, run {}. `shoal service stats` shows which service is busy.",
+        "To see why it is slow, run {}. `shoal service stats` shows which service is busy.",
         logs.join(" and ")
     )
 }
