@@ -13,6 +13,7 @@ mod disks;
 mod error_remedies;
 mod events;
 mod excuses;
+mod full_networks;
 mod nodes;
 mod other_changes;
 mod probes;

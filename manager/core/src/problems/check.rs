@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AlertChannelId, FloatingStatus, HealthReport, NodeId, Problem, ProblemSubject, Rule, Service, ServiceId, Severity,
-    SubjectKind, Timestamp,
+    AlertChannelId, FloatingStatus, HealthReport, NetworkId, NodeId, Problem, ProblemSubject, Rule, Service, ServiceId,
+    Severity, SubjectKind, Timestamp,
 };
 
 use crate::limits::{ERROR_RATE_LINGERS, PROBLEM_TEXT_BYTES, PROBLEM_TITLE_BYTES};
@@ -194,6 +194,8 @@ pub(super) enum SharedCause {
     Shutdown(NodeId),
     /// The node has run out of memory.
     HostMemory(NodeId),
+    /// The network has no free address.
+    FullNetwork(NetworkId),
     /// A UDP port of the overlay networks.
     BlockedPort(u16),
     /// The ports of routes that the hosts' own firewalls close.

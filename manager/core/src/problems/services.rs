@@ -27,7 +27,7 @@ use super::route_causes::{absent_external, without_tasks};
 use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
 use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
-use super::{disks, excuses, nodes, releases, rollbacks, schedules, shared_causes, task_fixes};
+use super::{disks, excuses, full_networks, nodes, releases, rollbacks, schedules, shared_causes, task_fixes};
 use crate::explain::{self, remedies};
 use crate::limits::{
     BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, EXIT_RECENT, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, STUCK_UPDATE,
@@ -792,6 +792,7 @@ impl AvailabilityRules<'_> {
         finding.lacks_node = is_unplaced(task) && task.failures == 0;
         if is_unplaced(task) && worst.is_some_and(|blocked| blocked.lost_node.is_none()) {
             shared_causes::relate_to_drain(tables, finding, task);
+            full_networks::relate(tables, finding, service, task);
         }
         match worst {
             Some(blocked) => relate_to_loss(tables, finding, blocked.lost_node.clone()),

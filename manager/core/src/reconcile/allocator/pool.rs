@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use shoal_proto::model::{
-    Cidr, Network, NetworkAttachment, NetworkId, PortProtocol, ServiceId, ServiceSpec, address_tail,
+    Cidr, Network, NetworkAttachment, NetworkId, PortProtocol, ServiceId, ServiceSpec, Task, address_tail,
 };
 use shoal_syntax::label::{self, VIRTUAL_IPS};
 
@@ -163,8 +163,17 @@ impl<'a> Pools<'a> {
         } else {
             "remove tasks or services from it, or move services to a network with a larger subnet"
         };
-        format!("no free address on network {name}: {used} of {size} are in use; {remedy}")
+        format!("{EXHAUSTED}{name}: {used} of {size} are in use; {remedy}")
     }
+}
+
+/// Precedes the network's name in a task's error.
+const EXHAUSTED: &str = "no free address on network ";
+
+/// Returns the network on which the task waits for a free address.
+pub(crate) fn exhausted_network<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Network> {
+    let (name, _) = task.status.error.strip_prefix(EXHAUSTED)?.split_once(": ")?;
+    tables.network_named(name).map(AsRef::as_ref)
 }
 
 impl AddressRange {

@@ -2,8 +2,8 @@
 
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
-    ActorKind, Availability, ControlRequest, FailingRoute, HealthReport, Mount, MountKind, NetworkAttachmentSpec,
-    NetworkSpec, Rule, ServiceMode, ServiceSpec,
+    ActorKind, Availability, ControlRequest, FailingRoute, HealthReport, IpamConfig, Mount, MountKind,
+    NetworkAttachmentSpec, NetworkSpec, Rule, ServiceMode, ServiceSpec,
 };
 
 use super::causes::expect;
@@ -278,4 +278,33 @@ fn no_second_writer_is_advised_after_a_scale_to_one() {
     swarm.wait(30);
     swarm.fail_routes(&[SITE]);
     expect(&mut swarm, "5xx status", "shoal service logs --tail 20 web");
+}
+
+#[test]
+fn a_full_network_is_one_message_that_names_the_scaling() {
+    let mut swarm = Swarm::new();
+    let spec = Box::new(NetworkSpec {
+        name: "net".to_owned(),
+        ipam: vec![IpamConfig {
+            subnet: "10.9.0.0/28".parse().unwrap(),
+            range: None,
+            gateway: None,
+        }],
+        ..NetworkSpec::default()
+    });
+    swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
+    swarm.create(attached("web", service("web", 2)));
+    change(&mut swarm.host, |spec| spec.mode = service("web", 20).mode);
+    swarm.wait(10);
+    let mut victim = attached("db", service("db", 1));
+    "db".clone_into(&mut victim.name);
+    swarm.create(victim);
+    expect(&mut swarm, "web was scaled from 2 to 20", "shoal service scale web=2");
+
+    let mut stored = get(&mut swarm.host).service;
+    stored.spec.mode = service("web", 2).mode;
+    let request = update(&mut swarm.host, stored.spec, stored.meta.version);
+    swarm.send(request);
+    swarm.wait(400);
+    assert_eq!(swarm.announced(), []);
 }
