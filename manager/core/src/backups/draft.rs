@@ -15,6 +15,7 @@ use shoal_proto::model::{
     RecoveryPoint, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
 };
 
+use super::risk::{DAMAGE_WARNING, RETENTION_WARNING};
 use super::slot::lost_at;
 
 use crate::names::truncate_middle;
@@ -225,6 +226,19 @@ impl<'a> Draft<'a> {
         );
     }
 
+    /// Returns the last backup's warning about retention, if the slot still has retention rules. Only a scheduled
+    /// backup applies them, so a manual or a failed one must not end that warning.
+    pub(super) fn last_retention_warning(&self) -> Option<String> {
+        if self.slot.settings.backup.as_ref()?.keep.is_empty() {
+            return None;
+        }
+        let warnings = &self.record.outcomes.get(&Activity::Backup)?.details.warning;
+        // It is the last of the node's warnings.
+        let (_, reason) = warnings.split_once(RETENTION_WARNING)?;
+        let reason = reason.trim_end_matches(DAMAGE_WARNING).trim_end_matches("; ");
+        Some(format!("{RETENTION_WARNING}{reason}"))
+    }
+
     /// Records a failure. If the activity is the restore or failover in progress, this also abandons that switch and
     /// withdraws its jobs. The caller must not abandon a switch that has reached the stage `Committed`.
     pub(super) fn fail(&mut self, activity: Activity, reason: String) {
@@ -234,12 +248,17 @@ impl<'a> Draft<'a> {
             .get(&activity)
             .map_or(0, |outcome| outcome.failures)
             .saturating_add(1);
-        let outcome = ActivityOutcome {
+        let mut outcome = ActivityOutcome {
             at: self.now,
             failures,
             message: truncate_middle(reason),
             ..Default::default()
         };
+        if activity == Activity::Backup
+            && let Some(warning) = self.last_retention_warning()
+        {
+            outcome.details.warn(&warning);
+        }
         self.record.outcomes.insert(activity, outcome);
         let is_current_switch = self
             .record

@@ -11,7 +11,7 @@ use super::credentials;
 use super::draft::Draft;
 use super::drill;
 use super::first_backup;
-use super::risk::{DAMAGE_WARNING, PROOFS, RETENTION_WARNING, has_failed_verification};
+use super::risk::{DAMAGE_WARNING, PROOFS, has_failed_verification};
 use crate::limits::{BACKUP_BACKOFF, DATA_JOB_BACKOFF, DATA_JOB_RETRY};
 use crate::versions::can_store;
 use crate::volumes::backed_up::ready_manager;
@@ -219,7 +219,7 @@ pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, mut details: DataJo
             is_scheduled: false,
             ..
         }
-    ) && let Some(warning) = last_retention_warning(draft)
+    ) && let Some(warning) = draft.last_retention_warning()
     {
         details.warn(&warning);
     }
@@ -242,17 +242,4 @@ pub(super) fn on_backup(draft: &mut Draft<'_>, job: DataJob, mut details: DataJo
     let id = details.backup.as_ref().map_or("", |(id, _)| id);
     draft.succeed(Activity::Backup, format!("created backup {id}"), details);
     draft.succeed(Activity::Check, String::new(), DataJobSuccess::default());
-}
-
-/// Returns the last backup's warning about retention, if the slot still has retention rules. Only a scheduled backup
-/// applies them, so a manual one must not end that warning.
-fn last_retention_warning(draft: &Draft<'_>) -> Option<String> {
-    if draft.slot.settings.backup.as_ref()?.keep.is_empty() {
-        return None;
-    }
-    let warnings = &draft.record.outcomes.get(&Activity::Backup)?.details.warning;
-    // It is the last of the node's warnings.
-    let (_, reason) = warnings.split_once(RETENTION_WARNING)?;
-    let reason = reason.trim_end_matches(DAMAGE_WARNING).trim_end_matches("; ");
-    Some(format!("{RETENTION_WARNING}{reason}"))
 }

@@ -228,18 +228,22 @@ fn a_repository_that_cannot_be_opened_names_its_secret() {
 }
 
 #[test]
-fn a_manual_backup_does_not_end_a_failure_of_retention() {
+fn a_manual_or_failed_backup_does_not_end_a_failure_of_retention() {
     let mut swarm = with_default_backups();
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
     let mut warned = DataJobSuccess::default();
     warned.warn("old backups were not removed: 403 Forbidden");
     end_jobs(&mut swarm, Ok(warned));
-    swarm.send(ControlRequest::RequestBackupAction {
-        reference: "shop_db".to_owned(),
-        request: BackupAction::Backup,
-    });
-    swarm.wait(5);
-    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    for result in [Err("timed out".to_owned()), Ok(DataJobSuccess::default())] {
+        swarm.send(ControlRequest::RequestBackupAction {
+            reference: "shop_db".to_owned(),
+            request: BackupAction::Backup,
+        });
+        swarm.wait(5);
+        report_jobs(&mut swarm, result);
+        swarm.wait(1);
+    }
+    swarm.wait(169);
     let record = swarm.host.plane.tables().backup_record_of("shop_db", 1).unwrap();
     let outcome = &record.outcomes[&Activity::Backup];
     assert!(swarm.host.now.since(outcome.at).as_secs() <= 170, "{outcome:?}");
