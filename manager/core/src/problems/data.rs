@@ -319,6 +319,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     };
     let finding = check.add(Rule::DataCopyProblem, &title, cause, &fix);
     if fault == Some(BackupFault::Failed) && !may_name_other_services {
+        name_repository(finding, record);
         name_secret(tables, finding, record);
     }
     finding.cause = lost_node;
@@ -395,6 +396,15 @@ fn waiting_service(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Option<Sus
         key: Key::new(Subject::Service(slot.service?.id), AVAILABILITY),
         is_certain: true,
     })
+}
+
+/// Not every error of restic names the server. A location contains no credentials.
+fn name_repository(finding: &mut Finding, record: &BackupRecord) {
+    if let Some((location, _)) = &record.repository
+        && !finding.problem.cause.contains(location.as_str())
+    {
+        finding.add_texts(&format!("The repository is {location}."), "");
+    }
 }
 
 /// Names the secret with which the repository could not be opened. Each new version of the secret repeats the check.

@@ -256,3 +256,10 @@ fn a_manual_or_failed_backup_does_not_end_a_failure_of_retention() {
             .starts_with("Let the storage delete files")
     );
 }
+
+#[test]
+fn a_failed_backup_names_its_repository() {
+    let mut swarm = with_default_backups();
+    end_jobs(&mut swarm, Err("timed out".to_owned()));
+    swarm.assert_outage("The repository is rest:http://backups/");
+}
