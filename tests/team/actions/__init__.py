@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from ..actor import Actor
 from ..plan import UPGRADE
-from . import compose, data, faults, nodes, releases
+from . import compose, data, faults, nodes, reboots, releases
 
 Action = Callable[[Actor], None]
 
@@ -31,7 +31,7 @@ ACTIONS: dict[str, Action] = {
     "failover": data.failover,
     "prune": data.prune,
     "drain": nodes.drain,
-    "reboot": nodes.reboot,
+    "reboot": reboots.reboot,
     "add-host": nodes.add_host,
     "retire-host": nodes.retire_host,
     UPGRADE: nodes.upgrade,
