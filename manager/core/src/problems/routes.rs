@@ -1,5 +1,7 @@
 //! Detects the problems of HTTP routes: failing or slow requests, and certificates that are missing or not renewed.
 
+use std::time::Duration;
+
 use shoal_proto::model::{
     NodeId, NodeState, ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity, SubjectKind, Timestamp,
 };
@@ -324,9 +326,22 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         finding.problem.severity = Severity::Critical;
         finding.delay = FIRST_CERTIFICATE_DELAY;
     }
+    if has_expired && let Some(expired_at) = status.not_after {
+        announce_expiry(tables, finding, expired_at);
+    }
     for route in &spec.routes {
         finding
             .suspects
             .push(Suspect::possible(Subject::Route(route.host.clone()), rule));
+    }
+}
+
+/// Makes a certificate's expiry a new occurrence, because the message that predicted it may be days old.
+fn announce_expiry(tables: &Tables, finding: &mut Finding, expired_at: Timestamp) {
+    finding.not_before = expired_at;
+    let prediction = tables.newest_problem_record(&finding.problem.key());
+    // With a delay, the end of that record would be announced first, as if the certificate had been renewed.
+    if prediction.is_some_and(|record| record.end.is_none()) {
+        finding.delay = Duration::ZERO;
     }
 }

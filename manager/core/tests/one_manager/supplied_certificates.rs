@@ -35,7 +35,7 @@ fn secret(name: &str, pem: &str) -> SecretOrConfigSpec {
     }
 }
 
-fn put(host: &mut TestHost, name: &str, pem: &str) -> Outcome {
+pub(super) fn put(host: &mut TestHost, name: &str, pem: &str) -> Outcome {
     let spec = Box::new(secret(name, pem));
     host.request(
         match host

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use shoal_manager_core::Input;
 use shoal_proto::model::{
     ActorKind, AlertRequest, Availability, ControlRequest, FailingRoute, HealthReport, PathFaults, ProbeFault,
@@ -13,6 +14,7 @@ use super::incidents::with_volume;
 use super::{OTHER_SITE, SITE, Swarm, in_stack, on_worker, service, shop, with_routes, worker};
 use crate::changes::{change, update};
 use crate::host::{SESSION, get, node};
+use crate::supplied_certificates::put;
 
 pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
     let (state, error) = match image {
@@ -676,4 +678,28 @@ fn a_job_fails_after_its_release() {
             .any(|record| record.problem.cause.contains("from report to crash")),
         "{records:#?}"
     );
+}
+
+#[test]
+fn a_certificate_s_expiry_is_announced_although_it_was_predicted() {
+    let mut swarm = Swarm::new();
+    let expires_at = swarm.host.now + Duration::from_secs(500);
+    let mut params = CertificateParams::new(["a.com".to_owned()]).unwrap();
+    params.not_after = date_time_ymd(1970, 1, 1) + expires_at.since(Timestamp(0));
+    let key = KeyPair::generate().unwrap();
+    let pem = params.self_signed(&key).unwrap().pem() + &key.serialize_pem();
+    put(&mut swarm.host, "tls", &pem).unwrap();
+    let site = labelled("route", "a.com:80", service("web", 1));
+    swarm.create(labelled("route.certificate", "tls", site));
+    swarm.wait(400);
+    swarm.assert_outage("is valid only until");
+    let prediction = swarm.announced()[0].id;
+
+    for _ in 0..300 {
+        swarm.wait(1);
+        swarm.assert_outage("The certificate of a.com");
+    }
+    swarm.assert_outage("expired at");
+    assert_ne!(swarm.announced()[0].id, prediction);
+    assert_eq!(swarm.recorded().len(), 2);
 }
