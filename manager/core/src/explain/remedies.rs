@@ -15,10 +15,16 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
     if task.status.has_failed_health_check() {
         return Some(for_health_check(spec, task));
     }
+    let send_login = format!("`shoal service update --with-registry-auth --force {name}`");
+    if let Some(registry) = registry_that_rejected_login(task) {
+        return Some(format!(
+            "run `shoal login {registry}` with valid credentials, and then {send_login}"
+        ));
+    }
     if !task.status.lacks_image() {
         return None;
     }
-    let log_in = format!("log in and run `shoal service update --with-registry-auth --force {name}`");
+    let log_in = format!("log in and run {send_login}");
     if spec.stack().is_some() {
         return Some(format!(
             "run `{}` in the project's directory to build and send its images; for an image from a registry, \
@@ -30,6 +36,14 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
         "push the image or load it on a manager, then run `shoal service update --force {name}`; \
          for a private image, {log_in}"
     ))
+}
+
+/// Takes the name from the task's image, because the error can contain text that the registry has chosen.
+fn registry_that_rejected_login(task: &Task) -> Option<&str> {
+    let (registry, _) = task.spec.container.image.split_once('/')?;
+    let is_host = registry.chars().all(|c| c.is_ascii_alphanumeric() || ".:-".contains(c));
+    let rejection = format!("registry {registry} rejected the credentials");
+    (is_host && task.status.error.contains(&rejection)).then_some(registry)
 }
 
 /// Returns the remedy for a task that has failed its health check, or has yet to pass it. Both begin with the same

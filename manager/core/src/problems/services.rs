@@ -136,7 +136,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     let previous = service.previous_spec.as_deref();
     let has_new_mounts = previous.is_some_and(|spec| spec.task.container.mounts != service.spec.task.container.mounts);
     let has_own_fix = (node_fix.is_some() && !has_new_mounts) || lacks_server;
-    if is_failing && !has_kills && !has_own_fix && suspicion.is_none() {
+    if is_failing && !has_kills && !lacks_image && !has_own_fix && suspicion.is_none() {
         relate_to_other_change(check, service);
     }
     relate_to_release(check, service, suspicion, has_own_fix);

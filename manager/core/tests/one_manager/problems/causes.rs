@@ -27,6 +27,10 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
         "error-device" => (TaskState::Rejected, "error gathering device information"),
         "error-killed" => (TaskState::Failed, "task: non-zero exit (137)"),
         "error-registry" => (TaskState::Rejected, "registry r.example cannot be reached"),
+        "error-login.example/web" => (
+            TaskState::Rejected,
+            "registry error-login.example rejected the credentials; no other node can provide the image: load it",
+        ),
         "error-damaged" => (
             TaskState::Rejected,
             "registry r.example cannot be reached; this node has a damaged image, which may be this one",
@@ -702,4 +706,15 @@ fn a_certificate_s_expiry_is_announced_although_it_was_predicted() {
     swarm.assert_outage("expired at");
     assert_ne!(swarm.announced()[0].id, prediction);
     assert_eq!(swarm.recorded().len(), 2);
+}
+
+#[test]
+fn rejected_credentials_need_a_login_first() {
+    let mut swarm = Swarm::new();
+    swarm.create(in_stack("shop", "web", service("error-login.example/web", 1)));
+    expect(
+        &mut swarm,
+        "rejected the credentials",
+        "shoal login error-login.example",
+    );
 }
