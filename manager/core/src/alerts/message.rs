@@ -8,7 +8,7 @@ use shoal_proto::model::{
 use shoal_syntax::label::SWARM_NAME;
 
 use crate::cron::format_duration;
-use crate::limits::{MESSAGE_TITLE_BYTES, SWARM_NAME_BYTES};
+use crate::limits::{MESSAGE_TITLE_BYTES, PROBLEM_TEXT_BYTES, SWARM_NAME_BYTES};
 use crate::names::{name_list, truncate_middle, utc};
 use crate::store::Tables;
 
@@ -62,7 +62,8 @@ impl Item {
         let problem = Problem {
             title: shorten(one_line(&problem.title), MESSAGE_TITLE_BYTES),
             cause: one_line(&problem.cause),
-            fix: one_line(&problem.fix),
+            // A cut in the middle could join the halves of two commands.
+            fix: shorten(without_controls(&problem.fix), PROBLEM_TEXT_BYTES),
             ..problem.clone()
         };
         Self {
@@ -244,12 +245,17 @@ fn shorten(text: String, bytes: usize) -> String {
     }
 }
 
-/// Bounds a text, and replaces the characters that start a line, control a terminal or reorder text.
+/// Bounds a text, and makes it one safe line.
 pub(super) fn one_line(text: &str) -> String {
+    truncate_middle(without_controls(text))
+}
+
+/// Replaces the characters that start a line, control a terminal or reorder text.
+fn without_controls(text: &str) -> String {
     let is_special = |character: char| {
         character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    truncate_middle(text.replace(is_special, " "))
+    text.replace(is_special, " ")
 }
 
 /// Returns the 128-bit FNV-1a hash, which is the same on every manager.

@@ -946,3 +946,12 @@ fn reminders_name_the_swarm_and_outlast_an_election_but_not_a_silence_or_the_end
     swarm.end(disk);
     assert_eq!(swarm.run(600), ["ops -disk", "phone -disk"]);
 }
+
+#[test]
+fn a_message_has_the_whole_of_the_longest_fix() {
+    let problem = Problem {
+        fix: "x".repeat(crate::limits::PROBLEM_TEXT_BYTES),
+        ..problem(Rule::DiskFull, "disk", None)
+    };
+    assert_eq!(Item::new(&problem, None, Vec::new()).problem.fix, problem.fix);
+}
