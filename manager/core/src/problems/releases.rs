@@ -206,6 +206,9 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
                 "The earlier version of {name} did not start. Instead of that rollback, correct the project's files"
             )
         }
+        RevisionOrigin::Deploy if entry.is_none() => {
+            format!("The release did not change {name}. Repair that service, or the change that broke it")
+        }
         RevisionOrigin::Deploy | RevisionOrigin::Direct => format!("Correct or undo the change of {name}"),
     };
     let fix = format!(
