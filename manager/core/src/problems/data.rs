@@ -424,7 +424,7 @@ fn name_secret(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
     // The swarm's recovery keys must not be overwritten on a guess.
     if default_backups::is_master_secret(secret) {
         if is_refused {
-            finding.add_texts("", NEW_STORAGE_KEY);
+            finding.add_likely_cause("", NEW_STORAGE_KEY);
         }
         return;
     }
