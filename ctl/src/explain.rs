@@ -16,6 +16,7 @@ use crate::output::{Inspection, decode_for_display};
 use text::service_text;
 use url::UrlExplanation;
 
+pub(crate) use alerts::fetch_active as fetch_active_problems;
 pub(crate) use text::task_text;
 
 #[derive(Args, Debug)]

@@ -32,6 +32,7 @@ mod parallel;
 mod prepare;
 mod project;
 mod release;
+mod remaining_problems;
 mod remove;
 mod request;
 mod secrets;

@@ -8,7 +8,7 @@ use shoal_console::escape;
 use shoal_syntax::problem::{ProblemState, Severity};
 
 /// Returns the warnings and critical problems whose conditions hold. An older swarm has no such list.
-pub(super) async fn fetch_active(client: &Client) -> Option<Vec<Problem>> {
+pub(crate) async fn fetch_active(client: &Client) -> Option<Vec<Problem>> {
     let call = client.get("/shoal/problems", "list the problems");
     let mut problems = call.fetch::<ProblemList>().await.ok()?.problems;
     problems.retain(|problem| {

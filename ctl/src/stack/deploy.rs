@@ -25,7 +25,7 @@ use super::members::StackObjects;
 use super::name::name;
 use super::prepare::{Preparation, Prepared};
 use super::release::{self, ReleaseFlags, ReleaseKind};
-use super::{manual_changes, one_by_one, wait};
+use super::{manual_changes, one_by_one, remaining_problems, wait};
 use crate::limits::CONCURRENT_WATCHES_MAX;
 use crate::service::watch_without_progress;
 
@@ -205,13 +205,18 @@ impl DeployFlags {
     /// Watches the release, and then waits for the unchanged services if the flags ask for that.
     async fn follow(&self, client: &Client, revision: Revision) -> Result<(), Error> {
         let stack = revision.stack.clone();
+        let changed = revision.services.iter().map(|service| service.name.clone()).collect();
         self.release.follow(client, revision).await?;
-        match &self.intent.selected {
-            Some(names) if self.awaits_unchanged && !self.release.dry_run => {
-                wait::until_running(client, &stack, names).await
-            }
-            _ => Ok(()),
+        if self.release.dry_run {
+            return Ok(());
         }
+        if self.awaits_unchanged
+            && let Some(names) = &self.intent.selected
+        {
+            wait::until_running(client, &stack, names).await?;
+        }
+        remaining_problems::warn(client, &stack, &changed).await;
+        Ok(())
     }
 }
 

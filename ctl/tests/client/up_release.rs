@@ -172,3 +172,43 @@ fn stack_deploy_says_how_to_limit_swap() {
     let (_, stderr) = run(file, json!([]), "stack deploy -d -c compose.yaml shop");
     assert!(stderr.contains("allows the same amount of swap"), "{stderr}");
 }
+
+#[test]
+fn a_stack_that_is_up_to_date_names_its_failing_services() {
+    let directory = tempfile::TempDir::new().unwrap();
+    std::fs::write(directory.path().join("compose.yaml"), "services: {web: {image: web}}").unwrap();
+    let crash_loop = |stack: &str, key: &str, state: &str| {
+        let name = format!("{stack}_{key}");
+        json!({
+            "Rule": "crash_loop", "Severity": "critical", "State": state, "Title": "It keeps exiting",
+            "Subject": {"Kind": "service", "Name": name, "Service": name, "Stack": stack},
+        })
+    };
+    let problems = [
+        crash_loop("shop", "web", "firing"),
+        crash_loop("shop", "db", "recovering"),
+        crash_loop("blog", "web", "firing"),
+    ];
+    let fake = FakeDaemon::start(move |request| {
+        ok(match request.path() {
+            "/info" => json!({"FormatVersion": 13}),
+            "/shoal/problems" => json!({"Problems": problems}),
+            path if path.starts_with("/distribution") => json!({"Descriptor": {"digest": "sha256:found"}}),
+            path if path.ends_with("/revisions") => json!({"Stack": "shop"}),
+            _ => json!([]),
+        })
+    });
+    let mut client = fake.client(Path::new(SHOAL));
+    let output = client
+        .current_dir(directory.path())
+        .args(["up", "-p", "shop"])
+        .output()
+        .unwrap();
+    let stderr = text(&output.stderr);
+    assert!(output.status.success(), "{stderr}");
+    let warnings: Vec<&str> = stderr.lines().filter(|line| line.contains("has a problem")).collect();
+    assert_eq!(
+        warnings,
+        ["WARNING: shop_web is unchanged, and still has a problem: It keeps exiting; see `shoal explain shop_web`"]
+    );
+}

@@ -1,0 +1,37 @@
+//! Names the services that still fail after a successful release.
+//!
+//! A release is not reverted for a service that it leaves unchanged and that was failing before. Its success must not
+//! suggest that the whole stack works.
+
+use std::collections::BTreeSet;
+
+use shoal_api::types::ProblemSubject;
+use shoal_client::Client;
+use shoal_console::escape;
+use shoal_console::streams::note;
+use shoal_syntax::problem::{Rule, SubjectKind};
+
+use crate::explain::fetch_active_problems;
+
+/// These rules can hold for a service whose tasks all run.
+const RULES_OF_RUNNING_SERVICES: [Rule; 2] = [Rule::ReleaseFailed, Rule::MemoryNearLimit];
+
+/// Warns of each problem of a service that is not among the `changed` ones, which the release has checked itself.
+pub(super) async fn warn(client: &Client, stack: &str, changed: &BTreeSet<String>) {
+    let is_unchanged_service = |subject: &&ProblemSubject| {
+        subject.kind == SubjectKind::Service && subject.stack == stack && !changed.contains(&subject.name)
+    };
+    for problem in fetch_active_problems(client).await.unwrap_or_default() {
+        // The release has just repaired a service that it changed, and the effects of that one need time to end.
+        if RULES_OF_RUNNING_SERVICES.contains(&problem.rule) || changed.contains(&problem.subject.service) {
+            continue;
+        }
+        let subjects = std::iter::once(&problem.subject).chain(&problem.affected);
+        for ProblemSubject { name, .. } in subjects.filter(is_unchanged_service) {
+            note(&escape::line(&format!(
+                "WARNING: {name} is unchanged, and still has a problem: {}; see `shoal explain {name}`",
+                problem.title
+            )));
+        }
+    }
+}
