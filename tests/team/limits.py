@@ -9,6 +9,9 @@ FAILOVER_DELAY = 30
 VISIT_INTERVAL = 1
 VISIT_TIMEOUT = 3
 
+# How long a patch runs, so that two which begin at about the same time overlap.
+PATCH = 10
+
 # A command that takes longer in an undisturbed swarm hangs.
 COMMAND = 900
 # During a fault, a command may rightly wait forever, so its user gives up.

@@ -32,6 +32,8 @@ ACTIONS: dict[str, Action] = {
     "prune": data.prune,
     "drain": nodes.drain,
     "reboot": reboots.reboot,
+    "rival-reboots": reboots.rival_reboots,
+    "corrected-reboot": reboots.corrected_reboot,
     "add-host": nodes.add_host,
     "retire-host": nodes.retire_host,
     UPGRADE: nodes.upgrade,
