@@ -5,6 +5,7 @@ import time
 from .. import checkouts, checks
 from ..actor import Actor, succeeded
 from ..errors import Skipped, require
+from ..projects import Project
 
 
 def _change(actor: Actor, key: str) -> None:
@@ -89,7 +90,11 @@ def toggle_failover(actor: Actor) -> None:
 
 
 def down_and_up(actor: Actor) -> None:
-    project = actor.dice.choice(actor.world.projects)
+    for project in actor.world.projects:
+        _recreate(actor, project)
+
+
+def _recreate(actor: Actor, project: Project) -> None:
     # `--volumes` must keep a project's directories.
     command = "down" if project is actor.world.shop else "compose down --remove-orphans --volumes"
     with project.release_lock:
