@@ -4,6 +4,9 @@ import re
 
 from .model import parse_time
 
+# Advice with these words applies only if `backup ls` lists a backup.
+BACKUP_CONDITION = "if its repository has one"
+
 _TIME = r"(\d{4}-\d\d-\d\dT[\d:]{8}Z)"
 _LOSSES = (rf"from {_TIME}\. Later writes will be lost", f"without the writes since {_TIME}", f"the backup of {_TIME}")
 _RECOVERIES = ("shoal service failover ", "shoal backup restore ")

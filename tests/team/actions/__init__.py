@@ -48,6 +48,7 @@ FAULTS: dict[str, Action] = {
     "crash": faults.crash,
     "hang": faults.hang,
     "lose-home": faults.lose_home,
+    "shut-down-home": faults.shut_down_home,
 }
 
 # A healthy swarm in which nobody else works has no reason to refuse these.

@@ -80,6 +80,14 @@ def hang(actor: Actor) -> None:
 
 
 def lose_home(actor: Actor) -> None:
+    _recover_from_loss(actor, is_clean=False)
+
+
+def shut_down_home(actor: Actor) -> None:
+    _recover_from_loss(actor, is_clean=True)
+
+
+def _recover_from_loss(actor: Actor, *, is_clean: bool) -> None:
     """A database's host is shut down or loses power. The user waits for the alert, and pastes the advised recovery."""
     world = actor.world
     project = actor.dice.choice(world.projects)
@@ -90,12 +98,13 @@ def lose_home(actor: Actor) -> None:
         host = checks.home(actor, project)
         was_calm = world.is_calm
         world.disturb()
-        if actor.dice.random() < 0.5:
+        if is_clean:
             actor.on(host, "systemctl stop shoal-containers shoald")
         damage.inflict(actor, host, Damage.POWER)
         _await_alert(actor, project.data)
         problems = json.loads(actor.ask("status --format json").stdout or "{}").get("Problems", [])
-        advice = messages.recoveries(" ".join(problem["Fix"] for problem in problems), project.service)
+        fixes = " ".join(problem["Fix"] for problem in problems)
+        advice = messages.recoveries(fixes, project.service)
         if not advice:
             return
         command = advice[0].removeprefix("shoal ")
@@ -106,6 +115,8 @@ def lose_home(actor: Actor) -> None:
             latest = max(
                 (model.parse_time(row["Time"]) for row in actor.rows(f"backup ls {project.service}")), default=None
             )
+            if latest is None and messages.BACKUP_CONDITION in fixes:
+                return
         try:
             data.switch(actor, project, command, latest)
         except Refused as refusal:
