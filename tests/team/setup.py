@@ -34,6 +34,8 @@ def start_hosts(actor: Actor) -> None:
 def create_swarm(actor: Actor, first_release: Path) -> None:
     world = actor.world
     actor.shell(f"mkdir $L/{{bin,{','.join(USERS)}}} && touch $L/events.jsonl")
+    # Each command logs in, and the default key exchange would take a seventh of the test's CPU time.
+    actor.shell("echo 'KexAlgorithms curve25519-sha256' >>$L/.ssh/config")
     for host in world.hosts.names:
         # The hosts reach no package mirror.
         actor.shell(f"on {host} 'cat >/usr/bin/restic; chmod +x /usr/bin/restic' <\"$(command -v restic)\"")
