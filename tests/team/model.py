@@ -46,6 +46,8 @@ class Alert:
     since: float
     # From the message of its start to that of its end.
     period: Period
+    # When its first critical message arrived.
+    critical_at: float | None = None
 
 
 @dataclass
@@ -88,8 +90,13 @@ def outages(site: Site) -> list[Period]:
 
 
 def is_announced(site: Site, outage: Period, alerts: list[Alert]) -> bool:
-    real = [alert for alert in alerts if alert.rule not in RULES_OF_THE_MACHINE]
-    return outage.overlaps([alert.period for alert in real if site.stack in alert.text or alert.rule == "no_leader"])
+    """A warning is not enough, because a channel that wakes someone gets only critical problems."""
+    critical = []
+    for alert in alerts:
+        is_about_site = site.stack in alert.text or alert.rule == "no_leader"
+        if is_about_site and alert.critical_at is not None:
+            critical.append(Period(alert.critical_at, alert.period.end))
+    return outage.overlaps(critical)
 
 
 def check_outages(site: Site, alerts: list[Alert]) -> None:

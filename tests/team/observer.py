@@ -45,6 +45,8 @@ class Observer:
                 alert.period.end = time
             elif alert is not new:
                 alert.text += new.text
+            if data["severity"] == "critical" and alert.critical_at is None:
+                alert.critical_at = time
         elif kind == "event" and (since := messages.loss_since(data["cause"])):
             # An automatic failover has no command, so this event announces its loss.
             for site in self._sites.values():

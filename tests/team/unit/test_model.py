@@ -34,9 +34,15 @@ class Writes(unittest.TestCase):
 class Alerts(unittest.TestCase):
     def test_a_long_outage_needs_a_timely_alert_for_its_stack(self) -> None:
         site = site_with([None] * 300)
-        model.check_outages(site, [Alert("node_down", "shop_db", 0, Period(60))])
+        model.check_outages(site, [Alert("node_down", "shop_db", 0, Period(60), critical_at=60)])
         for text, period in (("notes", Period(60)), ("shop", Period(290)), ("shop", Period(-9, -1))):
-            self.assertRaises(Failure, model.check_outages, site, [Alert("node_down", text, 0, period)])
+            self.assertRaises(Failure, model.check_outages, site, [Alert("node_down", text, 0, period, period.start)])
+
+    def test_a_warning_does_not_announce_an_outage(self) -> None:
+        site = site_with([None] * 300)
+        for critical_at in (None, 290):
+            alert = Alert("route_errors", "shop", 0, Period(60), critical_at)
+            self.assertRaisesRegex(Failure, "silent outage", model.check_outages, site, [alert])
 
     def test_an_excuse_covers_only_its_period(self) -> None:
         site = site_with([None] * 300)
