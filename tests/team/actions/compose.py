@@ -45,13 +45,24 @@ def edit_mounts(actor: Actor) -> None:
 def rename_service(actor: Actor) -> None:
     notes = actor.world.notes
     with notes.release_lock, notes.data_lock:
-        # A second rename meets a release that is still being monitored.
-        for number in range(actor.dice.randint(1, 2)):
-            old = notes.service
-            notes.database = f"db{actor.step.seed % 1000}-{number}"
-            checkouts.release(actor, notes)
-            if actor.is_undisturbed and old != notes.service:
-                actor.confirm(not checks.running_on(actor, old), f"{old} still runs")
+        _rename(actor, 0)
+        # The second rename is an atomic release, and comes while the one that created the service is monitored.
+        checkouts.mark_stopped(notes)
+        notes.released_from = None
+        actor.shoal("compose down", notes)
+        checkouts.release(actor, notes, "--monitor 30s")
+        _rename(actor, 1, "--monitor 5s")
+        # Return to Compose's life cycle.
+        checkouts.release(actor, notes)
+
+
+def _rename(actor: Actor, number: int, flags: str = "") -> None:
+    notes = actor.world.notes
+    old = notes.service
+    notes.database = f"db{actor.step.seed % 1000}-{number}"
+    checkouts.release(actor, notes, flags)
+    if actor.is_undisturbed and old != notes.service:
+        actor.confirm(not checks.running_on(actor, old), f"{old} still runs")
 
 
 def move_checkout(actor: Actor) -> None:
