@@ -4,11 +4,14 @@ import json
 import random
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass, replace
+from itertools import islice
 
 USERS = ("ann", "bob")
 SETTLE = "settle"
 UPGRADE = "upgrade"
 KILL_CLIENT = "kill-client"
+# These faults are skipped if a host is damaged already.
+HOME_LOSSES = ("lose-home", "shut-down-home")
 
 
 @dataclass(frozen=True)
@@ -36,10 +39,13 @@ def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> l
             upgrade = replace(upgrade, kill_after=dice.randint(5, 40))
         steps += [upgrade, Step(SETTLE)]
     for number in range(rounds):
+        round_faults: list[str] = []
         for position in range(4):
             batch = _actions(dice, action_deck)
-            if faults and number % 3 != 0 and position >= 2:
-                _add_fault(dice, batch, next(fault_deck))
+            if faults and number % 3 != 0 and position == 2:
+                round_faults = sorted(islice(fault_deck, 2), key=lambda fault: fault not in HOME_LOSSES)
+            if round_faults:
+                _add_fault(dice, batch, round_faults.pop(0))
             steps += batch
         steps.append(Step(SETTLE))
     return steps
