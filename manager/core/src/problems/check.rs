@@ -12,6 +12,7 @@ use shoal_proto::model::{
     Severity, SubjectKind, Timestamp,
 };
 
+use super::backup_failures::BackupFailure;
 use crate::limits::{ERROR_RATE_LINGERS, PROBLEM_TEXT_BYTES, PROBLEM_TITLE_BYTES};
 use crate::store::Tables;
 
@@ -200,8 +201,8 @@ pub(super) enum SharedCause {
     BlockedPort(u16),
     /// The ports of routes that the hosts' own firewalls close.
     ClosedRoutePorts(Vec<u16>),
-    /// The storage of the swarm's default backups.
-    BackupStorage,
+    /// The swarm's default backups fail in this way.
+    DefaultBackups(BackupFailure),
 }
 
 /// A condition that holds now.

@@ -10,6 +10,7 @@ use shoal_proto::model::{
     Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
 };
 
+use super::backup_failures::{BackupFailure, describe_command_exit, init_advice};
 use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, subject};
 use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
@@ -27,6 +28,9 @@ use crate::volumes::{advice, default_backups, records};
 const SLOTS_NAMED: usize = 3;
 
 const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age of each copy.";
+
+const ERROR_LEFT_OUT: &str =
+    "The last attempt failed. Its error is left out here, because it may quote the output of the service's command.";
 
 const RETENTION_ADVICE: &str = "Let the storage delete files, and the next scheduled backup ends this. If it is meant \
     to be append-only, remove the retention rules instead. They are in the service's label shoal.backup.keep; without \
@@ -293,42 +297,46 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         "is late or has failed"
     };
     let title = format!("The {copy} of {owner} {state}");
-    let summary = format!("It {state}.");
+    let failure = BackupFailure::of(record, activity);
+    let has_failed = matches!(fault, Some(BackupFault::Failed | BackupFault::FailedEarly));
+    let uses_default = slot.has_default_backups() || (service.is_empty() && default_backups::is_enabled(tables));
 
     // Everyone who may view the stack reads the cause, so it must not reveal more than that.
     let may_name_other_services = shares_with_other_stack(tables, service) || !slot.foreign.is_empty();
-    let cause = if may_name_other_services {
-        summary.as_str()
-    } else if may_quote_command(&slot, record, activity) {
-        "The last attempt failed. Its error is left out here, because it may quote the output of the service's command."
-    } else {
-        &description
+    let cause = match &failure {
+        _ if may_name_other_services => format!("It {state}."),
+        Some(BackupFailure::Command(code)) => describe_command_exit(*code),
+        Some(BackupFailure::Other(_)) if runs_command(&slot, activity) => ERROR_LEFT_OUT.to_owned(),
+        Some(BackupFailure::Other(_) | BackupFailure::Storage | BackupFailure::MissingRepository) | None => description,
     };
 
     let is_data_missing = slot.check_intact(record).is_err();
     let fix = if is_data_missing {
         // This advice has its own order, in which giving the data up comes last.
         format!("{SEE_STATUS}{}", recovery_advice(tables, &[record]))
+    } else if failure == Some(BackupFailure::MissingRepository)
+        && !may_name_other_services
+        && let Some(advice) = init_advice(&slot, record, uses_default)
+    {
+        advice + &repetition_advice(record, "Then")
     } else if activity == Activity::Backup {
-        backup_advice(record, cause, has_succeeded)
+        backup_advice(record, &cause, has_succeeded)
     } else {
         format!(
             "{} Shoal keeps trying.",
-            remedy_in(cause).as_deref().unwrap_or(SEE_STATUS)
+            remedy_in(&cause).as_deref().unwrap_or(SEE_STATUS)
         )
     };
-    let finding = check.add(Rule::DataCopyProblem, &title, cause, &fix);
-    if fault == Some(BackupFault::Failed) && !may_name_other_services {
+    let finding = check.add(Rule::DataCopyProblem, &title, &cause, &fix);
+    if fault == Some(BackupFault::Failed) && failure == Some(BackupFailure::Storage) && !may_name_other_services {
         name_repository(finding, record);
         name_secret(tables, finding, record);
     }
     finding.cause = lost_node;
     finding.problem.severity = severity;
     finding.suspects.extend(waiting_service(&slot, record));
-    let uses_default = slot.has_default_backups() || (service.is_empty() && default_backups::is_enabled(tables));
-    let has_failed = matches!(fault, Some(BackupFault::Failed | BackupFault::FailedEarly));
-    if uses_default && has_failed {
-        finding.shared = Some(SharedCause::BackupStorage);
+    if uses_default && has_failed && !matches!(failure, Some(BackupFailure::Command(_))) {
+        finding.shared = failure.map(SharedCause::DefaultBackups);
     }
     // A snapshot needs space on the node that receives it.
     let receiver = if activity == Activity::Standby {
@@ -449,16 +457,11 @@ fn name_secret(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
     finding.add_texts("", &fix);
 }
 
-/// Returns whether the activity's last error may quote the command that runs before a snapshot. That command runs in
-/// the task, so its output can contain log lines and environment values.
-fn may_quote_command(slot: &BackedUpSlot<'_>, record: &BackupRecord, activity: Activity) -> bool {
+/// Returns whether a command runs before the activity's snapshot. It runs in the task, so its output can contain log
+/// lines and environment values.
+fn runs_command(slot: &BackedUpSlot<'_>, activity: Activity) -> bool {
     let settings = &slot.settings;
     let has_backup_command = settings.backup.as_ref().is_some_and(|backup| backup.command.is_some());
     let runs_backup_command = activity == Activity::Backup && has_backup_command;
-    let runs_command = settings.command.is_some() || runs_backup_command;
-    let has_failed = record
-        .outcomes
-        .get(&activity)
-        .is_some_and(|outcome| outcome.failures > 0);
-    runs_command && has_failed
+    settings.command.is_some() || runs_backup_command
 }

@@ -263,3 +263,50 @@ fn a_failed_backup_names_its_repository() {
     end_jobs(&mut swarm, Err("timed out".to_owned()));
     swarm.assert_outage("The repository is rest:http://backups/");
 }
+
+/// Lets the first backups of the stacks `shop` and `blog` fail with this error.
+fn fail_two_stacks(error: &str) -> Swarm {
+    let mut swarm = with_default_backups();
+    let blog = in_stack("blog", "db", labelled("snapshot.command", "dump", service("db", 1)));
+    swarm.create(with_volume(on_manager(blog)));
+    swarm.wait(5);
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    end_jobs(&mut swarm, Err(error.to_owned()));
+    swarm
+}
+
+#[test]
+fn each_failed_command_has_its_own_message_without_its_output() {
+    let swarm = fail_two_stacks("the command before the snapshot exited with code 127: \"restic: sesame\"");
+    let records = swarm.announced();
+    assert_eq!(records.len(), 2, "{records:#?}");
+    for record in records {
+        assert!(record.problem.cause.contains("exited with code 127"), "{record:?}");
+        assert!(!format!("{record:?}").contains("sesame"), "{record:?}");
+    }
+}
+
+#[test]
+fn an_error_of_the_storage_is_quoted_although_the_service_has_a_command() {
+    let swarm = fail_two_stacks("restic: connection refused");
+    assert_eq!(swarm.announced().len(), 1);
+    let mut records = swarm.records(false);
+    records.retain(|record| record.problem.cause.contains("connection refused"));
+    assert_eq!(records.len(), 2, "{records:#?}");
+}
+
+#[test]
+fn a_missing_repository_is_created_with_the_service_s_password() {
+    let mut swarm = with_default_backups();
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    end_jobs(
+        &mut swarm,
+        Err("repository r had backups, but is missing now".to_owned()),
+    );
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("$(printf %s shop/shop_db | openssl"), "{fix}");
+    assert!(
+        fix.contains("restic -r rest:http://backups/services/shop_db init"),
+        "{fix}"
+    );
+}

@@ -1,0 +1,104 @@
+//! Classifies the error of a failed backup or snapshot, which nodes report only as text.
+//!
+//! The class decides which failures share a message, and whether the message may quote the error.
+
+use shoal_proto::model::{Activity, BackupRecord};
+
+use super::task_fixes::is_safe_to_paste;
+use crate::volumes::backed_up::BackedUpSlot;
+
+const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
+const MISSING_REPOSITORY: &str = "had backups, but is missing now";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum BackupFailure {
+    /// The service's own command exited with this code. The error quotes its output.
+    Command(i32),
+    MissingRepository,
+    /// restic could not use the repository.
+    Storage,
+    /// Any other error, with its text.
+    Other(String),
+}
+
+impl BackupFailure {
+    /// Returns `None` if the activity's last attempt has not failed. A failed check of the repository counts as a
+    /// failure of the backup.
+    pub(super) fn of(record: &BackupRecord, activity: Activity) -> Option<Self> {
+        let error_of = |activity: Activity| {
+            let outcome = record.outcomes.get(&activity)?;
+            (outcome.failures > 0).then_some(outcome.message.as_str())
+        };
+        if activity == Activity::Backup
+            && let Some(error) = error_of(Activity::Check)
+        {
+            return Some(Self::of_repository(error));
+        }
+        let message = error_of(activity)?;
+        let error = without_node(message);
+        if error.starts_with("restic") || error.starts_with("repository ") {
+            return Some(Self::of_repository(error));
+        }
+        Some(match exit_code(error) {
+            Some(code) => Self::Command(code),
+            None => Self::Other(message.to_owned()),
+        })
+    }
+
+    fn of_repository(error: &str) -> Self {
+        if error.contains(MISSING_REPOSITORY) {
+            Self::MissingRepository
+        } else {
+            Self::Storage
+        }
+    }
+}
+
+/// Removes the `node NAME: ` with which the leader begins a node's error.
+fn without_node(message: &str) -> &str {
+    match message.split_once(": ") {
+        Some((start, error)) if start.starts_with("node ") => error,
+        Some(_) | None => message,
+    }
+}
+
+fn exit_code(error: &str) -> Option<i32> {
+    let (code, _output) = error.strip_prefix(COMMAND_EXIT)?.split_once(':')?;
+    code.parse().ok()
+}
+
+/// Describes the failure of a service's command without its output.
+pub(super) fn describe_command_exit(code: i32) -> String {
+    let meaning = match code {
+        126 => ", so its program is not executable",
+        127 => ", so the image lacks its program",
+        _ => "",
+    };
+    format!("The service's shoal.backup.command or shoal.snapshot.command exited with code {code}{meaning}.")
+}
+
+/// Returns the command that creates a missing repository with the password that Shoal will use for it.
+pub(super) fn init_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
+    let (location, _) = record.repository.as_ref()?;
+    if !is_safe_to_paste(location) || location.contains(' ') {
+        return None;
+    }
+    let mut command = format!("restic -r {location} init");
+    if uses_default && let Some(service) = slot.service {
+        let owner = format!("{}/{}", service.spec.stack().unwrap_or_default(), service.spec.name);
+        if !is_safe_to_paste(&owner) || owner.contains(' ') {
+            return None;
+        }
+        let derive = format!("printf %s {owner} | openssl dgst -sha256 -hmac \"$RESTIC_PASSWORD\" -r | cut -c-64");
+        command = format!("RESTIC_PASSWORD=$({derive}) {command}");
+    }
+    let file = if uses_default {
+        "your recovery file"
+    } else {
+        "a file with the backup secret's variables"
+    };
+    Some(format!(
+        "Mount or repair its storage. If the backups are lost for good, move any remaining files away, and create an \
+         empty repository with `(set -a; . ./FILE && {command})`, where FILE is {file}."
+    ))
+}
