@@ -638,7 +638,8 @@ impl Entry {
         let is_same_failure = match (old.rule, new.rule) {
             (Rule::UpdatePaused, Rule::CrashLoop) | (Rule::CrashLoop, Rule::UpdatePaused) => true,
             (Rule::NoRunningTask | Rule::ReplicasShort, Rule::CrashLoop | Rule::UpdatePaused)
-            | (Rule::CrashLoop | Rule::UpdatePaused, Rule::NoRunningTask | Rule::ReplicasShort) => has_same_command,
+            | (Rule::CrashLoop | Rule::UpdatePaused, Rule::NoRunningTask | Rule::ReplicasShort)
+            | (Rule::OutOfMemory, Rule::JobFailed) => has_same_command,
             _ => false,
         };
         is_same_failure

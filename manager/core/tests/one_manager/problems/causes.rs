@@ -718,3 +718,16 @@ fn rejected_credentials_need_a_login_first() {
         "shoal login error-login.example",
     );
 }
+
+#[test]
+fn a_job_that_ran_out_of_memory_is_announced_once() {
+    let mut swarm = Swarm::new();
+    let mut job = service("leak", 1);
+    job.mode = ServiceMode::GlobalJob;
+    job.task.restart.condition = RestartCondition::None;
+    job.task.resources.limits.memory_bytes = 32 << 20;
+    swarm.create(job);
+    swarm.wait(2400);
+    let rules: Vec<Rule> = swarm.announced().iter().map(|record| record.problem.rule).collect();
+    assert_eq!(rules, [Rule::OutOfMemory]);
+}
