@@ -588,6 +588,14 @@ fn is_good_target(tables: &Tables, revision: &StackRevision) -> bool {
 
 /// Returns whether a task of the service failed shortly before a release.
 fn was_failing_before(tables: &Tables, service: &Service, released_at: Timestamp) -> bool {
+    // New failures soon displace the earlier tasks from the history, but not the record of their crash loop.
+    let crash_loop = format!("{}:{}", Rule::CrashLoop, service.id);
+    for record in tables.problem_records() {
+        let was_open = record.problem.since < released_at && record.end.is_none_or(|end| end.at >= released_at);
+        if was_open && record.problem.key() == crash_loop {
+            return true;
+        }
+    }
     let failed = tables.service_tasks(service.id).filter(|task| has_failed(task));
     let mut failure_times = failed.map(|task| task.status.timestamp);
     failure_times.any(|failed_at| failed_at < released_at && released_at.since(failed_at) < EXIT_RECENT)

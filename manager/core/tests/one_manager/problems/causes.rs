@@ -731,3 +731,16 @@ fn a_job_that_ran_out_of_memory_is_announced_once() {
     let rules: Vec<Rule> = swarm.announced().iter().map(|record| record.problem.rule).collect();
     assert_eq!(rules, [Rule::OutOfMemory]);
 }
+
+#[test]
+fn no_rollback_is_advised_to_a_version_that_kept_crashing() {
+    let mut swarm = Swarm::new();
+    swarm.release(in_stack("shop", "web", service("crash:1", 1)), false);
+    swarm.wait(300);
+    swarm.release(in_stack("shop", "web", service("crash:2", 1)), false);
+    swarm.wait(500);
+    let mut views = swarm.list(ActorKind::Host, None);
+    views.retain(|view| view.problem.rule == Rule::CrashLoop);
+    assert_eq!(views.len(), 1);
+    assert!(!views[0].problem.fix.contains("rollback"), "{views:#?}");
+}
