@@ -8,7 +8,7 @@ use super::check::{AVAILABILITY, Check, Key, SharedCause, Subject, Suspect, sent
 use super::data::recovery_advice;
 use super::disks;
 use super::error_remedies::remedy_in;
-use super::shared_causes::{blocked_port, open_port_advice};
+use super::shared_causes::{blocked_peers, blocked_port, open_port_advice};
 use crate::alerts::silenced_until;
 use crate::explain::rejoined::Rejoined;
 use crate::limits::PLANNED_ABSENCE;
@@ -252,14 +252,16 @@ fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
     // A status message normally describes a fault. During a drain or maintenance it also shows the progress, so it is
     // not reported then.
     if !node.status.message.is_empty() && node.spec.availability != Availability::Drain && !is_in_maintenance(node) {
-        let fix = "Run `shoal doctor` on that host for a full check.";
+        let mut title = format!("Node {name} reports a fault");
+        let mut hosts = name.to_owned();
+        // The firewall may be at either end.
+        if let Some(peers) = blocked_peers(node) {
+            title += &format!(" in its link to {peers}");
+            hosts += &format!(" and on {peers}");
+        }
+        let fix = format!("Run `shoal doctor` on {hosts} for a full check.");
         let tables = check.tables;
-        let finding = check.add(
-            Rule::NodeFault,
-            &format!("Node {name} reports a fault"),
-            &node.status.message,
-            fix,
-        );
+        let finding = check.add(Rule::NodeFault, &title, &node.status.message, &fix);
         if let Some((fault, port)) = blocked_port(node) {
             finding.add_likely_cause("", &open_port_advice(tables, port));
             // A node with a second fault needs its own message.

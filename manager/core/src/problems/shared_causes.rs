@@ -105,6 +105,14 @@ pub(super) fn blocked_port(node: &Node) -> Option<(&str, u16)> {
     Some((fault, rest.split(' ').next()?.parse().ok()?))
 }
 
+/// Returns the list of the hosts that the node cannot reach through that port.
+pub(super) fn blocked_peers(node: &Node) -> Option<&str> {
+    let (fault, _) = blocked_port(node)?;
+    let (_, rest) = fault.split_once(" packets from ")?;
+    let (peers, _) = rest.split_once(", which ").or_else(|| rest.split_once(": "))?;
+    Some(peers)
+}
+
 /// VXLAN has no authentication, so the command admits only the swarm's nodes.
 pub(super) fn open_port_advice(tables: &Tables, port: u16) -> String {
     let advice = format!(

@@ -149,7 +149,7 @@ fn a_blocked_port_that_breaks_a_site_is_one_critical_problem() {
     swarm.wait(45);
     swarm.fail_routes(&[SITE]);
     swarm.wait(120);
-    swarm.assert_outage("reports a fault");
+    swarm.assert_outage("reports a fault in its link to ");
 }
 
 #[test]
