@@ -17,7 +17,7 @@ use crate::labels::backups::bind_source;
 use crate::limits::BACKED_UP_SLOTS_MAX;
 use crate::store::Tables;
 use crate::store::mounts::{data_paths, is_per_task, paths_read_at_home};
-use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, has_path, has_tree, is_linked};
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, has_path, has_tree, is_linked, is_up};
 use crate::volumes::{default_backups, lost, records};
 
 const NOT_ENABLED: &str = "backups are off: run shoal backup enable";
@@ -93,6 +93,8 @@ fn record_gap(tables: &Tables, record: &BackupRecord) -> &'static str {
         "its repository failed the last verification: repair it with restic or use a new one, and run shoal backup verify"
     } else if has_failed(Activity::Check) || has_failed(Activity::Backup) {
         "the attempt to back it up failed: remove the cause, and run shoal backup create --all"
+    } else if record.home.is_some_and(|home| !is_up(tables, home)) {
+        "its node is down, and no backup is on record: shoal backup ls shows whether its repository has an earlier one"
     } else {
         "no backup holds it yet: run shoal backup create --all"
     }

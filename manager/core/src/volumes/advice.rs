@@ -363,8 +363,8 @@ fn by_restore(backup_record: &BackupRecord) -> Option<Recovery> {
     let mut command = format!("shoal backup restore {}", backup_record.subject());
     if backup_record.backup.is_none() {
         // The repository may still have backups of an earlier service with this name.
-        purpose = "to start it from a backup, if its repository has one (a renamed service must first get its \
-                   earlier name back)";
+        purpose = "to start it from a backup, if its repository has one (if the service was renamed, release it \
+                   under its earlier name with --detach, and restore that name instead)";
     } else if has_rejected_last_backup(backup_record)
         && let Some(rejected) = backup_record.rejected
     {
