@@ -234,6 +234,8 @@ fn a_manual_or_failed_backup_does_not_end_a_failure_of_retention() {
     let mut warned = DataJobSuccess::default();
     warned.warn("old backups were not removed: 403 Forbidden");
     end_jobs(&mut swarm, Ok(warned));
+    // A service's first backup is followed by one of the swarm's state.
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
     for result in [Err("timed out".to_owned()), Ok(DataJobSuccess::default())] {
         swarm.send(ControlRequest::RequestBackupAction {
             reference: "shop_db".to_owned(),
