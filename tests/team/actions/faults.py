@@ -91,9 +91,14 @@ def _recover_from_loss(actor: Actor, *, is_clean: bool) -> None:
     """A database's host is shut down or loses power. The user waits for the alert, and pastes the advised recovery."""
     world = actor.world
     project = actor.dice.choice(world.projects)
+
+    def is_rebooting() -> bool:
+        return Period(time.time()).overlaps(world.reboots)
+
+    # A reboot that has failed counts as running until the round ends.
+    actor.wait_until(lambda: not is_rebooting() or not world.is_calm)
     with world.members_lock, project.release_lock, project.data_lock:
-        is_rebooting = Period(time.time()).overlaps(world.reboots)
-        if world.damage or is_rebooting or project.stop or len(world.managers) < 3:
+        if world.damage or is_rebooting() or project.stop or len(world.managers) < 3:
             raise Skipped("the swarm cannot spare a host")
         host = checks.home(actor, project)
         was_calm = world.is_calm
