@@ -42,8 +42,8 @@ def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> l
         round_faults: list[str] = []
         for position in range(4):
             batch = _actions(dice, action_deck)
-            if faults and number % 3 != 0 and position == 2:
-                round_faults = sorted(islice(fault_deck, 2), key=lambda fault: fault not in HOME_LOSSES)
+            if faults and number % 3 != 0 and position == 1:
+                round_faults = sorted(islice(fault_deck, 3), key=lambda fault: fault not in HOME_LOSSES)
             if round_faults:
                 _add_fault(dice, batch, round_faults.pop(0))
             steps += batch
