@@ -116,6 +116,10 @@ pub(super) fn likely_cause(
         let (cause, fix) = for_symptom(tables, service, dependencies, fault);
         // Its cause is only a guess, which would distract from the others.
         let cause = if leads.is_empty() { cause } else { String::new() };
+        // Only a probe tells the sign-in service's failure from the site's own.
+        if fault.is_none() {
+            leads.extend(sign_in_suspicion(tables, service, url));
+        }
         leads.push((cause, fix));
     }
     leads.extend(release);
@@ -167,6 +171,21 @@ fn follows_node_loss(tables: &Tables, url: &str) -> bool {
     record.end.is_none()
         && causes(tables, &record.problem)
             .any(|cause| cause.problem.rule == Rule::NodeDown && began_with(&cause.problem))
+}
+
+/// Names the route's sign-in service. It may be in another stack, but the site's own label has its name.
+fn sign_in_suspicion(tables: &Tables, service: &Service, url: &str) -> Option<(String, String)> {
+    let auth = sign_in_of(tables, service, url)?;
+    let name = &named_service(tables, &service.spec, &auth.service)?.spec.name;
+    let cause = format!("Requests also fail if its sign-in service {name} fails or hangs.");
+    let fix = format!(
+        "If the failed requests in `shoal route logs {}` have not reached the site's tasks, {} shows the errors of the \
+         sign-in service, and {} restarts it.",
+        service.spec.name,
+        logs_command(name),
+        restart_command(name)
+    );
+    Some((cause, fix))
 }
 
 /// Names a release of the route's sign-in service shortly before `since`.

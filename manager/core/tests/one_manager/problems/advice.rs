@@ -260,3 +260,18 @@ fn a_restart_that_failed_leaves_no_problem_once_the_task_stays_up() {
     swarm.wait(1200);
     assert_eq!(swarm.listed(), []);
 }
+
+#[test]
+fn a_site_without_a_probe_names_its_sign_in_service() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_routes(
+        &["http://auth.example"],
+        in_stack("sso", "auth", service("auth", 1)),
+    ));
+    let site = with_routes(&[SITE], in_stack("shop", "site", service("site", 1)));
+    swarm.create(labelled("route.forward-auth", "sso_auth:80/check", site));
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "sign-in service sso_auth", "shoal route logs shop_site");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("`shoal service update --force sso_auth`"), "{fix}");
+}
