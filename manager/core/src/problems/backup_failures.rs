@@ -9,6 +9,8 @@ use crate::volumes::backed_up::BackedUpSlot;
 
 const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
 const MISSING_REPOSITORY: &str = "had backups, but is missing now";
+/// The verdict of `restic check`.
+const DAMAGE: &str = "repository contains errors";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum BackupFailure {
@@ -77,8 +79,32 @@ pub(super) fn describe_command_exit(code: i32) -> String {
     format!("The service's shoal.backup.command or shoal.snapshot.command exited with code {code}{meaning}.")
 }
 
-/// Returns the command that creates a missing repository with the password that Shoal will use for it.
-pub(super) fn init_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
+/// Returns whether the last verification has found damaged files, as opposed to not having reached them.
+pub(super) fn is_damaged(record: &BackupRecord) -> bool {
+    let verification = record.outcomes.get(&Activity::Verify);
+    verification.is_some_and(|outcome| outcome.failures > 0 && outcome.message.contains(DAMAGE))
+}
+
+/// Says how to replace the slot's repository, if it is missing or damaged.
+pub(super) fn replacement_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
+    let first_step = match BackupFailure::of(record, Activity::Backup) {
+        Some(BackupFailure::MissingRepository) => {
+            "Mount or repair its storage. If the backups are lost for good, move any remaining files away"
+        }
+        None if is_damaged(record) => {
+            "New backups would reuse the damaged files. Rename the repository in its storage, which keeps its intact \
+             backups"
+        }
+        Some(BackupFailure::Command(_) | BackupFailure::Storage | BackupFailure::Other(_)) | None => return None,
+    };
+    Some(format!(
+        "{first_step}, and {}",
+        init_advice(slot, record, uses_default)?
+    ))
+}
+
+/// Returns a clause with the command that creates the repository, with the password that Shoal will use for it.
+fn init_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
     let (location, _) = record.repository.as_ref()?;
     if !is_safe_to_paste(location) || location.contains(' ') {
         return None;
@@ -98,7 +124,6 @@ pub(super) fn init_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_d
         "a file with the backup secret's variables"
     };
     Some(format!(
-        "Mount or repair its storage. If the backups are lost for good, move any remaining files away, and create an \
-         empty repository with `(set -a; . ./FILE && {command})`, where FILE is {file}."
+        "create an empty repository with `(set -a; . ./FILE && {command})`, where FILE is {file}."
     ))
 }

@@ -10,7 +10,7 @@ use shoal_proto::model::{
     Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
 };
 
-use super::backup_failures::{BackupFailure, describe_command_exit, init_advice};
+use super::backup_failures::{BackupFailure, describe_command_exit, is_damaged, replacement_advice};
 use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, subject};
 use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
@@ -293,6 +293,8 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     let has_succeeded = fault == Some(BackupFault::Warned);
     let state = if has_succeeded {
         "has succeeded with a warning"
+    } else if activity == Activity::Backup && is_damaged(record) {
+        "is damaged"
     } else {
         "is late or has failed"
     };
@@ -314,9 +316,9 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     let fix = if is_data_missing {
         // This advice has its own order, in which giving the data up comes last.
         format!("{SEE_STATUS}{}", recovery_advice(tables, &[record]))
-    } else if failure == Some(BackupFailure::MissingRepository)
+    } else if activity == Activity::Backup
         && !may_name_other_services
-        && let Some(advice) = init_advice(&slot, record, uses_default)
+        && let Some(advice) = replacement_advice(&slot, record, uses_default)
     {
         advice + &repetition_advice(record, "Then")
     } else if activity == Activity::Backup {
@@ -388,8 +390,8 @@ fn repetition_advice(record: &BackupRecord, opening: &str) -> String {
     if verification.is_some_and(|outcome| outcome.failures > 0) {
         advice += &format!(
             " Repeat the failed verification with `shoal backup verify {target}`. If the storage has lost files for good, \
-             back up to a new location, with the label shoal.backup.to or with shoal backup enable, and run both \
-             commands again."
+             back up to a new location, with shoal backup enable or with the labels shoal.backup.to and \
+             shoal.backup.secret, and run both commands again."
         );
     }
     advice

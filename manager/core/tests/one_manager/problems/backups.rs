@@ -312,3 +312,20 @@ fn a_missing_repository_is_created_with_the_service_s_password() {
         "{fix}"
     );
 }
+
+#[test]
+fn a_damaged_repository_is_replaced_before_the_next_backup() {
+    let mut swarm = with_default_backups();
+    for _check_then_backups in 0..3 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    swarm.send(ControlRequest::RequestBackupAction {
+        reference: "shop_db".to_owned(),
+        request: BackupAction::Verify,
+    });
+    swarm.wait(5);
+    end_jobs(&mut swarm, Err("restic: repository contains errors".to_owned()));
+    swarm.assert_outage("is damaged");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.split('`').nth(1).unwrap().ends_with("shop_db init)"), "{fix}");
+}
