@@ -195,8 +195,11 @@ pub(super) enum SharedCause {
     Shutdown(NodeId),
     /// The node has run out of memory.
     HostMemory(NodeId),
-    /// The network has no free address.
-    FullNetwork(NetworkId),
+    /// The network has no free address. A finding that names the scaled service must not be hidden by one that cannot.
+    FullNetwork {
+        network: NetworkId,
+        scaled: Option<ServiceId>,
+    },
     /// A UDP port of the overlay networks.
     BlockedPort(u16),
     /// The ports of routes that the hosts' own firewalls close.

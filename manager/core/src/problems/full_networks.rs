@@ -18,13 +18,17 @@ struct Growth<'a> {
     after: u64,
 }
 
-/// Lets one message stand for all services that wait for the task's network, and names the scaling that filled it.
+/// Lets one message stand for the services that wait for the task's network, and names the scaling that filled it.
 pub(super) fn relate(tables: &Tables, finding: &mut Finding, waiting: &Service, task: &Task) {
     let Some(network) = exhausted_network(tables, task) else {
         return;
     };
-    finding.shared = Some(SharedCause::FullNetwork(network.id));
-    let Some(Growth { service, before, after }) = largest_growth(tables, network, waiting) else {
+    let growth = largest_growth(tables, network, waiting);
+    finding.shared = Some(SharedCause::FullNetwork {
+        network: network.id,
+        scaled: growth.as_ref().map(|growth| growth.service.id),
+    });
+    let Some(Growth { service, before, after }) = growth else {
         let fix = format!(
             "`shoal network inspect --verbose {}` lists the services on the network.",
             network.id
