@@ -198,7 +198,8 @@ fn replace_outdated_tasks(tables: &Tables, service: &Service, plan: &mut Plan) {
             service: service.id,
             slot: Slot::of(task),
             run: task.job_iteration,
-            desired: initial_desired_state(service, TaskState::Complete),
+            // The restart reconciler starts it once the slot's earlier tasks have stopped.
+            desired: TaskState::Ready,
         });
     }
 }
