@@ -71,6 +71,8 @@ fn a_group_moves_is_restored_and_fails_over_with_all_its_data() {
         manager.shoal_line("service failover web").ok(),
         "failed over to host2 with all writes",
     );
+    // The first snapshot for the new standby copy pauses the containers, which then refuse commands.
+    manager.wait_backup_status("web.1", |slot| slot["Standby"].is_object());
     expect_on(1);
     assert_eq!(swarm.exec_in_task("web", 1, "cat /files/file").ok(), "kept");
 }
