@@ -16,7 +16,6 @@ use crate::output::{Inspection, decode_for_display};
 use text::service_text;
 use url::UrlExplanation;
 
-pub(crate) use alerts::fetch_active as fetch_active_problems;
 pub(crate) use text::task_text;
 
 #[derive(Args, Debug)]
@@ -89,7 +88,7 @@ impl Explanation {
             Self::Url(value) => Ok(decode_for_display::<UrlExplanation>(value, "explain the URL")?.text()),
             Self::Service(value) => {
                 let explanation: ServiceExplanation = decode_for_display(value, "explain the service")?;
-                let problems = alerts::fetch_active(client).await.unwrap_or_default();
+                let problems = crate::problems::fetch_active(client).await.unwrap_or_default();
                 Ok(service_text(&explanation) + &alerts::service_text(&problems, &explanation.name))
             }
             Self::Task(value) => {

@@ -26,6 +26,7 @@ mod network;
 mod node;
 mod output;
 mod plugin;
+mod problems;
 mod prune;
 mod route;
 mod samples;

@@ -118,7 +118,7 @@ impl UrlExplanation {
 /// Returns the current problems of the routes and their services, or the problems that cause those. A failing probe is
 /// one of them. An older swarm has no such list.
 async fn fetch_alerts(client: &Client, list: &RouteList) -> Option<Vec<Problem>> {
-    let mut found = alerts::fetch_active(client).await?;
+    let mut found = crate::problems::fetch_active(client).await?;
     found.retain(|problem| concerns(problem, list));
     Some(found)
 }

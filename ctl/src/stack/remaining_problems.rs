@@ -11,7 +11,7 @@ use shoal_console::escape;
 use shoal_console::streams::note;
 use shoal_syntax::problem::{Rule, SubjectKind};
 
-use crate::explain::fetch_active_problems;
+use crate::problems;
 
 /// These rules can hold for a service whose tasks all run.
 const RULES_OF_RUNNING_SERVICES: [Rule; 2] = [Rule::ReleaseFailed, Rule::MemoryNearLimit];
@@ -21,7 +21,7 @@ pub(super) async fn warn(client: &Client, stack: &str, changed: &BTreeSet<String
     let is_unchanged_service = |subject: &&ProblemSubject| {
         subject.kind == SubjectKind::Service && subject.stack == stack && !changed.contains(&subject.name)
     };
-    for problem in fetch_active_problems(client).await.unwrap_or_default() {
+    for problem in problems::fetch_active(client).await.unwrap_or_default() {
         // The release has just repaired a service that it changed, and the effects of that one need time to end.
         if RULES_OF_RUNNING_SERVICES.contains(&problem.rule) || changed.contains(&problem.subject.service) {
             continue;
