@@ -6,7 +6,7 @@
 use shoal_proto::model::{COMPOSE_SERVICE_LABEL, ServiceSpec, Task};
 use shoal_syntax::label::COMPOSE_CONTAINER;
 
-/// Returns the remedy for a task that ran out of memory, failed its health check or lacks its image.
+/// Returns the remedy for a task that ran out of memory, failed its health check or could not get its image.
 pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
     let name = &spec.name;
     if task.status.exit.is_some_and(|exit| exit.oom_killed) {

@@ -85,7 +85,7 @@ pub(super) fn is_damaged(record: &BackupRecord) -> bool {
     verification.is_some_and(|outcome| outcome.failures > 0 && outcome.message.contains(DAMAGE))
 }
 
-/// Says how to replace the slot's repository, if it is missing or damaged.
+/// Returns the advice for replacing the slot's repository, if it is missing or damaged.
 pub(super) fn replacement_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
     let first_step = match BackupFailure::of(record, Activity::Backup) {
         Some(BackupFailure::MissingRepository) => {

@@ -18,7 +18,7 @@ struct Growth<'a> {
     after: u64,
 }
 
-/// Lets one message stand for the services that wait for the task's network, and names the scaling that filled it.
+/// Groups the services that wait for the task's network into one alert, and names the scaling that filled it.
 pub(super) fn relate(tables: &Tables, finding: &mut Finding, waiting: &Service, task: &Task) {
     let Some(network) = exhausted_network(tables, task) else {
         return;

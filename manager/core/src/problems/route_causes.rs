@@ -116,7 +116,7 @@ pub(super) fn likely_cause(
         let (cause, fix) = for_symptom(tables, service, dependencies, fault);
         // Its cause is only a guess, which would distract from the others.
         let cause = if leads.is_empty() { cause } else { String::new() };
-        // Only a probe tells the sign-in service's failure from the site's own.
+        // Without a probe, the leader does not know whether the site or its sign-in service has failed.
         if fault.is_none() {
             leads.extend(sign_in_suspicion(tables, service, url));
         }
