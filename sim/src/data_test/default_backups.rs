@@ -3,8 +3,8 @@
 use shoal_manager_core::backups::{repository, unprotected, warnings};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, Repository,
-    SecretOrConfigKind, SecretOrConfigSpec, Sensitive, ServiceSpec,
+    Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, NodeState,
+    Repository, SecretOrConfigKind, SecretOrConfigSpec, Sensitive, ServiceSpec,
 };
 
 use super::backups::{RESTORE, assert_has, backup_record, labelled, perform, seconds, settle};
@@ -275,6 +275,20 @@ fn the_state_follows_the_backup_of_an_updated_service_outside_a_stack() {
         let saved_at = |service, slot| Some(tables.backup_record_of(service, slot)?.backup.as_ref()?.at);
         saved_at("", 0) > saved_at("db", 1)
     });
+}
+
+#[test]
+fn the_state_is_backed_up_by_another_manager_if_only_its_manager_has_stopped() {
+    let mut swarm = start(&[]);
+    wait_until_protected(&mut swarm);
+    let home = |swarm: &Swarm| swarm.tables()?.backup_record_of("", 0)?.home;
+    let stopped = home(&swarm).unwrap();
+    let host = swarm.world.hosts.iter_mut().find(|host| host.node == stopped);
+    host.unwrap().manager = None;
+    swarm.run_for(seconds(30));
+    let node = swarm.tables().unwrap().node(stopped).unwrap();
+    assert_eq!(node.status.state, NodeState::Ready);
+    assert_ne!(home(&swarm).unwrap(), stopped);
 }
 
 /// Returns a swarm in which a restore of `db` has just passed over its last backup.

@@ -23,7 +23,7 @@ use super::{drill, schedule, standby, switch};
 use crate::labels::backups::is_requested;
 use crate::limits::{
     BACKED_UP_IMAGES_MAX, BACKED_UP_SLOTS_MAX, BACKUP_POLL, BATCH_WEIGHT, RECORDS_WITH_REMOVED_MAX,
-    REMOVED_RECORD_KEPT, STATUS_TEXT_BYTES,
+    REMOVED_RECORD_KEPT, STATE_BACKUP_PATIENCE, STATUS_TEXT_BYTES,
 };
 use crate::names::node_name;
 use crate::plan::Step;
@@ -119,8 +119,14 @@ impl Controller {
     }
 
     /// Examines the records that are due, until the Raft log entry is full. `wall` is the wall-clock time, which backup
-    /// schedules follow.
-    pub(crate) fn advance(&mut self, pending: &mut PendingState, random: &mut Random, wall: Timestamp) {
+    /// schedules follow. `unreachable` has the managers that do not answer the leader, and since when.
+    pub(crate) fn advance(
+        &mut self,
+        pending: &mut PendingState,
+        random: &mut Random,
+        wall: Timestamp,
+        unreachable: &BTreeMap<NodeId, Timestamp>,
+    ) {
         // Managers of earlier format versions cannot read backup records.
         if in_use(pending.tables()) < FormatVersion::V9 {
             return;
@@ -142,6 +148,9 @@ impl Controller {
             let Some(mut draft) = Draft::new(pending, random, id) else {
                 continue;
             };
+            if draft.record.service.is_empty() {
+                leave_unreachable_manager(&mut draft, unreachable);
+            }
             advance_record(&mut draft, &self.reports, wall);
             // The service is down during these stages, so examine the record again at once, not at the next poll.
             let stage = draft.record.switch.as_ref().map(|switch| switch.stage);
@@ -169,6 +178,20 @@ fn may_add_data(change: &Change) -> bool {
             .as_ref()
             .is_some_and(|task| default_backups::has_data(&task.spec, &task.service_labels)),
         _ => false,
+    }
+}
+
+/// Gives the backups of the swarm's state to another manager if theirs has stopped following the leader. Its node may
+/// still be ready, as when only its Raft log is damaged, but it has no current state to back up.
+fn leave_unreachable_manager(draft: &mut Draft<'_>, unreachable: &BTreeMap<NodeId, Timestamp>) {
+    let since = draft.record.home.and_then(|home| unreachable.get(&home));
+    if since.is_none_or(|since| draft.now.since(*since) < STATE_BACKUP_PATIENCE) {
+        return;
+    }
+    let tables = draft.tables;
+    let mut reachable = tables.managers().filter(|node| !unreachable.contains_key(&node.id));
+    if let Some(manager) = reachable.find(|node| check_node(tables, node.id).is_ok()) {
+        draft.set_home(Some(manager.id));
     }
 }
 

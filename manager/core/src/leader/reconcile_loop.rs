@@ -132,7 +132,9 @@ impl LeaderState {
         self.absorb_changes();
         self.traffic.advance(&mut self.pending_state, &mut self.random);
         let wall = self.wall_clock();
-        self.backups.advance(&mut self.pending_state, &mut self.random, wall);
+        let unreachable = self.problems.unreachable_managers();
+        self.backups
+            .advance(&mut self.pending_state, &mut self.random, wall, unreachable);
     }
 
     /// Runs reconcile rounds until nothing is dirty, the log is too far behind, or this iteration's work limit is

@@ -22,6 +22,10 @@ pub(crate) const SNAPSHOT_TREES_MAX: usize = 32;
 /// node that is down wait until it returns.
 pub(crate) const DATA_JOBS_MAX: usize = 32;
 
+/// How long a manager that does not answer the leader keeps making the backups of the swarm's state. This outlasts an
+/// election and a restart of its daemon.
+pub(crate) const STATE_BACKUP_PATIENCE: Duration = Duration::from_secs(15);
+
 /// How long a snapshot may freeze a task by default. Most clients of a database wait longer than this.
 pub(crate) const FREEZE_DEFAULT: Duration = Duration::from_secs(10);
 

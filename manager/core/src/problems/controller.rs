@@ -95,6 +95,11 @@ impl Controller {
         }
     }
 
+    /// Returns the voters that do not answer the leader, each with the time since which that has held.
+    pub(crate) fn unreachable_managers(&self) -> &BTreeMap<NodeId, Timestamp> {
+        &self.observed.unreachable
+    }
+
     /// Notes the subjects that a change concerns, and the event that it completes.
     pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables, now: Timestamp) {
         self.events.extend(events::of_change(tables, change, now));
