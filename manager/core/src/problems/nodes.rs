@@ -97,6 +97,17 @@ fn daemon_advice(tables: &Tables, node: &Node) -> String {
     )
 }
 
+/// Returns the fix for a manager whose node is ready, but which does not answer the leader.
+fn manager_advice(tables: &Tables, node: &Node) -> String {
+    let name = display_name(node);
+    let id = node.id;
+    format!(
+        "Run `shoal info` on {name} to see if its manager has stopped, and why. If its Raft log is damaged, give it a \
+         new one with `shoal node demote {id} && shoal node promote {id}`. {}",
+        daemon_advice(tables, node)
+    )
+}
+
 pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
     let Some(node) = check.tables.node(id) else { return };
     let name = display_name(node);
@@ -117,8 +128,10 @@ pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
         // reported as such. A node that has just returned needs that time to catch up.
         let timeout = heartbeat_timeout(check.tables.cluster().map(AsRef::as_ref));
         let title = format!("Manager {name} is unreachable");
-        let cause = "A manager that the leader cannot reach does not count towards the quorum.";
-        let fix = daemon_advice(check.tables, node);
+        let cause = "Its node sends heartbeats, but its manager does not answer the leader, and so does not count \
+                     towards the quorum. Either the manager has stopped, as it does with a damaged Raft log or a full \
+                     disk, or connections to it are blocked.";
+        let fix = manager_advice(check.tables, node);
         let finding = check.add(Rule::ManagerUnreachable, &title, cause, &fix);
         finding.expected_until = node.status.since.max(*since) + timeout * 3;
     }

@@ -79,8 +79,9 @@ cases! {
         DrillFailed => hosts::drill_failed,
         VolumeLeftBehind => hosts::volume_left_behind,
         Failover => hosts::failover,
-        // Each of these three continues with the managers that the previous one leaves.
+        // Each of these four continues with the managers that the previous one leaves.
         QuorumAtRisk => hosts::quorum_at_risk,
+        ManagerUnreachable => hosts::manager_unreachable,
         NodeDown => hosts::node_down,
         NoLeader => hosts::no_leader,
         // These need another release, an overloaded machine, and most of a certificate's life.
@@ -88,8 +89,6 @@ cases! {
         NodePressure => in_core,
         NodeCertificateExpiring => in_core,
         RootCertificateExpiring => in_core,
-        // This needs a manager that stops while the rest of its daemon works.
-        ManagerUnreachable => in_core,
     }
 }
 

@@ -1,5 +1,10 @@
 //! The cases for three hosts and their data. The first host stays up, and is at first the only manager.
 
+use std::fs;
+use std::time::Duration;
+
+use shoal_cluster_tests::wait_until_eq;
+
 use super::operator::{Operator, command, word_after};
 use crate::releases::assert_has;
 
@@ -110,6 +115,32 @@ pub(super) fn quorum_at_risk(operator: &mut Operator) {
     let problem = operator.wait_problem("quorum");
     operator.paste(&problem, "promote");
     operator.wait_end(&problem);
+}
+
+pub(super) fn manager_unreachable(operator: &mut Operator) {
+    let host = &mut operator.swarm.hosts[1];
+    host.stop();
+    for entry in fs::read_dir(host.data_root().join("swarm/raft/raft")).unwrap() {
+        let path = entry.unwrap().path();
+        let mut bytes = fs::read(&path).unwrap();
+        if bytes.starts_with(b"SHOALLG1") {
+            // The header has a checksum.
+            bytes[12] ^= 1;
+            fs::write(&path, bytes).unwrap();
+        }
+    }
+    host.start_daemon();
+    let problem = operator.wait_problem("host2");
+    let info = operator.shell(1, command(&problem.fix, "info"));
+    assert_has(&(info.out + &info.err), &["it is damaged"]);
+    operator.paste(&problem, "demote");
+    operator.wait_end(&problem);
+    wait_until_eq(
+        "the state of host2's manager",
+        Duration::from_secs(60),
+        &"Reachable",
+        || operator.run("shoal node ls --filter name=host2 --format '{{.ManagerStatus}}'"),
+    );
 }
 
 pub(super) fn node_down(operator: &mut Operator) {
