@@ -10,7 +10,7 @@ use shoal_proto::model::{
 use super::check::{Check, stack_subject};
 use super::events::changes;
 use super::rollbacks::{MIGRATION_STAYS, has_left_migration, revision_name, suspected_release};
-use super::slots::describe_failure;
+use super::slots::{describe_failure, describe_quoted_exit};
 use crate::explain::remedies::up_command;
 use crate::limits::RELEASE_FAILURE_SHOWN;
 use crate::predicates::has_failed;
@@ -319,9 +319,11 @@ fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
     let detail = match failure.task.and_then(|task| tables.task(task)) {
         Some(task) if has_failed(task) => describe_failure(tables, task),
         _ if reason.contains("no suitable node") => "No node could take its task.".to_owned(),
-        // A revert removes a new service's tasks, so only the reason is left.
+        // A revert removes the tasks of a new service and of a `pre_start` step, so only the reason is left.
         _ if PULL_ERRORS.iter().any(|text| reason.contains(text)) => "Its image could not be pulled.".to_owned(),
-        _ => describe_closed_port(reason).unwrap_or_default(),
+        _ => describe_closed_port(reason)
+            .or_else(|| describe_quoted_exit(reason))
+            .unwrap_or_default(),
     };
     format!("{summary} {detail}").trim_end().to_owned()
 }

@@ -231,13 +231,26 @@ pub(super) fn describe_failure(tables: &Tables, task: &Task) -> String {
             task.status.error.trim_start_matches("task: ")
         ),
         (TaskState::Complete, _) => "A task exited with code 0, although it should keep running.".to_owned(),
-        (_, Some(exit)) if matches!(exit.code, 126 | 127) => format!(
-            "A task failed with exit code {}, by which a shell says that a command is missing or not executable.",
-            exit.code
-        ),
-        (_, Some(exit)) => format!("A task failed with exit code {}{}.", exit.code, signal_note(exit.code)),
+        (_, Some(exit)) => describe_exit_code(exit.code),
         (_, None) => "A task failed.".to_owned(),
     }
+}
+
+/// Says how a task failed that is no longer stored, from a text that quotes its error.
+pub(super) fn describe_quoted_exit(text: &str) -> Option<String> {
+    let (_, rest) = text.split_once("task: non-zero exit (")?;
+    let (code, detail) = rest.split_once(')')?;
+    if detail.starts_with(": out of memory") {
+        return Some("A task ran out of memory.".to_owned());
+    }
+    if detail.starts_with(": dockerexec: unhealthy container") {
+        return Some("A task failed its health check.".to_owned());
+    }
+    Some(describe_exit_code(code.parse().ok()?))
+}
+
+fn describe_exit_code(code: i32) -> String {
+    format!("A task failed with exit code {code}{}.", exit_code_note(code))
 }
 
 pub(super) fn node_of(tables: &Tables, task: &Task) -> String {
@@ -245,9 +258,10 @@ pub(super) fn node_of(tables: &Tables, task: &Task) -> String {
         .map_or_else(|| "its node".to_owned(), |node| node_name(tables, node))
 }
 
-/// Continues a sentence with the meaning of an exit code that is 128 plus a signal's number.
-fn signal_note(code: i32) -> &'static str {
+/// Continues a sentence with the meaning of a shell's exit code, or of one that is 128 plus a signal's number.
+fn exit_code_note(code: i32) -> &'static str {
     match code {
+        126 | 127 => ", by which a shell says that a command is missing or not executable",
         132 => " (SIGILL): the node's CPU may lack an instruction that the image needs",
         134 => " (SIGABRT): the program aborted",
         137 => " (SIGKILL): it was killed, and the kernel reported no lack of memory",

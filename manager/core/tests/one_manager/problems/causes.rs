@@ -36,6 +36,11 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
             "registry r.example cannot be reached; this node has a damaged image, which may be this one",
         ),
         "error-record" => (TaskState::Rejected, "failed to read /volumes/data/volume.json: EOF"),
+        "error-migration" => (TaskState::Failed, "task: non-zero exit (3)"),
+        "error-deleted" => (
+            TaskState::Rejected,
+            "manifest for error-deleted not found: manifest unknown; no other node can provide the image: load it",
+        ),
         "error-tag" => (TaskState::Rejected, "manifest for web:2 not found: manifest unknown"),
         _ => (TaskState::Failed, "task: nothing listened on the route's port 80"),
     };

@@ -206,13 +206,13 @@ fn an_allow_list_alone_is_not_blamed() {
     expect(&mut swarm, "5xx", "shoal service logs --tail 20 web");
 }
 
-#[test]
-fn a_migration_that_outlasts_its_revert_explains_the_errors() {
+/// Returns a swarm whose site has just got an atomic release with a `pre_start` step.
+fn release_with_migration(site_image: &str, migration_image: &str) -> Swarm {
     let mut swarm = Swarm::new();
     swarm.release(site("web:1"), true);
     swarm.wait(200);
     let migration = OneOff {
-        image: "migrate".to_owned(),
+        image: migration_image.to_owned(),
         ..OneOff::default()
     };
     let release = Box::new(Release {
@@ -224,11 +224,23 @@ fn a_migration_that_outlasts_its_revert_explains_the_errors() {
             ..ReleasePolicy::default()
         },
         target: ReleaseTarget::Specs(StackSpecs {
-            services: vec![(site("crash"), vec![migration])],
+            services: vec![(site(site_image), vec![migration])],
             ..StackSpecs::default()
         }),
     });
     swarm.host.request(ControlRequest::Release { release }).unwrap();
+    swarm
+}
+
+#[test]
+fn a_failed_migration_is_announced_with_its_exit_code() {
+    let mut swarm = release_with_migration("web:2", "error-migration");
+    expect(&mut swarm, "failed with exit code 3.", "shoal up");
+}
+
+#[test]
+fn a_migration_that_outlasts_its_revert_explains_the_errors() {
+    let mut swarm = release_with_migration("crash", "migrate");
     swarm.wait(60);
     swarm.fail_routes(&[SITE]);
     swarm.wait(120);
