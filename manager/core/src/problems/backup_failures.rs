@@ -3,12 +3,16 @@
 //! The class decides which failures share a message, and whether the message may quote the error.
 
 use shoal_proto::model::{Activity, BackupRecord};
+use shoal_syntax::label::SNAPSHOT_MAX_FREEZE;
 
 use super::task_fixes::is_safe_to_paste;
+use crate::explain::remedies::in_compose_file;
+use crate::limits::FREEZE_DEFAULT;
 use crate::volumes::backed_up::BackedUpSlot;
 
 const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
 const MISSING_REPOSITORY: &str = "had backups, but is missing now";
+const FREEZE_LIMIT: &str = "the freeze reached its limit";
 /// The verdict of `restic check`.
 const DAMAGE: &str = "repository contains errors";
 
@@ -16,6 +20,8 @@ const DAMAGE: &str = "repository contains errors";
 pub(super) enum BackupFailure {
     /// The service's own command exited with this code. The error quotes its output.
     Command(i32),
+    /// The snapshot took longer than `shoal.snapshot.max-freeze`.
+    FreezeLimit,
     MissingRepository,
     /// restic could not use the repository.
     Storage,
@@ -43,6 +49,7 @@ impl BackupFailure {
         }
         Some(match exit_code(error) {
             Some(code) => Self::Command(code),
+            None if error.contains(FREEZE_LIMIT) => Self::FreezeLimit,
             None => Self::Other(message.to_owned()),
         })
     }
@@ -79,6 +86,27 @@ pub(super) fn describe_command_exit(code: i32) -> String {
     format!("The service's shoal.backup.command or shoal.snapshot.command exited with code {code}{meaning}.")
 }
 
+/// Describes a snapshot that was given up at the limit of its freeze.
+pub(super) fn describe_freeze_limit(slot: &BackedUpSlot<'_>) -> String {
+    format!(
+        "Its snapshot needs to freeze the containers for longer than the {:?} that {SNAPSHOT_MAX_FREEZE} allows.",
+        slot.settings.max_freeze
+    )
+}
+
+/// Returns the advice for a longer freeze. The time that the snapshot needs is unknown, so the limit is tripled.
+pub(super) fn freeze_advice(slot: &BackedUpSlot<'_>) -> Option<String> {
+    let spec = &slot.service?.spec;
+    let seconds = slot.settings.max_freeze.saturating_mul(3).max(FREEZE_DEFAULT).as_secs();
+    let keep = in_compose_file(spec, "deploy.labels", "include that label");
+    Some(format!(
+        "If its clients can wait that long, run \
+         `shoal service update --detach --label-add {SNAPSHOT_MAX_FREEZE}={seconds}s {}`{keep}. Freezes are shorter with \
+         fewer files, or with the data on XFS or btrfs.",
+        spec.name
+    ))
+}
+
 /// Returns whether the last verification has found damaged files, as opposed to not having reached them.
 pub(super) fn is_damaged(record: &BackupRecord) -> bool {
     let verification = record.outcomes.get(&Activity::Verify);
@@ -95,7 +123,10 @@ pub(super) fn replacement_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord,
             "New backups would reuse the damaged files. Rename the repository in its storage, which keeps its intact \
              backups"
         }
-        Some(BackupFailure::Command(_) | BackupFailure::Storage | BackupFailure::Other(_)) | None => return None,
+        Some(
+            BackupFailure::Command(_) | BackupFailure::FreezeLimit | BackupFailure::Storage | BackupFailure::Other(_),
+        )
+        | None => return None,
     };
     Some(format!(
         "{first_step}, and {}",

@@ -10,7 +10,9 @@ use shoal_proto::model::{
     Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
 };
 
-use super::backup_failures::{BackupFailure, describe_command_exit, is_damaged, replacement_advice};
+use super::backup_failures::{
+    BackupFailure, describe_command_exit, describe_freeze_limit, freeze_advice, is_damaged, replacement_advice,
+};
 use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, subject};
 use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
@@ -308,26 +310,31 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     let cause = match &failure {
         _ if may_name_other_services => format!("It {state}."),
         Some(BackupFailure::Command(code)) => describe_command_exit(*code),
+        Some(BackupFailure::FreezeLimit) => describe_freeze_limit(&slot),
         Some(BackupFailure::Other(_)) if runs_command(&slot, activity) => ERROR_LEFT_OUT.to_owned(),
         Some(BackupFailure::Other(_) | BackupFailure::Storage | BackupFailure::MissingRepository) | None => description,
     };
 
+    let repair = if may_name_other_services {
+        None
+    } else if failure == Some(BackupFailure::FreezeLimit) {
+        freeze_advice(&slot)
+    } else if activity == Activity::Backup {
+        replacement_advice(&slot, record, uses_default)
+    } else {
+        None
+    };
     let is_data_missing = slot.check_intact(record).is_err();
     let fix = if is_data_missing {
         // This advice has its own order, in which giving the data up comes last.
         format!("{SEE_STATUS}{}", recovery_advice(tables, &[record]))
-    } else if activity == Activity::Backup
-        && !may_name_other_services
-        && let Some(advice) = replacement_advice(&slot, record, uses_default)
-    {
-        advice + &repetition_advice(record, "Then")
-    } else if activity == Activity::Backup {
-        backup_advice(record, &cause, has_succeeded)
+    } else if activity != Activity::Backup {
+        let step = repair.or_else(|| remedy_in(&cause));
+        format!("{} Shoal keeps trying.", step.as_deref().unwrap_or(SEE_STATUS))
+    } else if let Some(repair) = repair {
+        repair + &repetition_advice(record, "Then")
     } else {
-        format!(
-            "{} Shoal keeps trying.",
-            remedy_in(&cause).as_deref().unwrap_or(SEE_STATUS)
-        )
+        backup_advice(record, &cause, has_succeeded)
     };
     let finding = check.add(Rule::DataCopyProblem, &title, &cause, &fix);
     if fault == Some(BackupFault::Failed) && failure == Some(BackupFailure::Storage) && !may_name_other_services {
@@ -337,7 +344,8 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     finding.cause = lost_node;
     finding.problem.severity = severity;
     finding.suspects.extend(waiting_service(&slot, record));
-    if uses_default && has_failed && !matches!(failure, Some(BackupFailure::Command(_))) {
+    let is_own_failure = matches!(failure, Some(BackupFailure::Command(_) | BackupFailure::FreezeLimit));
+    if uses_default && has_failed && !is_own_failure {
         finding.shared = failure.map(SharedCause::DefaultBackups);
     }
     // A snapshot needs space on the node that receives it.

@@ -329,3 +329,19 @@ fn a_damaged_repository_is_replaced_before_the_next_backup() {
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.split('`').nth(1).unwrap().ends_with("shop_db init)"), "{fix}");
 }
+
+#[test]
+fn a_freeze_that_is_too_long_gets_a_higher_limit() {
+    let swarm = fail_two_stacks("the freeze reached its limit of 10s: raise shoal.snapshot.max-freeze");
+    let records = swarm.announced();
+    assert_eq!(records.len(), 2, "{records:#?}");
+    for record in records {
+        let problem = &record.problem;
+        assert!(problem.cause.contains("longer than the 10s"), "{problem:?}");
+        let command = format!(
+            "shoal service update --detach --label-add shoal.snapshot.max-freeze=30s {}",
+            problem.subject.service
+        );
+        assert_eq!(problem.fix.split('`').nth(1), Some(&*command), "{problem:?}");
+    }
+}
