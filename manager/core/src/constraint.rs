@@ -115,6 +115,14 @@ impl<'a> Constraint<'a> {
         self.node_value(node).is_some_and(|found| self.matches_value(&found))
     }
 
+    /// Returns the key if the constraint selects a host by its name or address, both of which the host can change.
+    pub(crate) fn host_key(&self) -> Option<&'a str> {
+        let is_host_key = ["node.hostname", "node.ip"]
+            .iter()
+            .any(|key| self.key.eq_ignore_ascii_case(key));
+        (is_host_key && self.operator == Operator::Equals).then_some(self.key)
+    }
+
     /// Returns the node's value for the key, or `None` if the key is unknown. Label keys are case-sensitive, and a
     /// missing label is an empty string.
     #[must_use]

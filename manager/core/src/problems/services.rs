@@ -793,6 +793,9 @@ impl AvailabilityRules<'_> {
         if is_unplaced(task) && worst.is_some_and(|blocked| blocked.lost_node.is_none()) {
             shared_causes::relate_to_drain(tables, finding, task);
             full_networks::relate(tables, finding, service, task);
+            if let Some((cause, fix)) = task_fixes::for_renamed_node(tables, service) {
+                finding.add_likely_cause(&cause, &fix);
+            }
         }
         match worst {
             Some(blocked) => relate_to_loss(tables, finding, blocked.lost_node.clone()),

@@ -239,6 +239,35 @@ pub(super) fn without_constraint(tables: &Tables, spec: &ServiceSpec) -> Option<
     is_safe_command(&command).then(|| format!("If it may run on other nodes, run `{command}`{keep}."))
 }
 
+/// Returns the cause and the fix if a constraint has the former name or address of a node on which the service ran.
+pub(super) fn for_renamed_node(tables: &Tables, service: &Service) -> Option<(String, String)> {
+    let spec = &service.spec;
+    for text in &spec.task.placement.constraints {
+        let Ok(constraint) = Constraint::parse(text) else {
+            continue;
+        };
+        let Some(key) = constraint.host_key() else { continue };
+        if tables.nodes().any(|node| constraint.matches_node(node)) {
+            continue;
+        }
+        // A node met the constraint when it was given a task that has it.
+        let placed = tables
+            .service_tasks(service.id)
+            .filter(|task| task.node.is_some() && task.spec.placement.constraints.contains(text));
+        let node = tables.node(placed.max_by_key(|task| task.meta.created_at)?.node?)?;
+        let value = constraint.node_value(node)?;
+        let cause = format!("The node on which it ran no longer meets '{text}', because its {key} is now {value}.");
+        let command = format!(
+            "shoal service update --constraint-rm '{text}' --constraint-add '{key}=={value}' {}",
+            spec.name
+        );
+        let keep = in_compose_file(spec, "deploy.placement.constraints", "the new ones");
+        let fix = format!("To keep it on that node, run `{command}`{keep}.");
+        return is_safe_command(&command).then_some((cause, fix));
+    }
+    None
+}
+
 /// Returns the fix for a program that has exited, and may need `servers`.
 fn for_exit(name: &str, servers: &[&Service]) -> String {
     let mut commands = vec![logs_command(name)];

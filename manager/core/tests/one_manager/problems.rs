@@ -43,6 +43,7 @@ fn worker() -> NodeId {
 struct Swarm {
     host: TestHost,
     is_worker_up: bool,
+    worker_name: &'static str,
     /// An image whose tasks exit, whatever its name says.
     crashing_image: Option<&'static str>,
 }
@@ -61,6 +62,7 @@ impl Swarm {
         let mut swarm = Self {
             host,
             is_worker_up: true,
+            worker_name: "two",
             crashing_image: None,
         };
         swarm.connect();
@@ -79,7 +81,7 @@ impl Swarm {
                 node: worker(),
                 session: WORKER_SESSION,
                 description: Box::new(NodeDescription {
-                    hostname: "two".to_owned(),
+                    hostname: self.worker_name.to_owned(),
                     ..current
                 }),
                 observed_address: IpAddr::from([10, 0, 0, 2]),
