@@ -5,6 +5,7 @@
 
 use shoal_proto::model::{COMPOSE_SERVICE_LABEL, ServiceSpec, Task};
 use shoal_syntax::label::COMPOSE_CONTAINER;
+use shoal_syntax::reference::is_reference;
 
 /// Returns the remedy for a task that ran out of memory, failed its health check or could not get its image.
 pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
@@ -24,6 +25,11 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
     if !task.status.lacks_image() {
         return None;
     }
+    if task.status.error.contains("manifest unknown")
+        && let Some(remedy) = for_deleted_image(spec)
+    {
+        return Some(remedy);
+    }
     let log_in = format!("log in and run {send_login}");
     if spec.stack().is_some() {
         return Some(format!(
@@ -36,6 +42,26 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
         "push the image or load it on a manager, then run `shoal service update --force {name}`; \
          for a private image, {log_in}"
     ))
+}
+
+/// Returns the remedy for an image that its registry does not have. The spec may pin a digest that a new push does not
+/// bring back, so the command resolves the tag again.
+fn for_deleted_image(spec: &ServiceSpec) -> Option<String> {
+    let image = spec.task.container.image.split('@').next()?;
+    if !is_reference(image) {
+        return None;
+    }
+    let keep = in_compose_file(spec, "image", "that image");
+    let mut remedy = format!(
+        "push the image to its registry, and run `shoal service update --force --image {image} {}`; to use another \
+         tag, give that to the same command{keep}",
+        spec.name
+    );
+    if spec.stack().is_some() {
+        let up = up_command(spec);
+        remedy += &format!("; if the project builds the image, run `{up}` in its directory instead");
+    }
+    Some(remedy)
 }
 
 /// Takes the name from the task's image, because the error can contain text that the registry has chosen.

@@ -749,3 +749,23 @@ fn no_rollback_is_advised_to_a_version_that_kept_crashing() {
     assert_eq!(views.len(), 1);
     assert!(!views[0].problem.fix.contains("rollback"), "{views:#?}");
 }
+
+#[test]
+fn an_image_that_was_deleted_from_its_registry_is_pushed_again() {
+    let mut swarm = Swarm::new();
+    swarm.create(service("error-deleted", 1));
+    let command = "shoal service update --force --image error-deleted web";
+    expect(&mut swarm, "manifest unknown", command);
+}
+
+#[test]
+fn a_renamed_host_gets_a_new_constraint() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_volume(on_worker(service("db", 1))));
+    swarm.wait(300);
+    swarm.worker_name = "db-1";
+    swarm.connect();
+    let command =
+        "shoal service update --constraint-rm 'node.hostname==two' --constraint-add 'node.hostname==db-1' web";
+    expect(&mut swarm, "its node.hostname is now db-1", command);
+}
