@@ -10,8 +10,10 @@ USERS = ("ann", "bob")
 SETTLE = "settle"
 UPGRADE = "upgrade"
 KILL_CLIENT = "kill-client"
-# These faults are skipped if a host is damaged already.
-HOME_LOSSES = ("lose-home", "shut-down-home")
+# These faults take a site down, and wait for its alert. An earlier fault's alert could stand in for that, so they come
+# first in their round.
+OUTAGES = ("hang", "lose-home", "shut-down-home", "lose-both-copies")
+FAULTS_PER_ROUND = 3
 
 
 @dataclass(frozen=True)
@@ -30,7 +32,9 @@ def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> l
     """Returns rounds that each end with SETTLE. Every third has no faults, so that false alerts show."""
     dice = random.Random(seed)
     action_deck = _deal(dice, [name for name in actions if name != UPGRADE])
-    fault_deck = _deal(dice, faults)
+    outages = [name for name in faults if name in OUTAGES]
+    outage_deck = _deal(dice, outages)
+    fault_deck = _deal(dice, [name for name in faults if name not in OUTAGES])
     steps = []
     if UPGRADE in actions and (seed % 2 == 0 or set(actions) == {UPGRADE}):
         # The last release has known faults, so nothing else runs on it.
@@ -39,11 +43,21 @@ def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> l
             upgrade = replace(upgrade, kill_after=dice.randint(5, 40))
         steps += [upgrade, Step(SETTLE)]
     for number in range(rounds):
+        has_faults = number % 3 != 0
+        fault_count = FAULTS_PER_ROUND if has_faults else 0
+        if has_faults and outages:
+            outage = next(outage_deck)
+            # The first of each kind meets a healthy swarm, and later ones begin during a command.
+            is_repeated = any(step.action == outage for step in steps)
+            batch = _actions(dice, action_deck) if is_repeated else []
+            _add_fault(dice, batch, outage)
+            steps += batch
+            fault_count -= 1
         round_faults: list[str] = []
         for position in range(4):
             batch = _actions(dice, action_deck)
-            if faults and number % 3 != 0 and position == 1:
-                round_faults = sorted(islice(fault_deck, 3), key=lambda fault: fault not in HOME_LOSSES)
+            if position == 1:
+                round_faults = list(islice(fault_deck, fault_count))
             if round_faults:
                 _add_fault(dice, batch, round_faults.pop(0))
             steps += batch

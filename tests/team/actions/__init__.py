@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from ..actor import Actor
 from ..plan import UPGRADE
-from . import compose, data, faults, nodes, reboots, releases
+from . import compose, data, faults, nodes, outages, reboots, releases
 
 Action = Callable[[Actor], None]
 
@@ -46,9 +46,10 @@ FAULTS: dict[str, Action] = {
     "kill-daemon": faults.kill_daemon,
     "dead-daemon": faults.dead_daemon,
     "crash": faults.crash,
-    "hang": faults.hang,
-    "lose-home": faults.lose_home,
-    "shut-down-home": faults.shut_down_home,
+    "hang": outages.hang,
+    "lose-home": outages.lose_home,
+    "shut-down-home": outages.shut_down_home,
+    "lose-both-copies": outages.lose_both_copies,
 }
 
 # A healthy swarm in which nobody else works has no reason to refuse these.

@@ -41,7 +41,7 @@ def _enable_backups(actor: Actor) -> None:
             world.has_backups = True
 
 
-def _back_up(actor: Actor, project: Project) -> Backup:
+def back_up(actor: Actor, project: Project) -> Backup:
     _enable_backups(actor)
     start = time.time()
     output = actor.shoal(f"backup create {project.service}")
@@ -55,13 +55,13 @@ def _back_up(actor: Actor, project: Project) -> Backup:
 
 def _some_backup(actor: Actor, project: Project) -> Backup:
     backups = [backup for backup in project.backups if backup.service == project.service]
-    return actor.dice.choice(backups[-2:]) if backups else _back_up(actor, project)
+    return actor.dice.choice(backups[-2:]) if backups else back_up(actor, project)
 
 
 def backup(actor: Actor) -> None:
     project = actor.dice.choice(actor.world.projects)
     with project.data_lock:
-        _back_up(actor, project)
+        back_up(actor, project)
 
 
 def switch(actor: Actor, project: Project, command: str, requested: float | None = None) -> str:
@@ -116,15 +116,24 @@ def drill(actor: Actor) -> None:
             actor.confirm(any("ago" in proof for proof in proofs), f"the restore is not proven: {proofs}")
 
 
-def failover(actor: Actor) -> None:
-    shop = actor.world.shop
+def await_standby(actor: Actor) -> str:
+    """Returns the host with the standby copy of the shop's database."""
+    hosts: list[str] = []
 
     def has_copy() -> bool:
-        return any(row["StandbyAge"] != "none" for row in actor.rows(f"backup status {shop.service}"))
+        rows = actor.rows(f"backup status {actor.world.shop.service}")
+        hosts.extend(row["Standby"] for row in rows if row["StandbyAge"] != "none")
+        return bool(hosts)
 
+    if not actor.wait_until(has_copy, 2 * limits.STANDBY_INTERVAL):
+        raise Skipped("there is no standby copy")
+    return hosts[0]
+
+
+def failover(actor: Actor) -> None:
+    shop = actor.world.shop
     with shop.data_lock:
-        if not actor.wait_until(has_copy, 2 * limits.STANDBY_INTERVAL):
-            raise Skipped("there is no standby copy")
+        await_standby(actor)
         output = switch(actor, shop, f"service failover --yes {shop.service}")
         targets = re.findall(r"failed over to (host\d+)", output)
         actor.confirm(targets, f"it names no new node: {output}")

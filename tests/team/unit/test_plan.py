@@ -21,6 +21,13 @@ class Plans(unittest.TestCase):
         self.assertEqual({step.action for step in generate(2)}, {*ACTIONS, *FAULTS, SETTLE})
         self.assertTrue(any(step.kill_after for step in generate(2)))
 
+    def test_each_outage_first_meets_a_healthy_swarm(self) -> None:
+        batches = plan.batches(generate(2))
+        for outage in plan.OUTAGES:
+            first = next(index for index, batch in enumerate(batches) if batch[-1].action == outage)
+            self.assertEqual(len(batches[first]), 1)
+            self.assertEqual(batches[first - 1], [Step(SETTLE)])
+
     def test_a_sublist_settles_alone_and_last(self) -> None:
         joiner = Step("move", joins_after=0)
         settle = Step(SETTLE)
