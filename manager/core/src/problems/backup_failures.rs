@@ -12,6 +12,7 @@ use crate::volumes::backed_up::BackedUpSlot;
 
 const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
 const MISSING_REPOSITORY: &str = "had backups, but is missing now";
+const LOCKED: &str = "repository is already locked";
 const FREEZE_LIMIT: &str = "the freeze reached its limit";
 /// The verdict of `restic check`.
 const DAMAGE: &str = "repository contains errors";
@@ -23,7 +24,9 @@ pub(super) enum BackupFailure {
     /// The snapshot took longer than `shoal.snapshot.max-freeze`.
     FreezeLimit,
     MissingRepository,
-    /// restic could not use the repository.
+    /// Another restic holds the repository's lock, or has died with it.
+    Locked,
+    /// restic could not use the repository for another reason.
     Storage,
     /// Any other error, with its text.
     Other(String),
@@ -57,6 +60,8 @@ impl BackupFailure {
     fn of_repository(error: &str) -> Self {
         if error.contains(MISSING_REPOSITORY) {
             Self::MissingRepository
+        } else if error.contains(LOCKED) {
+            Self::Locked
         } else {
             Self::Storage
         }
@@ -113,34 +118,44 @@ pub(super) fn is_damaged(record: &BackupRecord) -> bool {
     verification.is_some_and(|outcome| outcome.failures > 0 && outcome.message.contains(DAMAGE))
 }
 
-/// Returns the advice for replacing the slot's repository, if it is missing or damaged.
-pub(super) fn replacement_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
-    let first_step = match BackupFailure::of(record, Activity::Backup) {
-        Some(BackupFailure::MissingRepository) => {
-            "Mount or repair its storage. If the backups are lost for good, move any remaining files away"
-        }
-        None if is_damaged(record) => {
+/// Returns the advice for the slot's repository, if it is missing, damaged or locked.
+pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
+    let restic = |arguments: &str| restic_command(slot, record, uses_default, arguments);
+    match BackupFailure::of(record, Activity::Backup) {
+        Some(BackupFailure::MissingRepository) => Some(format!(
+            "Mount or repair its storage. If the backups are lost for good, move any remaining files away, and create \
+             an empty repository with {}.",
+            restic("init")?
+        )),
+        None if is_damaged(record) => Some(format!(
             "New backups would reuse the damaged files. Rename the repository in its storage, which keeps its intact \
-             backups"
-        }
+             backups, and create an empty repository with {}.",
+            restic("init")?
+        )),
+        Some(BackupFailure::Locked) => Some(format!(
+            "If the restic that has the lock still runs, let it finish. If it has died, its lock expires after 30 \
+             minutes, or you can remove it with {}.",
+            restic("unlock --remove-all")?
+        )),
         Some(
             BackupFailure::Command(_) | BackupFailure::FreezeLimit | BackupFailure::Storage | BackupFailure::Other(_),
         )
-        | None => return None,
-    };
-    Some(format!(
-        "{first_step}, and {}",
-        init_advice(slot, record, uses_default)?
-    ))
+        | None => None,
+    }
 }
 
-/// Returns a clause with the command that creates the repository, with the password that Shoal will use for it.
-fn init_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
+/// Returns a clause with the command that runs restic on the repository, with the password that Shoal uses for it.
+fn restic_command(
+    slot: &BackedUpSlot<'_>,
+    record: &BackupRecord,
+    uses_default: bool,
+    arguments: &str,
+) -> Option<String> {
     let (location, _) = record.repository.as_ref()?;
     if !is_safe_to_paste(location) || location.contains(' ') {
         return None;
     }
-    let mut command = format!("restic -r {location} init");
+    let mut command = format!("restic -r {location} {arguments}");
     if uses_default && let Some(service) = slot.service {
         let owner = format!("{}/{}", service.spec.stack().unwrap_or_default(), service.spec.name);
         if !is_safe_to_paste(&owner) || owner.contains(' ') {
@@ -154,7 +169,5 @@ fn init_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: boo
     } else {
         "a file with the backup secret's variables"
     };
-    Some(format!(
-        "create an empty repository with `(set -a; . ./FILE && {command})`, where FILE is {file}."
-    ))
+    Some(format!("`(set -a; . ./FILE && {command})`, where FILE is {file}"))
 }

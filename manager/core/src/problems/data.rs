@@ -7,13 +7,13 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
+    Activity, BackupRecord, DrillPlan, NodeId, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
 };
 
 use super::backup_failures::{
-    BackupFailure, describe_command_exit, describe_freeze_limit, freeze_advice, is_damaged, replacement_advice,
+    BackupFailure, describe_command_exit, describe_freeze_limit, freeze_advice, is_damaged, repository_advice,
 };
-use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, subject};
+use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, subject};
 use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
@@ -312,7 +312,10 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         Some(BackupFailure::Command(code)) => describe_command_exit(*code),
         Some(BackupFailure::FreezeLimit) => describe_freeze_limit(&slot),
         Some(BackupFailure::Other(_)) if runs_command(&slot, activity) => ERROR_LEFT_OUT.to_owned(),
-        Some(BackupFailure::Other(_) | BackupFailure::Storage | BackupFailure::MissingRepository) | None => description,
+        Some(
+            BackupFailure::Other(_) | BackupFailure::Storage | BackupFailure::MissingRepository | BackupFailure::Locked,
+        )
+        | None => description,
     };
 
     let repair = if may_name_other_services {
@@ -320,7 +323,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     } else if failure == Some(BackupFailure::FreezeLimit) {
         freeze_advice(&slot)
     } else if activity == Activity::Backup {
-        replacement_advice(&slot, record, uses_default)
+        repository_advice(&slot, record, uses_default)
     } else {
         None
     };
@@ -344,30 +347,41 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     finding.cause = lost_node;
     finding.problem.severity = severity;
     finding.suspects.extend(waiting_service(&slot, record));
-    let is_own_failure = matches!(failure, Some(BackupFailure::Command(_) | BackupFailure::FreezeLimit));
+    let is_own_failure = matches!(
+        failure,
+        Some(BackupFailure::Command(_) | BackupFailure::FreezeLimit | BackupFailure::Locked)
+    );
     if uses_default && has_failed && !is_own_failure {
         finding.shared = failure.map(SharedCause::DefaultBackups);
     }
-    // A snapshot needs space on the node that receives it.
+    if !has_succeeded
+        && !is_data_missing
+        && let Some(node) = full_receiver(&slot, observed, record, activity)
+    {
+        finding
+            .suspects
+            .push(Suspect::possible(Subject::Node(node), Rule::DiskFull));
+    }
+}
+
+/// Returns the node that receives the activity's snapshot, if a full disk there may have made it fail.
+fn full_receiver(
+    slot: &BackedUpSlot<'_>,
+    observed: &Observations,
+    record: &BackupRecord,
+    activity: Activity,
+) -> Option<NodeId> {
     let receiver = if activity == Activity::Standby {
-        record.standby.as_ref().map(|standby| standby.copy.node)
+        record.standby.as_ref()?.copy.node
     } else {
-        record.home
+        record.home?
     };
     let spec = slot
         .service
         .map(|service| service.spec.task.clone())
         .unwrap_or_default();
-    if !has_succeeded
-        && !is_data_missing
-        && let Some(node) = receiver.and_then(|id| tables.node(id))
-        && node.status.pressure.disk_space
-        && disks::may_affect(tables, observed, node.id, &spec)
-    {
-        finding
-            .suspects
-            .push(Suspect::possible(Subject::Node(node.id), Rule::DiskFull));
-    }
+    let is_full = slot.tables.node(receiver)?.status.pressure.disk_space;
+    (is_full && disks::may_affect(slot.tables, observed, receiver, &spec)).then_some(receiver)
 }
 
 fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> String {

@@ -345,3 +345,15 @@ fn a_freeze_that_is_too_long_gets_a_higher_limit() {
         assert_eq!(problem.fix.split('`').nth(1), Some(&*command), "{problem:?}");
     }
 }
+
+#[test]
+fn each_locked_repository_gets_the_command_that_unlocks_it() {
+    let swarm = fail_two_stacks("restic failed (exit status: 1): repository is already locked exclusively by PID 1");
+    let records = swarm.announced();
+    assert_eq!(records.len(), 2, "{records:#?}");
+    for record in records {
+        let problem = &record.problem;
+        let ending = format!("/services/{} unlock --remove-all)", problem.subject.service);
+        assert!(problem.fix.split('`').nth(1).unwrap().ends_with(&ending), "{problem:?}");
+    }
+}
