@@ -84,6 +84,10 @@ pub(super) fn for_rejected(tables: &Tables, spec: &ServiceSpec, task: &Task) -> 
             "Push the image for the platform of {}, or keep the service off that node.",
             node_of(tables, task)
         )
+    } else if has("cannot be reached over HTTPS") {
+        "If the registry's certificate has expired, renew it. If it is from a private CA, put that CA's certificate in \
+         /etc/shoal/certs.d/REGISTRY/ca.crt on each node."
+            .to_owned()
     } else if has("cannot be reached") {
         "Bring the registry back, or correct its name.".to_owned()
     } else {
@@ -433,6 +437,12 @@ mod tests {
     fn a_private_image_needs_a_login() {
         let fix = fix_for(TaskState::Rejected, "pull access denied for web", None);
         assert!(fix.contains("--with-registry-auth --force web`"), "{fix}");
+    }
+
+    #[test]
+    fn a_failed_handshake_blames_the_registry_s_certificate() {
+        let fix = fix_for(TaskState::Rejected, "registry r cannot be reached over HTTPS", None);
+        assert!(fix.starts_with("If the registry's certificate"), "{fix}");
     }
 
     #[test]
