@@ -4,7 +4,7 @@
 //! Each is a clause with its commands in backticks. None quotes a task's output or environment.
 
 use shoal_proto::model::{COMPOSE_SERVICE_LABEL, ServiceSpec, Task};
-use shoal_syntax::label::COMPOSE_CONTAINER;
+use shoal_syntax::label::{CHECKOUT, COMPOSE_CONTAINER};
 use shoal_syntax::reference::is_reference;
 
 /// Returns the remedy for a task that ran out of memory, failed its health check or could not get its image.
@@ -200,6 +200,18 @@ pub(crate) fn fresh_container(spec: &ServiceSpec) -> String {
     }
 }
 
+/// Returns the command that sends the edits of a project's files and restarts the service, if it mounts such files.
+pub(crate) fn send_edits(spec: &ServiceSpec) -> Option<String> {
+    if !spec.labels.contains_key(CHECKOUT) {
+        return None;
+    }
+    if spec.task.container.labels.contains_key(COMPOSE_CONTAINER) {
+        Some(format!("shoal compose restart {}", name_in_file(spec)?))
+    } else {
+        Some(up_command(spec).to_owned())
+    }
+}
+
 fn name_in_file(spec: &ServiceSpec) -> Option<&str> {
     let prefix = format!("{}_", spec.stack()?);
     Some(spec.name.strip_prefix(&prefix).unwrap_or(&spec.name))
@@ -224,5 +236,8 @@ mod tests {
             .insert(COMPOSE_CONTAINER.to_owned(), "1".to_owned());
         assert_eq!(up_command(&spec), "shoal compose up -d");
         assert!(fresh_container(&spec).contains("--force-recreate web`"));
+        assert_eq!(send_edits(&spec), None);
+        spec.labels.insert(CHECKOUT.to_owned(), "digest".to_owned());
+        assert_eq!(send_edits(&spec).unwrap(), "shoal compose restart web");
     }
 }

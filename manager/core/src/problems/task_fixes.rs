@@ -8,7 +8,7 @@ use super::data::shares_with_other_stack;
 use super::error_remedies::remedy_in;
 use super::slots::{lacks_command, may_quote_environment, node_of, was_stopped_by_worker};
 use crate::constraint::Constraint;
-use crate::explain::remedies::{for_health_check, in_compose_file};
+use crate::explain::remedies::{for_health_check, in_compose_file, send_edits};
 use crate::limits::DEPENDENCIES_NAMED_MAX;
 use crate::names::node_name;
 use crate::plan::tasks::new_task;
@@ -205,7 +205,14 @@ pub(super) fn with_end_of_backoff(spec: &ServiceSpec, advice: &str) -> String {
     if has_retry(advice, name) {
         return advice.to_owned();
     }
-    let mut fix = format!("{advice} After a repair, `shoal service update --force {name}` ends the restart backoff.");
+    let restart = format!("`shoal service update --force {name}` ends the restart backoff.");
+    let mut fix = match send_edits(spec) {
+        Some(command) => format!(
+            "{advice} If you correct a file of the project, send it with `{command}` in the project's directory. After \
+             any other repair, {restart}"
+        ),
+        None => format!("{advice} After a repair, {restart}"),
+    };
     if data_paths(&spec.task).next().is_some() {
         fix += " To repair the disk of a host path, stop the service first, because a waiting task keeps it mounted.";
     }
