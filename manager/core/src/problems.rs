@@ -23,6 +23,7 @@ mod rollbacks;
 mod route_causes;
 mod routes;
 mod schedules;
+mod server_changes;
 mod services;
 mod shared_causes;
 mod slots;

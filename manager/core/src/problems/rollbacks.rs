@@ -376,16 +376,27 @@ pub(super) fn change_elsewhere(
     None
 }
 
-/// Describes an entry that has removed or added its service, unless that was undone.
+/// Describes an entry that has removed or added its service, unless that was undone or undoes a removal.
 fn removal_or_addition(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> Option<String> {
     let exists = tables.service_named(&entry.name).is_some();
     // Docker's client creates a stack's services one by one.
     let is_deploy = revision.origin != RevisionOrigin::Direct;
     match (&entry.before, &entry.after) {
         (Some(spec), None) if !exists && !spec.mode.is_job() => Some(format!("removed {}", entry.name)),
-        (None, Some(_)) if exists && is_deploy => Some(format!("added {}", entry.name)),
+        (None, Some(_)) if exists && is_deploy && !was_removed(tables, &revision.stack, &entry.name) => {
+            Some(format!("added {}", entry.name))
+        }
         _ => None,
     }
+}
+
+/// Returns whether a stored revision of the stack has removed a service with this name.
+pub(super) fn was_removed(tables: &Tables, stack: &str, name: &str) -> bool {
+    let revisions = tables.stack_revisions(stack);
+    let mut entries = revisions
+        .iter()
+        .filter_map(|revision| tables.entry_named(revision.id, name));
+    entries.any(|entry| entry.before.is_some() && entry.after.is_none())
 }
 
 pub(super) fn revision_name(revision: &StackRevision) -> String {

@@ -19,6 +19,7 @@ use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
     reverted_migration, rollback_before_errors,
 };
+use super::server_changes::recreated_server;
 use super::slots::Slots;
 use super::task_fixes::{is_safe_to_paste, logs_command};
 use super::undo::service_rollback;
@@ -101,6 +102,7 @@ pub(super) fn likely_cause(
     } else {
         if !lacks_server {
             leads.extend(absent_nearby(check, service, dependencies));
+            leads.extend(recreated_server(tables, service, dependencies, onset));
         }
         // The site's own release often is that of its neighbours too.
         if fault.is_none() && !has_rollback && was_just_rolled_back(check, service, since) {

@@ -54,6 +54,9 @@ pub(super) fn stack_rollback(
     // The user has declared that the earlier secrets no longer work.
     let mut keeps_secrets = undone.any(|revision| revision.policy.keeps_secrets);
     let restored = restored_specs(tables, target);
+    if let Some(warning) = lost_dependency_warning(failing, &restored) {
+        return format!("{warning} {}", without_rollback(tables, failing, earlier));
+    }
     let mut effects = Vec::new();
     let mut effects_on_others = Vec::new();
     for (name, spec) in &restored {
@@ -178,6 +181,20 @@ fn removed_server_warning(tables: &Tables, current: &ServiceSpec, earlier: &Serv
     Some(format!(
         "Do not roll back {} alone: its earlier settings name a service that no longer exists.",
         current.name
+    ))
+}
+
+/// Returns a warning if the rollback would remove a service that the failing one still depends on afterwards.
+fn lost_dependency_warning(failing: &ServiceSpec, restored: &RestoredSpecs) -> Option<String> {
+    let spec = match restored.get(&failing.name) {
+        Some(earlier) => earlier.as_deref()?,
+        None => failing,
+    };
+    let mut dependencies = spec.dependencies().ok()?.into_iter();
+    let (name, _) = dependencies.find(|(name, _)| restored.get(name).is_some_and(Option::is_none))?;
+    Some(format!(
+        "Do not roll back: that would remove {name}, on which {} depends.",
+        failing.name
     ))
 }
 

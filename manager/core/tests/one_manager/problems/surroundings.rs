@@ -308,3 +308,25 @@ fn a_full_network_is_one_message_that_names_the_scaling() {
     swarm.wait(400);
     assert_eq!(swarm.announced(), []);
 }
+
+#[test]
+fn a_site_is_restarted_after_its_backend_was_created_again() {
+    let mut swarm = Swarm::new();
+    let backend = in_stack("shop", "api", service("api", 1));
+    swarm.release(backend.clone(), false);
+    swarm.release(with_routes(&[SITE], in_stack("shop", "web", service("web", 1))), false);
+    swarm.wait(1000);
+    let reference = "shop_api".to_owned();
+    swarm.send(ControlRequest::RemoveService { reference });
+    swarm.wait(10);
+    swarm.release(backend, false);
+    swarm.wait(10);
+    swarm.fail_routes(&[SITE]);
+    expect(
+        &mut swarm,
+        "shop_api was created again",
+        "shoal service update --force shop_web",
+    );
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(!fix.contains("rollback"), "{fix}");
+}
