@@ -22,7 +22,7 @@ pub(super) fn change_before(tables: &Tables, service: &Service, since: Timestamp
         .or_else(|| describe_restart(service, since))
 }
 
-fn is_shortly_before(change: Timestamp, since: Timestamp) -> bool {
+pub(super) fn is_shortly_before(change: Timestamp, since: Timestamp) -> bool {
     change <= since && since.since(change) < ROUTE_RELEASE_PROVEN
 }
 
@@ -46,7 +46,7 @@ fn describe_restore(tables: &Tables, service: &Service, since: Timestamp) -> Opt
     None
 }
 
-fn describe_scaling(service: &Service, since: Timestamp) -> Option<(String, String)> {
+pub(super) fn describe_scaling(service: &Service, since: Timestamp) -> Option<(String, String)> {
     let spec = &service.spec;
     let before = service.previous_spec.as_deref()?.mode.replicas()?;
     let after = spec.mode.replicas()?;

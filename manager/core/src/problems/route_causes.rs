@@ -19,7 +19,7 @@ use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
     reverted_migration, rollback_before_errors,
 };
-use super::server_changes::recreated_server;
+use super::server_changes::{competing_client, recreated_server};
 use super::slots::Slots;
 use super::task_fixes::{is_safe_to_paste, logs_command};
 use super::undo::service_rollback;
@@ -355,7 +355,7 @@ fn change_nearby(
         .or_else(|| swarm_setting(tables, service, since))
 }
 
-/// Names a recent restore, scaling, restart or move of the site, or of one of its servers.
+/// Names a recent restore, scaling, restart or move of the site or of one of its servers, or else a competing client.
 fn other_change_nearby(
     tables: &Tables,
     service: &Service,
@@ -363,7 +363,9 @@ fn other_change_nearby(
     onset: Timestamp,
 ) -> Option<(String, String)> {
     let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
-    services.find_map(|service| change_before(tables, service, onset))
+    services
+        .find_map(|service| change_before(tables, service, onset))
+        .or_else(|| competing_client(tables, service, dependencies, onset))
 }
 
 fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {

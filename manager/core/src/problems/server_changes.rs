@@ -2,9 +2,12 @@
 //! or another client of that server has begun to use more of it.
 
 use shoal_proto::model::{Service, TaskState, Timestamp};
+use shoal_syntax::label::STOPPED;
 
-use super::dependencies::Dependencies;
+use super::dependencies::{Dependencies, names_host};
+use super::other_changes::{describe_scaling, is_shortly_before};
 use super::rollbacks::was_removed;
+use super::task_fixes::logs_command;
 use crate::limits::ROUTE_RELEASE_PROVEN;
 use crate::names::utc;
 use crate::predicates::is_live;
@@ -18,10 +21,7 @@ pub(super) fn recreated_server(
     dependencies: &Dependencies<'_>,
     onset: Timestamp,
 ) -> Option<(String, String)> {
-    let running = tables
-        .service_tasks(service.id)
-        .filter(|task| is_live(task) && task.status.state == TaskState::Running);
-    let started_at = running.map(|task| task.meta.created_at).min()?;
+    let started_at = oldest_running_task(tables, service)?;
     let is_recreated = |other: &&Service| {
         let spec = &other.spec;
         let created_at = other.meta.created_at;
@@ -41,4 +41,74 @@ pub(super) fn recreated_server(
         service.spec.name
     );
     Some((cause, fix))
+}
+
+/// Returns the cause and the fix if another client of the site's servers began to use more of them shortly before
+/// `onset`. It may have taken all of a database's connections, or hold a lock there.
+pub(super) fn competing_client(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    let servers = dependencies.servers_of(service);
+    let others = tables
+        .services()
+        .filter(|other| other.id != service.id && other.spec.stack() == service.spec.stack());
+    for other in others {
+        let Some(server) = servers.iter().find(|server| is_client_of(other, server)) else {
+            continue;
+        };
+        let found = if other.spec.mode.is_job() {
+            describe_run(tables, other, onset)
+        } else if was_scaled_up(other) {
+            describe_scaling(other, onset)
+        } else {
+            None
+        };
+        if let Some((cause, fix)) = found {
+            let name = &server.spec.name;
+            let effect = format!("Both use {name}, so that may have run out of connections, or wait for a lock.");
+            return Some((format!("{cause} {effect}"), fix));
+        }
+    }
+    None
+}
+
+fn is_client_of(client: &Service, server: &Service) -> bool {
+    let declared = client.spec.dependencies().unwrap_or_default();
+    let is_declared = declared.iter().any(|(name, _)| *name == server.spec.name);
+    client.id != server.id && (is_declared || names_host(&client.spec, &server.spec))
+}
+
+fn was_scaled_up(service: &Service) -> bool {
+    let previous = service.previous_spec.as_deref();
+    previous.is_some_and(|previous| previous.mode.replicas() < service.spec.mode.replicas())
+}
+
+/// Describes a run of the job that began shortly before `onset`, and has not ended.
+fn describe_run(tables: &Tables, job: &Service, onset: Timestamp) -> Option<(String, String)> {
+    let began_at = oldest_running_task(tables, job)?;
+    if !is_shortly_before(began_at, onset) {
+        return None;
+    }
+    let name = &job.spec.name;
+    let cause = format!(
+        "This began after job {name} started at {}, and it still runs.",
+        utc(began_at)
+    );
+    let fix = format!(
+        "{} shows what the job is doing. To stop it, run `shoal service update --label-add {STOPPED}=true {name}`. Once \
+         you have corrected it, `shoal service update --detach --label-rm {STOPPED} {name}` lets it run again.",
+        logs_command(name)
+    );
+    Some((cause, fix))
+}
+
+/// Returns when the service's oldest running task was created.
+fn oldest_running_task(tables: &Tables, service: &Service) -> Option<Timestamp> {
+    let running = tables
+        .service_tasks(service.id)
+        .filter(|task| is_live(task) && task.status.state == TaskState::Running);
+    running.map(|task| task.meta.created_at).min()
 }

@@ -332,7 +332,7 @@ fn next_status(task: &Task, image: &str, now: Timestamp) -> Option<TaskStatus> {
                 ..TaskStatus::new(TaskState::Failed, "", now)
             });
         }
-        TaskState::Running if task.job_iteration.is_some() => TaskState::Complete,
+        TaskState::Running if task.job_iteration.is_some() && image != "endless" => TaskState::Complete,
         _ => TaskState::Running,
     };
     Some(TaskStatus::new(state, "", now))

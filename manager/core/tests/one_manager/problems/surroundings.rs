@@ -3,7 +3,7 @@
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, Availability, ControlRequest, FailingRoute, HealthReport, IpamConfig, Mount, MountKind,
-    NetworkAttachmentSpec, NetworkSpec, Rule, ServiceMode, ServiceSpec,
+    NetworkAttachmentSpec, NetworkSpec, Rollback, Rule, ServiceMode, ServiceSpec,
 };
 
 use super::causes::expect;
@@ -329,4 +329,48 @@ fn a_site_is_restarted_after_its_backend_was_created_again() {
     );
     let fix = &swarm.announced()[0].problem.fix;
     assert!(!fix.contains("rollback"), "{fix}");
+}
+
+/// Returns a swarm with a site, its database and `client`, which uses that database too.
+fn with_second_client(mut client: ServiceSpec) -> Swarm {
+    let mut swarm = site_with(in_stack("shop", "db", service("db", 1)), "pg");
+    swarm.wait(1000);
+    client.task.container.env.push("DATABASE_HOST=pg".to_owned());
+    swarm.create(client);
+    swarm
+}
+
+#[test]
+fn errors_name_another_client_of_the_database_that_was_scaled_up() {
+    let mut swarm = with_second_client(in_stack("shop", "worker", service("worker", 1)));
+    swarm.wait(1000);
+    let stored = swarm.host.plane.tables().service_named("shop_worker").unwrap().clone();
+    let mut spec = Box::new(stored.spec.clone());
+    spec.mode = service("worker", 8).mode;
+    swarm.send(ControlRequest::UpdateService {
+        service: stored.id,
+        version: stored.meta.version,
+        spec,
+        rollback: Rollback::No,
+    });
+    swarm.wait(10);
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "Both use shop_db", "shoal service scale shop_worker=1");
+}
+
+#[test]
+fn errors_name_a_job_that_has_just_begun_to_use_the_database() {
+    let mut job = in_stack("shop", "report", service("endless", 1));
+    job.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    let mut swarm = with_second_client(job);
+    swarm.wait(10);
+    swarm.fail_routes(&[SITE]);
+    expect(
+        &mut swarm,
+        "job shop_report started",
+        "shoal service logs --tail 20 shop_report",
+    );
 }
