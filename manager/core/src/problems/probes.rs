@@ -1,15 +1,20 @@
 //! Finds and describes the results of a route's probes. `routes` combines them with the visitors' errors.
 
-use shoal_proto::model::{NodeState, ProbeFault, ProbeFinding, RouteProbe, Rule, Service};
+use shoal_proto::model::{NodeId, NodeState, ProbeFault, ProbeFinding, RouteProbe, Rule, Service, TaskState};
 
 use super::check::Check;
-use crate::names::node_name;
+use crate::explain::remedies::in_compose_file;
+use crate::names::{node_name, task_name};
+use crate::predicates::is_live;
 use crate::store::Tables;
+use crate::store::mounts::writes_local_data;
 
 /// A route whose probe fails or is slow.
 pub(super) struct ProbeVerdict {
     pub(super) fault: ProbeFault,
     pub(super) cause: String,
+    /// The last resort, in sentences that each begin with a space. It is empty unless the service runs on several nodes.
+    pub(super) node_advice: String,
 }
 
 /// Returns `None` if the route has no probe, or no ready node reports a fault.
@@ -31,12 +36,45 @@ pub(super) fn verdict(check: &mut Check<'_>, service: &Service, url: &str) -> Op
             cause += " With shoal.route.task-tls, that also happens if the task does not serve TLS on that port, \
                       or its certificate has expired or is refused.";
         }
+        let mut node_advice = String::new();
+        if let Some(suspect) = node_among_several(tables, service, &finding.task) {
+            cause += &format!(" That task runs on {}.", node_name(tables, suspect));
+            node_advice = advice_for_node(tables, service, suspect);
+        }
         return Some(ProbeVerdict {
             fault: finding.fault,
             cause,
+            node_advice,
         });
     }
     None
+}
+
+/// Returns the node of the running task with this name, if the service also runs on another.
+fn node_among_several(tables: &Tables, service: &Service, name: &str) -> Option<NodeId> {
+    let running = || {
+        let tasks = tables.service_tasks(service.id);
+        tasks.filter(|task| is_live(task) && task.status.state == TaskState::Running)
+    };
+    let node = running().find(|task| task_name(task) == name)?.node?;
+    running().any(|task| task.node != Some(node)).then_some(node)
+}
+
+/// A service with local data gets no command, because its task would start elsewhere without that data.
+fn advice_for_node(tables: &Tables, service: &Service, node: NodeId) -> String {
+    let spec = &service.spec;
+    let host = node_name(tables, node);
+    let mut advice = format!(
+        " If only the tasks on {host} fail, check whether that host lacks something, such as a route or a file."
+    );
+    if !writes_local_data(&spec.task) {
+        let keep = in_compose_file(spec, "deploy.placement.constraints", "include that constraint");
+        advice += &format!(
+            " To keep the service off it, run `shoal service update --constraint-add 'node.id!={node}' {}`{keep}.",
+            spec.name
+        );
+    }
+    advice
 }
 
 pub(super) fn has_task_tls(tables: &Tables, service: &Service, url: &str) -> bool {

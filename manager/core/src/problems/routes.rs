@@ -91,10 +91,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     }
     let symptom = match (&probe, error_rate) {
         (Some(probe), _) => probe.cause.clone(),
-        (None, Some(ErrorRate { percent, node, .. })) => format!(
-            "At the proxy on {}, {percent}% of them get a 5xx status, or no answer before the visitor gives up.",
-            node_name(tables, node)
-        ),
+        (None, Some(rate)) => describe_rate(tables, rate),
         (None, None) if is_known_down => String::new(),
         (None, None) => return,
     };
@@ -117,6 +114,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
             Some(found) if has_slow_probe && fault.is_none() => found,
             Some(_) | None => likely_cause(check, service, url, &dependencies, fault),
         };
+        let advice = advice + probe.as_ref().map_or("", |probe| &probe.node_advice);
         (format!("{symptom} {hint}"), with_details(&advice, service, url))
     });
     check.work += tables.problem_records().count();
@@ -158,6 +156,14 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     } else if error_rate.is_some_and(|rate| rate.percent >= ROUTE_DOWN_PERCENT) {
         finding.problem.severity = Severity::Critical;
     }
+}
+
+fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
+    format!(
+        "At the proxy on {}, {}% of them get a 5xx status, or no answer before the visitor gives up.",
+        node_name(tables, rate.node),
+        rate.percent
+    )
 }
 
 /// Relates the errors to full disks and blocked overlay ports where the site or its servers run.

@@ -275,3 +275,22 @@ fn a_site_without_a_probe_names_its_sign_in_service() {
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains("`shoal service update --force sso_auth`"), "{fix}");
 }
+
+#[test]
+fn a_probe_names_the_node_of_a_failing_replica() {
+    let mut swarm = Swarm::new();
+    swarm.create(probed(service("web", 2)));
+    swarm.wait(30);
+    let slot = swarm.host.plane.tables().node_tasks(worker()).next().unwrap().slot;
+    swarm.report(HealthReport {
+        route_probes: vec![ProbeFinding {
+            url: SITE.to_owned(),
+            task: format!("web.{slot}"),
+            fault: ProbeFault::Status(500),
+        }],
+        ..HealthReport::default()
+    });
+    expect(&mut swarm, "That task runs on two.", "shoal service logs --tail 20 web");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains(&format!("'node.id!={}' web`", worker())), "{fix}");
+}
