@@ -3,8 +3,8 @@
 //!
 //! Each is a clause with its commands in backticks. None quotes a task's output or environment.
 
-use shoal_proto::model::{COMPOSE_SERVICE_LABEL, ServiceSpec, Task};
-use shoal_syntax::label::{CHECKOUT, COMPOSE_CONTAINER};
+use shoal_proto::model::{COMPOSE_SERVICE_LABEL, Mount, MountKind, ServiceSpec, Task};
+use shoal_syntax::label::{CHECKOUT, COMPOSE_CONTAINER, FILL_FROM};
 use shoal_syntax::reference::is_reference;
 
 /// Returns the remedy for a task that ran out of memory, failed its health check or could not get its image.
@@ -202,7 +202,10 @@ pub(crate) fn fresh_container(spec: &ServiceSpec) -> String {
 
 /// Returns the command that sends the edits of a project's files and restarts the service, if it mounts such files.
 pub(crate) fn send_edits(spec: &ServiceSpec) -> Option<String> {
-    if !spec.labels.contains_key(CHECKOUT) {
+    let is_writable_project_path = |mount: &Mount| matches!(&mount.kind, MountKind::Volume { options, .. } if options.labels.contains_key(FILL_FROM));
+    // Only the paths that are sent with each release leave this label.
+    let has_sent_paths = spec.labels.contains_key(CHECKOUT);
+    if !has_sent_paths && !spec.task.container.mounts.iter().any(is_writable_project_path) {
         return None;
     }
     if spec.task.container.labels.contains_key(COMPOSE_CONTAINER) {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ActorKind, AlertRequest, Availability, ControlRequest, FailingRoute, HealthReport, PathFaults, ProbeFault,
-    ProbeFinding, RestartCondition, Rule, ServiceMode, ServiceSpec, Severity, SilenceScope, TaskExit, TaskState,
-    TaskStatus, Timestamp, UpdateOrder,
+    ActorKind, AlertRequest, Availability, ControlRequest, FailingRoute, HealthReport, MountKind, PathFaults,
+    ProbeFault, ProbeFinding, RestartCondition, Rule, ServiceMode, ServiceSpec, Severity, SilenceScope, TaskExit,
+    TaskState, TaskStatus, Timestamp, UpdateOrder,
 };
 
 use super::incidents::with_volume;
@@ -768,4 +768,19 @@ fn a_renamed_host_gets_a_new_constraint() {
     let command =
         "shoal service update --constraint-rm 'node.hostname==two' --constraint-add 'node.hostname==db-1' web";
     expect(&mut swarm, "its node.hostname is now db-1", command);
+}
+
+#[test]
+fn a_crash_with_a_writable_project_path_names_the_command_that_sends_edits() {
+    let mut swarm = Swarm::new();
+    let mut spec = with_volume(in_stack("shop", "web", service("error-killed", 1)));
+    let MountKind::Volume { options, .. } = &mut spec.task.container.mounts[0].kind else {
+        panic!("expected a volume")
+    };
+    let image = format!("files@sha256:{}", "0".repeat(64));
+    options.labels.insert("shoal.fill-from".to_owned(), image);
+    swarm.create(spec);
+    swarm.wait(100);
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("send it with `shoal up`"), "{fix}");
 }
