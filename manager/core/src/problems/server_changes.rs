@@ -98,8 +98,9 @@ fn describe_run(tables: &Tables, job: &Service, onset: Timestamp) -> Option<(Str
         utc(began_at)
     );
     let fix = format!(
-        "{} shows what the job is doing. To stop it, run `shoal service update --label-add {STOPPED}=true {name}`. Once \
-         you have corrected it, `shoal service update --detach --label-rm {STOPPED} {name}` lets it run again.",
+        "{} shows what the job is doing. To stop it, run `shoal service update --label-add {STOPPED}=true {name}`. If \
+         the site still fails then, the job's last query goes on: restart the database. Correct the job before you \
+         remove that label or deploy the stack again, because it may then run at once.",
         logs_command(name)
     );
     Some((cause, fix))

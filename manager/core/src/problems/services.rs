@@ -938,7 +938,7 @@ impl AvailabilityRules<'_> {
     }
 }
 
-/// Describes the job's last failed task, whatever its spec.
+/// Describes the job's last failed task, whatever its spec, or else the one that was stopped.
 fn describe_earlier_failure(tables: &Tables, job: &Service) -> String {
     let failed = tables.service_tasks(job.id).filter(|task| has_failed(task));
     match failed.max_by_key(|task| task.status.timestamp) {
@@ -946,6 +946,12 @@ fn describe_earlier_failure(tables: &Tables, job: &Service) -> String {
             "{} That was before the job's last update.",
             describe_failure(tables, task)
         ),
+        None if tables
+            .service_tasks(job.id)
+            .any(|task| task.status.state == TaskState::Shutdown) =>
+        {
+            "Its task was stopped before it had finished.".to_owned()
+        }
         None => "Its task is no longer stored.".to_owned(),
     }
 }
