@@ -273,7 +273,7 @@ pub(super) fn for_renamed_node(tables: &Tables, service: &Service) -> Option<(St
             spec.name
         );
         let keep = in_compose_file(spec, "deploy.placement.constraints", "the new ones");
-        let fix = format!("To keep it on that node, run `{command}`{keep}.");
+        let fix = format!("To keep it on that node, run `{command}`{keep}. The remaining steps are alternatives.");
         return is_safe_command(&command).then_some((cause, fix));
     }
     None
