@@ -36,17 +36,19 @@ def hang(actor: Actor) -> None:
 
 
 def lose_home(actor: Actor) -> None:
-    _lose_home(actor, is_clean=False)
+    _lose_home(actor, actor.dice.choice(actor.world.projects), is_clean=False)
 
 
 def shut_down_home(actor: Actor) -> None:
-    _lose_home(actor, is_clean=True)
+    world = actor.world
+    # An automatic failover would end the outage before it needs an alert.
+    project = world.notes if world.shop.fails_over_automatically else actor.dice.choice(world.projects)
+    _lose_home(actor, project, is_clean=True)
 
 
-def _lose_home(actor: Actor, *, is_clean: bool) -> None:
+def _lose_home(actor: Actor, project: Project, *, is_clean: bool) -> None:
     """A database's host is shut down or loses power."""
     world = actor.world
-    project = actor.dice.choice(world.projects)
     _await_end_of_reboots(actor)
     with world.members_lock, project.release_lock, project.data_lock:
         _check_can_spare_host(actor, project)
