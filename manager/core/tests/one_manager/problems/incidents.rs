@@ -374,3 +374,20 @@ fn a_crash_loop_names_the_site_behind_a_chain_and_the_end_of_the_backoff() {
         "{view:?}"
     );
 }
+
+#[test]
+fn a_run_that_the_user_has_stopped_is_described_as_stopped() {
+    let mut swarm = Swarm::new();
+    swarm.create(labelled("schedule", "0 * * * *", job("endless")));
+    edit_web(&mut swarm, |spec| spec.task.force_update = 1);
+    swarm.wait(30);
+    edit_web(&mut swarm, |spec| *spec = labelled("stopped", "true", spec.clone()));
+    swarm.wait(30);
+    edit_web(&mut swarm, |spec| {
+        spec.labels.remove("shoal.stopped");
+    });
+    swarm.wait(30);
+    let records = swarm.announced();
+    assert_eq!(records.len(), 1, "{records:#?}");
+    assert!(records[0].problem.cause.contains("was stopped"), "{records:#?}");
+}
