@@ -344,7 +344,12 @@ impl BackupRun<'_> {
         if has_retention && let Some(larger_backup) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
             let retag: &[&str] = &["tag", "--remove", SCHEDULED, "--add", KEPT, &larger_backup.id];
             self.job.wait(self.restic.query(retag))??;
-            success.warn("the data has shrunk to half or less, so retention keeps the backup before this one for good");
+            // The swarm's state shrinks in ordinary use, as when stacks are removed, so that raises no alert.
+            if self.job.assignment.subject != BackupRecord::SWARM {
+                success.warn(
+                    "the data has shrunk to half or less, so retention keeps the backup before this one for good",
+                );
+            }
         }
         // restic keeps whole seconds, and the managers compare this time with that of a restored backup.
         let time = Timestamp(upload.time.0 - upload.time.0 % 1_000_000_000);

@@ -422,3 +422,27 @@ fn one_command_protects_the_state_and_a_service_without_labels() {
         restic --no-cache -q -r "$1/services/app" dump latest /data/data/rows"#;
     assert_eq!(run_ok("sh", &["-c", script, &file, &base]), "600\none");
 }
+
+#[test]
+fn a_state_that_shrinks_keeps_its_earlier_backup_and_raises_no_alert() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let manager = &swarm.hosts[0];
+    manager.create_secret("large", &"x".repeat(400_000));
+    let location = format!("{}/backups", swarm.directory().display());
+    let file = format!("{location}.recovery");
+    let schedule = "* * * * *";
+    manager
+        .shoal(&["backup", "enable", &location, "--output", &file, "--schedule", schedule])
+        .ok();
+    let wait_for_kind = |kind: &str| {
+        wait_until_eq(&format!("a backup is {kind}"), TIMEOUT * 3, &true, || {
+            let kinds = manager.shoal_line("backup ls --swarm --format {{.Kind}}");
+            kinds.out.contains(kind)
+        });
+    };
+    wait_for_kind("scheduled");
+    swarm.cli_ok("secret rm large");
+    wait_for_kind("kept");
+    let state = manager.wait_backup_status("swarm", |state| state["Running"]["backup"].is_null());
+    assert!(!state["Problems"].to_string().contains("shrunk"), "{state}");
+}
