@@ -28,24 +28,46 @@ def directory(text: str) -> Path:
     return Path(text).resolve()
 
 
+def release_directory(text: str) -> Path:
+    path = directory(text)
+    if not has_packages(path) and not (path / "shoald").is_file():
+        raise argparse.ArgumentTypeError(f"{text} has neither release files nor shoald")
+    return path
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text} is too small; give at least 1")
+    return int(text)
+
+
+def plan_file(text: str) -> list[Step]:
+    try:
+        return plan.decode(Path(text).read_text())
+    except (OSError, TypeError, ValueError) as error:
+        raise argparse.ArgumentTypeError(f"{text} is not a plan: {error}") from error
+
+
 def parse_arguments() -> argparse.Namespace:
     names = [*ACTIONS, *FAULTS, KILL_CLIENT]
     parser = argparse.ArgumentParser(prog="tests/team/run.sh", description=__doc__, allow_abbrev=False)
     add = parser.add_argument
-    add("--release", type=directory, required=True, metavar="DIR", help="release files, or the three programs")
-    add("--old", type=directory, metavar="DIR", help="the last release's files; without them, nothing is upgraded")
+    add("--release", type=release_directory, required=True, metavar="DIR", help="release files, or the programs")
+    add("--old", type=release_directory, metavar="DIR", help="the last release's files, to test the upgrade")
     add("--seed", type=int, default=random.randrange(10**9), help="the first plan's seed (default: random)")
     add("--minutes", type=float, help="begin no step after this time (default: run one plan)")
     add("--only", type=lambda text: text.split(","), metavar="ACTIONS", help=f"some of: {', '.join(names)}")
-    add("--rounds", type=int, default=9, help="rounds in a plan (default: 9)")
+    add("--rounds", type=positive, default=9, help="rounds in a plan (default: 9)")
     add("--hosts", type=int, default=4, choices=[2, 3, 4], help="the fourth begins as a spare (default: 4)")
     add("--shrink-minutes", type=float, default=20, help="time for shortening a failed plan (default: 20)")
-    add("--replay", type=Path, metavar="FILE", help="run this plan.jsonl instead")
+    add("--replay", type=plan_file, metavar="FILE", help="run this plan.jsonl instead")
     add("--logs", type=directory, metavar="DIR", help="where to keep a failure's logs (default: TMPDIR)")
     arguments = parser.parse_args()
-    if arguments.replay:
-        steps = plan.decode(arguments.replay.read_text())
-        arguments.only = sorted({step.action for step in steps} - {plan.SETTLE})
+    is_selection = arguments.only is not None and arguments.replay is None
+    if arguments.replay is not None:
+        if arguments.minutes:
+            parser.error("--minutes could end a replay before its last step; leave it out")
+        arguments.only = sorted({step.action for step in arguments.replay} - {plan.SETTLE})
     if arguments.only is None:
         arguments.only = [name for name in names if arguments.old or name != UPGRADE]
     for name in arguments.only:
@@ -55,12 +77,16 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("an upgrade needs --old")
     if UPGRADE in arguments.only and not has_packages(arguments.release):
         parser.error(f"an upgrade needs release files, and {arguments.release} has none; run deploy/package.sh")
+    if is_selection and not arguments.minutes:
+        planned = plan.names_in(steps_for(arguments, arguments.seed))
+        if missing := [name for name in arguments.only if name not in planned]:
+            parser.error(f"the plan of seed {arguments.seed} lacks {', '.join(missing)}; add rounds or actions")
     return arguments
 
 
 def steps_for(arguments: argparse.Namespace, seed: int) -> list[Step]:
-    if arguments.replay:
-        return plan.decode(arguments.replay.read_text())
+    if arguments.replay is not None:
+        return list(arguments.replay)
     actions = [name for name in arguments.only if name in ACTIONS]
     faults = [name for name in arguments.only if name not in ACTIONS]
     return plan.generate(seed, arguments.rounds, actions, faults)
@@ -121,7 +147,8 @@ def main() -> int:
             break
     print_summary(arguments.only, counts)
     untested = [name for name in arguments.only if not counts[name, "succeeded"]]
-    if untested and seconds >= limits.LONG_RUN:
+    has_tested_nothing = untested == arguments.only
+    if has_tested_nothing or (untested and seconds >= limits.LONG_RUN):
         print(f"FAILED: these never succeeded: {', '.join(untested)}\nLogs: {logs}")
         return 1
     shutil.rmtree(logs)

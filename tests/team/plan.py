@@ -92,6 +92,14 @@ def _add_fault(dice: random.Random, batch: list[Step], fault: str) -> None:
         batch[0] = replace(batch[0], kill_after=delay * dice.choice([1, 1, 4]))
 
 
+def names_in(steps: list[Step]) -> set[str]:
+    """Returns the plan's actions and faults."""
+    names = {step.action for step in steps} - {SETTLE}
+    if any(step.kill_after for step in steps):
+        names.add(KILL_CLIENT)
+    return names
+
+
 def batches(steps: list[Step]) -> list[list[Step]]:
     """Groups the steps that run at once. SETTLE follows an upgrade and the last step, also in a sublist."""
     result: list[list[Step]] = []
@@ -114,4 +122,4 @@ def encode(steps: list[Step]) -> str:
 
 
 def decode(text: str) -> list[Step]:
-    return [Step(**json.loads(line)) for line in text.splitlines()]
+    return [Step(**json.loads(line)) for line in text.splitlines() if line.strip()]

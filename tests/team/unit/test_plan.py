@@ -18,8 +18,7 @@ class Plans(unittest.TestCase):
         self.assertNotEqual(generate(1), generate(3))
 
     def test_one_plan_has_every_action_and_fault(self) -> None:
-        self.assertEqual({step.action for step in generate(2)}, {*ACTIONS, *FAULTS, SETTLE})
-        self.assertTrue(any(step.kill_after for step in generate(2)))
+        self.assertEqual(plan.names_in(generate(2)), {*ACTIONS, *FAULTS, plan.KILL_CLIENT})
 
     def test_each_outage_first_meets_a_healthy_swarm(self) -> None:
         batches = plan.batches(generate(2))
