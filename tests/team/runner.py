@@ -35,7 +35,8 @@ class Runner:
     def __init__(self, options: Options, logs: Path) -> None:
         logs.mkdir(parents=True)
         self.world = World(options, logs)
-        self.report = Report(logs)
+        # Without the definitions, the pasted commands of a failed setup would change this machine.
+        self.report = Report(logs, commands=[self.world.hosts.preamble])
 
     def run(self, steps: list[Step], deadline: float) -> Report:
         """After the deadline, which is monotonic, it goes straight to the final checks."""
@@ -62,7 +63,7 @@ class Runner:
         self._phase("setup", lambda actor: setup.create_swarm(actor, release))
         self._phase(SETTLE, settle)
         script = self.report.logs / "setup.sh"
-        script.write_text(self.world.hosts.preamble + "\n".join(self.report.commands) + "\n")
+        script.write_text("\n".join(self.report.commands) + "\n")
         self.report.commands = [f"source {quote(str(script))}"]
 
     def _play(self, steps: list[Step], deadline: float) -> None:
