@@ -11,6 +11,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 from . import limits, plan
@@ -106,7 +107,9 @@ def shorten(options: Options, failed: Report, check: str, minutes: float) -> Rep
         shortest = replay
         return True
 
-    shrink(failed.steps, still_fails, lambda: time.monotonic() < deadline)
+    # Ctrl-C ends only the search, so that the failure is still printed.
+    with suppress(KeyboardInterrupt):
+        shrink(failed.steps, still_fails, lambda: time.monotonic() < deadline)
     return shortest
 
 
@@ -129,7 +132,8 @@ def print_summary(names: list[str], counts: Counter[tuple[str, str]]) -> None:
 def main() -> int:
     arguments = parse_arguments()
     # The hosts are then removed as after Ctrl-C.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
     options = Options(arguments.release, arguments.old, arguments.hosts)
     logs = Path(tempfile.mkdtemp(prefix="team-logs-", dir=arguments.logs))
     seconds = (arguments.minutes or 0) * 60
@@ -157,4 +161,8 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        print("interrupted", file=sys.stderr)
+        sys.exit(128 + signal.SIGINT)

@@ -65,3 +65,8 @@ class Hosts:
             stdout.seek(0)
             stderr.seek(0)
             return Result(code, stdout.read(), stderr.read(), was_killed)
+
+    def remove(self) -> None:
+        """The script has its own session, so it also finishes after a further Ctrl-C."""
+        environment = {**os.environ, "SHOAL_HOSTS": self.name}
+        subprocess.Popen([SCRIPT, "down"], env=environment, start_new_session=True).wait()

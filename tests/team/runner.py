@@ -1,5 +1,6 @@
 """Runs one plan on new hosts, and keeps its logs."""
 
+import sys
 import time
 import traceback
 from collections import Counter
@@ -12,6 +13,7 @@ from . import checks, leftovers, plan, setup
 from .actions import ACTIONS, ALWAYS_POSSIBLE, FAULTS, Action
 from .actor import Actor
 from .errors import Failure, Killed, Refused, Skipped, require
+from .hosts import SCRIPT
 from .model import clock
 from .plan import KILL_CLIENT, SETTLE, UPGRADE, Step
 from .settle import settle
@@ -40,9 +42,11 @@ class Runner:
 
     def run(self, steps: list[Step], deadline: float) -> Report:
         """After the deadline, which is monotonic, it goes straight to the final checks."""
-        # If this fails, the hosts may be another run's, and must stay.
-        self._phase("hosts", setup.start_hosts)
+        hosts = self.world.hosts
+        if hosts.laptop.parent.exists():
+            sys.exit(f"the hosts {hosts.name} exist; remove them with: SHOAL_HOSTS={hosts.name} {SCRIPT} down")
         try:
+            self._phase("hosts", setup.start_hosts)
             try:
                 self._set_up(steps)
                 self._play(steps, deadline)
@@ -52,7 +56,7 @@ class Runner:
             finally:
                 self._keep_logs()
         finally:
-            self.world.hosts.run("hosts down")
+            hosts.remove()
         return self.report
 
     def _set_up(self, steps: list[Step]) -> None:
