@@ -37,7 +37,10 @@ suite tutorial gate new "The tutorial's commands must print what its pages show"
 run_tutorial() { step tests/manual/tutorial.py "$programs/amd64/bin"; }
 
 suite team nightly new+old "Two users' random commands and faults for two hours, with a new seed"
-run_team() { step tests/team/run.sh --release "$release" --old "$old_release" --seed "$EPOCHSECONDS" --minutes 120; }
+run_team() {
+    mkdir -p target/team-logs
+    step tests/team/run.sh --release "$release" --old "$old_release" --seed "$EPOCHSECONDS" --minutes 120 --logs target/team-logs
+}
 
 suite slow nightly source "CI's tests with the slow ones, and a build that runs out of memory"
 run_slow() {

@@ -161,6 +161,11 @@ jobs:
         with:
           name: fuzz-findings
           path: tests/fuzz/artifacts
+      - if: failure() && matrix.suite == 'team'
+        uses: actions/upload-artifact@v5
+        with:
+          name: team-logs
+          path: target/team-logs
 
   publish:
     # A run that is started by hand chooses its own suites, so it must not publish.
