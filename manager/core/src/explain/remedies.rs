@@ -202,7 +202,6 @@ pub(crate) fn fresh_container(spec: &ServiceSpec) -> String {
 
 /// Returns the command that sends the edits of a project's files and restarts the service, if it mounts such files.
 pub(crate) fn send_edits(spec: &ServiceSpec) -> Option<String> {
-    let is_writable_project_path = |mount: &Mount| matches!(&mount.kind, MountKind::Volume { options, .. } if options.labels.contains_key(FILL_FROM));
     // Only the paths that are sent with each release leave this label.
     let has_sent_paths = spec.labels.contains_key(CHECKOUT);
     if !has_sent_paths && !spec.task.container.mounts.iter().any(is_writable_project_path) {
@@ -213,6 +212,10 @@ pub(crate) fn send_edits(spec: &ServiceSpec) -> Option<String> {
     } else {
         Some(up_command(spec).to_owned())
     }
+}
+
+fn is_writable_project_path(mount: &Mount) -> bool {
+    matches!(&mount.kind, MountKind::Volume { options, .. } if options.labels.contains_key(FILL_FROM))
 }
 
 fn name_in_file(spec: &ServiceSpec) -> Option<&str> {
