@@ -1,5 +1,5 @@
-//! Finds what has happened to the services around a failing site, apart from their releases: a server has a new address,
-//! or another client of that server has begun to use more of it.
+//! Finds two causes of a site's errors in the rest of its stack: a backend that was recreated with a new address, and
+//! another client that competes for the site's database.
 
 use shoal_proto::model::{Service, TaskState, Timestamp};
 use shoal_syntax::label::STOPPED;

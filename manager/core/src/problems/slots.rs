@@ -236,7 +236,7 @@ pub(super) fn describe_failure(tables: &Tables, task: &Task) -> String {
     }
 }
 
-/// Says how a task failed that is no longer stored, from a text that quotes its error.
+/// Describes the exit of a deleted task, given a text that quotes its error.
 pub(super) fn describe_quoted_exit(text: &str) -> Option<String> {
     let (_, rest) = text.split_once("task: non-zero exit (")?;
     let (code, detail) = rest.split_once(')')?;
