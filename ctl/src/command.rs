@@ -4,8 +4,11 @@ mod daily;
 mod generate;
 #[cfg(test)]
 mod mention_tests;
+mod partial;
 #[cfg(test)]
 mod reference;
+
+use std::ffi::OsString;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
@@ -228,8 +231,12 @@ impl Arguments {
     /// Parses the process's arguments. An error for which Docker has a wording is returned in that wording. For any
     /// other error, and for help or the version, this prints clap's text and exits the process.
     pub(crate) fn read() -> Result<Self, Error> {
+        let line: Vec<OsString> = std::env::args_os().collect();
+        if let Some(arguments) = Self::parse_with_partial_definition(&line) {
+            return Ok(arguments);
+        }
         let mut definition = definition();
-        let matches = definition.try_get_matches_from_mut(std::env::args_os());
+        let matches = definition.try_get_matches_from_mut(&line);
         let error = match matches.and_then(|matches| Self::from_arg_matches(&matches)) {
             Ok(arguments) => return Ok(arguments),
             Err(error) => error,
@@ -240,14 +247,20 @@ impl Arguments {
             error.exit();
         }
         definition.build();
-        let words: Vec<String> = std::env::args_os()
-            .skip(1)
-            .map(|word| word.to_string_lossy().into())
-            .collect();
+        let words: Vec<String> = line.iter().skip(1).map(|word| word.to_string_lossy().into()).collect();
         match docker_error(&error, &definition, &words) {
             Some(error) => Err(error),
             None => exit_with(&error),
         }
+    }
+
+    /// Returns `None` if only the full definition can decide. That includes a line whose first word with a command's
+    /// name is not its command, as in `--context service ps`.
+    fn parse_with_partial_definition(line: &[OsString]) -> Option<Self> {
+        let mut words = line.iter().skip(1).filter_map(|word| word.to_str());
+        let definition = with_docker_conventions(words.find_map(partial::definition_of)?);
+        let matches = definition.try_get_matches_from(line).ok()?;
+        Self::from_arg_matches(&matches).ok()
     }
 }
 
@@ -497,5 +510,27 @@ mod tests {
     #[test]
     fn command_definition_is_valid() {
         definition().debug_assert();
+    }
+
+    #[test]
+    fn a_partial_definition_parses_like_the_full_one_or_not_at_all() {
+        let lines = [
+            ("shoal service rm web", true),
+            ("shoal -H unix:///s run --rm=false --name -x image service", true),
+            ("shoal --context ps ps -a", true),
+            ("shoal --context service ps", false),
+            ("shoal stack ps service", false),
+            ("shoal service", false),
+            ("shoal ps --help", false),
+        ];
+        for (line, is_accepted) in lines {
+            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            let partial = Arguments::parse_with_partial_definition(&words);
+            assert_eq!(partial.is_some(), is_accepted, "{line}");
+            if let Some(partial) = partial {
+                let full = Arguments::from_arg_matches(&definition().get_matches_from(words)).unwrap();
+                assert_eq!(format!("{partial:?}"), format!("{full:?}"));
+            }
+        }
     }
 }
