@@ -3,19 +3,22 @@
 //!
 //! A reading is the raw counters at one time. A frame is what the recorder makes of it: the usage during one period.
 
+use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rustix::io::Errno;
 use shoal_engine::events::{LocalEvent, LocalEventKind, now};
 use shoal_engine::{ContainerRecord, ContainerUsage, Engine, HostCpu, HostMemory, Owner};
 use shoal_fs::disk::space::Disk;
 use shoal_history::limits::SAMPLE_SECONDS;
-use shoal_history::{ContainerReading, Grid, ProxyReading, Reading, Recorder, RouteReading, Sample, Store};
+use shoal_history::{ContainerReading, Frame, Grid, ProxyReading, Reading, Recorder, RouteReading, Sample, Store};
 use shoal_network::FloatingProbes;
 use shoal_proto::model::{
-    AssignmentSet, HealthReport, ProbeFinding, RestartCondition, ServiceId, ShippingFailure, TaskState, Timestamp,
-    Workload,
+    AssignmentSet, DiskFault, HealthReport, ProbeFinding, RestartCondition, ServiceId, ShippingFailure, TaskState,
+    Timestamp, Workload,
 };
 use shoal_proxy::control::{ProxyRequest, Traffic};
 use shoal_spawn::spawn_blocking;
@@ -24,13 +27,13 @@ use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::executor::{SERVICE_LABEL, task_of};
-use crate::limits::{CERTIFICATE_NOTICE, FIREWALL_CHECK_PERIOD, HEALTH_REPORT_GAP, SAMPLE_GAP};
+use crate::limits::{CERTIFICATE_NOTICE, DISK_STALL, FIREWALL_CHECK_PERIOD, HEALTH_REPORT_GAP, SAMPLE_GAP};
 use crate::proxy::ProxyHandle;
 
 /// The usage that this node has recorded in its present swarm. Clones share it.
 #[derive(Debug, Clone)]
 pub struct History {
-    directory: PathBuf,
+    data_root: PathBuf,
     /// Empty outside a swarm. Queries take turns, so they use at most one core.
     store: Arc<tokio::sync::Mutex<Option<Store>>>,
     certificate: watch::Sender<Option<CertificateTimes>>,
@@ -55,7 +58,7 @@ impl CertificateTimes {
 impl History {
     pub(crate) fn new(data_root: &Path) -> Self {
         Self {
-            directory: data_root.join("history"),
+            data_root: data_root.to_owned(),
             store: Arc::default(),
             certificate: watch::Sender::default(),
         }
@@ -76,7 +79,7 @@ impl History {
 
     /// Deletes the history when the node leaves its swarm, because another swarm must not read it.
     pub(crate) async fn clear(&self) {
-        let directory = self.directory.clone();
+        let directory = self.directory();
         let remove = move |store: &mut Option<Store>| {
             *store = None;
             shoal_fs::remove_tree(&directory).err()
@@ -84,6 +87,29 @@ impl History {
         if let Some(error) = self.with_store(remove).await {
             tracing::error!(%error, "failed to delete the usage history");
         }
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.data_root.join("history")
+    }
+
+    /// Stores a frame, and keeps `fault` up to date. This is the daemon's only regular write, so it also shows whether
+    /// the disk still works.
+    async fn append(&self, frame: Frame, fault: &watch::Sender<Option<DiskFault>>) -> io::Result<()> {
+        let fault_with = |error: Option<String>| DiskFault {
+            path: self.data_root.display().to_string(),
+            error,
+        };
+        let mut write = pin!(self.with_store(move |store| store.as_mut()?.append(&frame).err()));
+        let error = if let Ok(error) = timeout(DISK_STALL, &mut write).await {
+            error
+        } else {
+            fault.send_replace(Some(fault_with(None)));
+            write.await
+        };
+        let disk_error = error.as_ref().filter(|error| is_disk_error(error));
+        fault.send_replace(disk_error.map(|error| fault_with(Some(error.to_string()))));
+        error.map_or(Ok(()), Err)
     }
 
     /// Runs `work` on a thread that may block, while it holds the lock of the store. Returns what `work` returns, or
@@ -115,7 +141,7 @@ pub(crate) struct HistorySampler {
 impl HistorySampler {
     /// Runs until the future is dropped.
     pub(crate) async fn run(self, events: broadcast::Receiver<LocalEvent>) {
-        let directory = self.history.directory.clone();
+        let directory = self.history.directory();
         let open_store = move |store: &mut Option<Store>| {
             let opened = store.insert(Store::open(&directory));
             let unix_seconds = now().since(Timestamp(0)).as_secs();
@@ -126,16 +152,23 @@ impl HistorySampler {
         // Wakes `publish` when the health report may have changed.
         let changed = Notify::new();
         let closed_ports = watch::Sender::default();
+        let disk_fault = watch::Sender::default();
         tokio::join!(
             self.watch_firewall(&closed_ports),
-            self.sample(&recorder, &changed),
+            self.sample(&recorder, &changed, &disk_fault),
             self.follow(events, &recorder, &changed),
-            self.publish(&recorder, &changed, closed_ports.subscribe())
+            self.publish(&recorder, &changed, closed_ports.subscribe(), disk_fault.subscribe()),
+            self.save_reports()
         );
     }
 
     /// Samples at the multiples of the period, so that the frames of all nodes cover the same intervals.
-    async fn sample(&self, recorder: &Mutex<Recorder>, changed: &Notify) {
+    async fn sample(
+        &self,
+        recorder: &Mutex<Recorder>,
+        changed: &Notify,
+        disk_fault: &watch::Sender<Option<DiskFault>>,
+    ) {
         let mut previous = Instant::now();
         let mut is_failing = false;
         loop {
@@ -145,11 +178,10 @@ impl HistorySampler {
             let frame = lock(recorder).record(&reading);
             drop(reading);
             changed.notify_one();
-            let append_frame = move |store: &mut Option<Store>| match (store, frame) {
-                (Some(store), Some(frame)) => store.append(&frame).err(),
-                _ => None,
+            let error = match frame {
+                Some(frame) => self.history.append(frame, disk_fault).await.err(),
+                None => None,
             };
-            let error = self.history.with_store(append_frame).await;
             // Warn only about the first of consecutive failures.
             if !is_failing && let Some(error) = &error {
                 tracing::warn!(%error, "failed to write the usage history; it will have a gap");
@@ -268,14 +300,21 @@ impl HistorySampler {
         })
     }
 
-    /// Passes each change of the health report to the session, and saves it for the next daemon.
-    async fn publish(&self, recorder: &Mutex<Recorder>, changed: &Notify, mut closed_ports: watch::Receiver<Vec<u16>>) {
+    /// Passes each change of the health report to the session. It never waits for the disk, whose stall it reports.
+    async fn publish(
+        &self,
+        recorder: &Mutex<Recorder>,
+        changed: &Notify,
+        mut closed_ports: watch::Receiver<Vec<u16>>,
+        mut disk_fault: watch::Receiver<Option<DiskFault>>,
+    ) {
         let mut floating_error = self.floating_error.clone();
         let mut floating_probes = self.floating_probes.clone();
         let mut route_probes = self.route_probes.clone();
         loop {
             let mut report = lock(recorder).report().clone();
             report.closed_route_ports.clone_from(&closed_ports.borrow_and_update());
+            report.disk_fault = disk_fault.borrow_and_update().clone().map(Box::new);
             report.floating_error.clone_from(&floating_error.borrow_and_update());
             let probes = floating_probes.borrow_and_update().clone();
             report.floating_conflicts = probes.conflicts;
@@ -284,22 +323,44 @@ impl HistorySampler {
             // Every sample wakes this loop, so the shippers need not.
             report.shipping_failure = self.shipping_failure().map(Box::new);
             if self.health.borrow().as_ref() != Some(&report) {
-                self.health.send_replace(Some(report.clone()));
-                // A failure is ignored here, because writing the next frame will fail too, and warn.
-                self.history
-                    .with_store(move |store| store.as_ref()?.save_report(&report).ok())
-                    .await;
+                self.health.send_replace(Some(report));
                 sleep(HEALTH_REPORT_GAP).await;
             }
             tokio::select! {
                 () = changed.notified() => {}
                 Ok(()) = closed_ports.changed() => {}
+                Ok(()) = disk_fault.changed() => {}
                 Ok(()) = floating_error.changed() => {}
                 Ok(()) = floating_probes.changed() => {}
                 Ok(()) = route_probes.changed() => {}
             }
         }
     }
+
+    /// Saves the latest health report for the next daemon.
+    async fn save_reports(&self) {
+        let mut health = self.health.subscribe();
+        loop {
+            let report = health.borrow_and_update().clone();
+            if let Some(report) = report {
+                // A failure is ignored here, because writing the next frame will fail too, and warn.
+                self.history
+                    .with_store(move |store| store.as_ref()?.save_report(&report).ok())
+                    .await;
+            }
+            if health.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns whether the disk or its file system has failed. A lack of space has its own report.
+fn is_disk_error(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::ROFS | Errno::IO | Errno::UCLEAN)
+    )
 }
 
 /// Returns the time until the first multiple of the period that is more than [`SAMPLE_GAP`] away.

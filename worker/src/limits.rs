@@ -157,6 +157,9 @@ pub(crate) const LOG_ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The least time between two samples of the history, which counts whole seconds. It is also how long a sample waits
 /// for the proxy's answer.
 pub(crate) const SAMPLE_GAP: Duration = Duration::from_secs(5);
+/// How long a small write to the page cache may block before the disk is reported as stalled. The alert has its own
+/// delay, which outlasts a busy disk's pauses.
+pub(crate) const DISK_STALL: Duration = Duration::from_secs(10);
 /// How long before its expiry a certificate that has not been renewed is reported, as in deploy/monitoring/alerts.yml.
 pub(crate) const CERTIFICATE_NOTICE: Duration = Duration::from_hours(7 * 24);
 /// The least time between two health reports, because processes can be killed many times a second.

@@ -43,6 +43,18 @@ pub struct HealthReport {
     /// One of the running containers whose log does not reach its collector. Added in format version 17.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shipping_failure: Option<Box<ShippingFailure>>,
+    /// Set while the node cannot write to its data root, other than for lack of space. Added in format version 17.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_fault: Option<Box<DiskFault>>,
+}
+
+/// A write that has failed or does not finish.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskFault {
+    /// The data root.
+    pub path: String,
+    /// `None` if the write is still blocked.
+    pub error: Option<String>,
 }
 
 /// A failure to send a container's log to a collector.

@@ -121,6 +121,12 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
         truncate_container_name(&mut failure.workload);
         truncate_text(&mut failure.reason);
     }
+    if let Some(fault) = &mut report.disk_fault {
+        truncate_text(&mut fault.path);
+        if let Some(error) = &mut fault.error {
+            truncate_text(error);
+        }
+    }
     if let Some(error) = &mut report.proxy_error {
         truncate_text(error);
     }
