@@ -134,7 +134,7 @@ pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, 
         )),
         Some(BackupFailure::Locked) => Some(format!(
             "If the restic that has the lock still runs, let it finish. If it has died, its lock expires after 30 \
-             minutes, or you can remove it with {}.",
+             minutes. Or, while no other restic uses the repository, remove all its locks with {}.",
             restic("unlock --remove-all")?
         )),
         Some(
