@@ -212,7 +212,12 @@ impl Controller {
         if let Some(previous) = &previous {
             self.mark_reported(node, previous);
         }
+        let had_disk_fault = previous.is_some_and(|previous| previous.disk_fault.is_some());
         if let Some(report) = report {
+            if report.disk_fault.is_some() && !had_disk_fault {
+                // It may explain any pending problem, which must learn that before it fires.
+                self.slow_pass_at = self.batch_at;
+            }
             self.mark_reported(node, &report);
             self.observed.reports.insert(node, report);
         }

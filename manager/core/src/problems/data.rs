@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Activity, BackupRecord, DrillPlan, NodeId, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
+    Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
 };
 
 use super::backup_failures::{
@@ -354,34 +354,38 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     if uses_default && has_failed && !is_own_failure {
         finding.shared = failure.map(SharedCause::DefaultBackups);
     }
-    if !has_succeeded
-        && !is_data_missing
-        && let Some(node) = full_receiver(&slot, observed, record, activity)
-    {
+    if !has_succeeded && !is_data_missing {
         finding
             .suspects
-            .push(Suspect::possible(Subject::Node(node), Rule::DiskFull));
+            .extend(disk_suspects(&slot, observed, record, activity));
     }
 }
 
-/// Returns the node that receives the activity's snapshot, if a full disk there may have made it fail.
-fn full_receiver(
+/// Returns the problems of the disks that may have made the activity fail.
+fn disk_suspects(
     slot: &BackedUpSlot<'_>,
     observed: &Observations,
     record: &BackupRecord,
     activity: Activity,
-) -> Option<NodeId> {
+) -> Vec<Suspect> {
     let receiver = if activity == Activity::Standby {
-        record.standby.as_ref()?.copy.node
+        record.standby.as_ref().map(|standby| standby.copy.node)
     } else {
-        record.home?
+        record.home
     };
     let spec = slot
         .service
         .map(|service| service.spec.task.clone())
         .unwrap_or_default();
-    let is_full = slot.tables.node(receiver)?.status.pressure.disk_space;
-    (is_full && disks::may_affect(slot.tables, observed, receiver, &spec)).then_some(receiver)
+    let mut suspects = Vec::new();
+    // No copy can be made while either end takes no writes, however long ago that began.
+    for node in [record.home, receiver].into_iter().flatten() {
+        if let Some(key) = disks::fault_of(observed, node) {
+            suspects.push(Suspect { key, is_certain: true });
+        }
+    }
+    suspects.extend(receiver.and_then(|node| disks::suspect(slot.tables, observed, node, &spec)));
+    suspects
 }
 
 fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> String {

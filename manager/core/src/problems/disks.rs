@@ -1,14 +1,15 @@
-//! Reports a node's full and filling disks, and decides which services they can affect.
+//! Reports a node's full, filling and failed disks, and decides which services they can affect.
 //!
 //! A node names the disk of its data root by that directory, and any other by its mount point.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use shoal_proto::model::{FillingDisk, HealthReport, NodeId, Rule, TaskSpec};
+use shoal_proto::model::{DiskFault, FillingDisk, HealthReport, NodeId, Rule, Severity, TaskSpec};
 
-use super::check::{Check, Observations};
+use super::check::{Check, Finding, Key, Observations, Subject, Suspect};
 use super::task_fixes::is_safe_to_paste;
+use crate::limits::DISK_FAULT_DELAY;
 use crate::names::name_list;
 use crate::predicates::is_live;
 use crate::store::Tables;
@@ -55,6 +56,22 @@ pub(super) fn may_affect(tables: &Tables, observed: &Observations, node: NodeId,
     report.filling_disks.is_empty() || !report.filling_disks.iter().all(is_only_of_others)
 }
 
+/// Returns the node's problem, if it cannot write to its data root.
+pub(super) fn fault_of(observed: &Observations, node: NodeId) -> Option<Key> {
+    let has_fault = observed.reports.get(&node)?.disk_fault.is_some();
+    has_fault.then(|| Key::new(Subject::Node(node), Rule::NodeFault))
+}
+
+/// Returns the problem of a failed or full disk that may keep a task with this spec from writing on the node.
+pub(super) fn suspect(tables: &Tables, observed: &Observations, node: NodeId, spec: &TaskSpec) -> Option<Suspect> {
+    if fault_of(observed, node).is_some() {
+        return Some(Suspect::possible(Subject::Node(node), Rule::NodeFault));
+    }
+    let is_full = tables.node(node)?.status.pressure.disk_space;
+    (is_full && may_affect(tables, observed, node, spec))
+        .then(|| Suspect::possible(Subject::Node(node), Rule::DiskFull))
+}
+
 /// It names no service, so any stack's viewers may read it.
 pub(super) fn space_advice(tables: &Tables, node: NodeId) -> &'static str {
     if tables.node_tasks(node).any(|task| writes_local_data(&task.spec)) {
@@ -76,7 +93,14 @@ fn outside_advice(path: &str) -> String {
 }
 
 /// Adds the finding, and names the services whose data may be on the disk.
-fn add_problem(check: &mut Check<'_>, node: NodeId, rule: Rule, title: &str, cause: &str, fix: &str) {
+fn add_problem<'a>(
+    check: &'a mut Check<'_>,
+    node: NodeId,
+    rule: Rule,
+    title: &str,
+    cause: &str,
+    fix: &str,
+) -> &'a mut Finding {
     let tables = check.tables;
     let mut names = BTreeSet::new();
     for task in tables.node_tasks(node) {
@@ -93,6 +117,38 @@ fn add_problem(check: &mut Check<'_>, node: NodeId, rule: Rule, title: &str, cau
         let names = name_list(names.into_iter().collect());
         finding.add_texts(&format!("The node has the data of {names}."), "");
     }
+    finding
+}
+
+/// Reports a data root that takes no writes although it has room.
+pub(super) fn add_fault(check: &mut Check<'_>, node: NodeId, fault: &DiskFault, name: &str) {
+    let path = &fault.path;
+    let is_pastable = is_safe_to_paste(path) && !path.contains(' ');
+    let mount_point = format!("$(stat -c %m {})", if is_pastable { path } else { "DATA_ROOT" });
+    let (cause, repair) = match &fault.error {
+        None => (
+            format!("Writes to {path} do not finish, so its tasks and backups hang."),
+            format!(
+                "If a snapshot tool has left the file system frozen, `fsfreeze -u {mount_point}` thaws it. Otherwise \
+                 restore the disk's connection, or ask your provider to."
+            ),
+        ),
+        Some(error) => (
+            format!("Writes to {path} fail: {error}."),
+            format!(
+                "If it shows no error, `mount -o remount,rw {mount_point}` makes the disk writable again. Otherwise \
+                 repair or reconnect the disk, and reboot the host, which checks the file system."
+            ),
+        ),
+    };
+    let fix = format!(
+        "On {name}, `dmesg | tail -n 50` shows whether the disk has failed. {repair} If the disk is lost, turn the host \
+         off, and `shoal status` then shows how to recover its data."
+    );
+    let title = format!("Node {name} cannot write to its disk");
+    let finding = add_problem(check, node, Rule::NodeFault, &title, &cause, &fix);
+    finding.problem.severity = Severity::Critical;
+    finding.delay = DISK_FAULT_DELAY;
 }
 
 /// The node does not say whether it lacks bytes or inodes, but its report has each disk's use of bytes.

@@ -123,6 +123,10 @@ pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
         ]);
         return add_loss(check, node, &name);
     }
+    // This comes first, because it may explain the manager's silence, and is worse than the node's other faults.
+    if let Some(fault) = report.and_then(|report| report.disk_fault.as_ref()) {
+        disks::add_fault(check, id, fault, &name);
+    }
     if let Some(since) = check.observed.unreachable.get(&id) {
         // Wait three heartbeat timeouts before reporting this. If the host is lost, the node is marked down by then and
         // reported as such. A node that has just returned needs that time to catch up.
@@ -132,7 +136,9 @@ pub(super) fn check(check: &mut Check<'_>, id: NodeId) {
                      towards the quorum. Either the manager has stopped, as it does with a damaged Raft log or a full \
                      disk, or connections to it are blocked.";
         let fix = manager_advice(check.tables, node);
+        let disk_fault = disks::fault_of(check.observed, id);
         let finding = check.add(Rule::ManagerUnreachable, &title, cause, &fix);
+        finding.cause = disk_fault;
         finding.expected_until = node.status.since.max(*since) + timeout * 3;
     }
     check_status(check, node, &name);

@@ -2,15 +2,17 @@
 //!
 //! A recent change is only a suspect. Its advice is added to the advice for the symptom, and never replaces it.
 
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{
-    Condition, ForwardAuth, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload,
+    Condition, ForwardAuth, NodeId, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload,
 };
 use shoal_syntax::label::{
     ROUTE, ROUTE_CERTIFICATE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_SIGN_IN_PATH,
     ROUTE_TIMEOUT,
 };
 
-use super::check::{AVAILABILITY, Check, Observations, Subject, Suspect, family, sentence};
+use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence};
 use super::dependencies::{Dependencies, names_host, removed_dependency, removed_external};
 use super::disks;
 use super::other_changes::change_before;
@@ -509,17 +511,12 @@ fn reached_limit(check: &Check<'_>, service: &Service, fault: Option<ProbeFault>
     None
 }
 
-/// Returns the problems of the nodes that run the service and have a full disk.
-pub(super) fn full_disks(tables: &Tables, observed: &Observations, service: &Service) -> Vec<Suspect> {
-    let mut suspects = Vec::new();
-    for node in tables.nodes().filter(|node| node.status.pressure.disk_space) {
-        let mut tasks = tables.service_tasks(service.id);
-        let runs_there = tasks.any(|task| is_live(task) && task.node == Some(node.id));
-        if runs_there && disks::may_affect(tables, observed, node.id, &service.spec.task) {
-            suspects.push(Suspect::possible(Subject::Node(node.id), Rule::DiskFull));
-        }
-    }
-    suspects
+/// Returns the problems of the nodes that run the service and have a full or failed disk.
+pub(super) fn disk_suspects(tables: &Tables, observed: &Observations, service: &Service) -> Vec<Suspect> {
+    let live_tasks = tables.service_tasks(service.id).filter(|task| is_live(task));
+    let nodes: BTreeSet<NodeId> = live_tasks.filter_map(|task| task.node).collect();
+    let suspect = |node| disks::suspect(tables, observed, node, &service.spec.task);
+    nodes.into_iter().filter_map(suspect).collect()
 }
 
 fn restart_command(name: &str) -> String {

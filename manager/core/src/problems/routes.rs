@@ -11,7 +11,7 @@ use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause,
 use super::dependencies::{Dependencies, route_suspects};
 use super::error_remedies::with_remedy;
 use super::route_causes::{
-    failing_since, full_disks, likely_cause, removed_certificate, short_timeout, sign_in_of, without_sign_in,
+    disk_suspects, failing_since, likely_cause, removed_certificate, short_timeout, sign_in_of, without_sign_in,
     without_tasks,
 };
 use super::shared_causes::{relate_to_overlay, repair};
@@ -166,7 +166,7 @@ fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
     )
 }
 
-/// Relates the errors to full disks and blocked overlay ports where the site or its servers run.
+/// Relates the errors to full or failed disks and blocked overlay ports where the site or its servers run.
 fn relate_to_nodes(
     tables: &Tables,
     observed: &Observations,
@@ -180,7 +180,7 @@ fn relate_to_nodes(
     needed.extend(dependencies.declared.iter().copied());
     needed.push(service);
     for other in &needed {
-        finding.suspects.extend(full_disks(tables, observed, other));
+        finding.suspects.extend(disk_suspects(tables, observed, other));
     }
     relate_to_overlay(tables, finding, &needed, since);
 }

@@ -454,16 +454,16 @@ impl AvailabilityRules<'_> {
             finding.add_likely_cause(&cause, &fix);
         }
         if let Some(node) = self.slots.last_failed().and_then(|task| tables.node(task.node?))
-            && node.status.pressure.disk_space
-            && disks::may_affect(tables, observed, node.id, &self.service.spec.task)
+            && let Some(suspect) = disks::suspect(tables, observed, node.id, &self.service.spec.task)
         {
-            finding.add_texts(
-                &format!("Its node {} has a full disk.", display_name(node)),
-                disks::space_advice(tables, node.id),
-            );
-            finding
-                .suspects
-                .push(Suspect::possible(Subject::Node(node.id), Rule::DiskFull));
+            let name = display_name(node);
+            if suspect.key.family == Rule::DiskFull {
+                let advice = disks::space_advice(tables, node.id);
+                finding.add_texts(&format!("Its node {name} has a full disk."), advice);
+            } else {
+                finding.add_texts(&format!("Its node {name} cannot write to its disk."), "");
+            }
+            finding.suspects.push(suspect);
         }
     }
 

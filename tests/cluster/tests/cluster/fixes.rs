@@ -92,6 +92,12 @@ cases! {
     }
 }
 
+#[test]
+fn of_a_frozen_disk() {
+    let mut operator = Operator::new(Swarm::on_file_system("ext4", "128M", 1));
+    operator.run_case(Rule::NodeFault, hosts::frozen_disk);
+}
+
 /// Stands for a test of the core or the simulator, which control the clock and the nodes. Its name begins with the rule's.
 fn in_core(operator: &mut Operator) {
     let test = format!("#[test]\nfn {}", operator.rule);

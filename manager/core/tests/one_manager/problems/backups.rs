@@ -8,6 +8,7 @@ use shoal_proto::model::{
 
 use super::causes::{expect, labelled};
 use super::incidents::with_volume;
+use super::surroundings::stalled_disk;
 use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_manager, on_worker, service, with_routes, worker};
 use crate::host::{SESSION, node};
 
@@ -111,6 +112,17 @@ fn a_backup_that_fails_when_its_disk_fills_is_an_effect_of_that() {
     });
     end_jobs(&mut swarm, Err("no space left".to_owned()));
     swarm.assert_outage("full disk");
+    assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
+}
+
+#[test]
+fn a_backup_that_fails_long_after_its_disk_has_stalled_is_an_effect_of_that() {
+    let mut swarm = with_default_backups();
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    swarm.report(stalled_disk());
+    swarm.wait(600);
+    end_jobs(&mut swarm, Err("repository r did not respond for 30 s".to_owned()));
+    swarm.assert_outage("cannot write to its disk");
     assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
 }
 

@@ -2,7 +2,7 @@
 
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
-    ActorKind, Availability, ControlRequest, FailingRoute, HealthReport, IpamConfig, Mount, MountKind,
+    ActorKind, Availability, ControlRequest, DiskFault, FailingRoute, HealthReport, IpamConfig, Mount, MountKind,
     NetworkAttachmentSpec, NetworkSpec, Rollback, Rule, ServiceMode, ServiceSpec,
 };
 
@@ -373,4 +373,39 @@ fn errors_name_a_job_that_has_just_begun_to_use_the_database() {
         "job shop_report started",
         "shoal service logs --tail 20 shop_report",
     );
+}
+
+pub(super) fn stalled_disk() -> HealthReport {
+    let fault = DiskFault {
+        path: "/var/lib/shoal".to_owned(),
+        error: None,
+    };
+    HealthReport {
+        disk_fault: Some(Box::new(fault)),
+        ..HealthReport::default()
+    }
+}
+
+#[test]
+fn a_stalled_disk_explains_the_errors_and_crashes_that_began_before_its_report() {
+    let mut swarm = shop();
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(20);
+    swarm.report(stalled_disk());
+    swarm.create(on_worker(service("crash", 1)));
+    swarm.wait(200);
+    swarm.assert_outage("Node two cannot write to its disk");
+    assert!(swarm.recorded().contains(&(Rule::RouteErrors, true)));
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("`fsfreeze -u $(stat -c %m /var/lib/shoal)`"), "{fix}");
+}
+
+#[test]
+fn a_disk_that_pauses_briefly_is_not_announced() {
+    let mut swarm = shop();
+    swarm.report(stalled_disk());
+    swarm.wait(30);
+    swarm.report(HealthReport::default());
+    swarm.wait(600);
+    assert_eq!(swarm.recorded(), []);
 }

@@ -1,6 +1,8 @@
 //! The cases for three hosts and their data. The first host stays up, and is at first the only manager.
 
 use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use shoal_cluster_tests::wait_until_eq;
@@ -164,4 +166,21 @@ pub(super) fn no_leader(operator: &mut Operator) {
     operator.run(recover);
     operator.wait_end(&problem);
     assert_eq!(operator.swarm.leader(0), 0);
+}
+
+/// Thaws a file system, so that a failed test can stop the daemon and unmount it.
+struct Frozen(PathBuf);
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        let _thawed_already = Command::new("fsfreeze").arg("-u").arg(&self.0).output();
+    }
+}
+
+pub(super) fn frozen_disk(operator: &mut Operator) {
+    let frozen = Frozen(operator.swarm.directory().join("2/data"));
+    operator.run(&format!("fsfreeze -f {}", frozen.0.display()));
+    let problem = operator.wait_problem("host2 cannot write to its disk");
+    operator.paste(&problem, "fsfreeze");
+    operator.wait_end(&problem);
 }
