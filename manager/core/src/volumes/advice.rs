@@ -294,7 +294,7 @@ pub(crate) fn for_damaged_files(tables: &Tables, service: &str, slot: u64) -> Op
         .find(|record| record.backup.is_some() && stack_of(&record.service) == stack_of(service))?;
     let subject = record.subject();
     Some(format!(
-        "if the logs say that the data of {service} is damaged, choose a time before that from `shoal backup ls {subject}`, and run \
+        "if the logs say that the data of {service} is damaged or missing, choose a time before that from `shoal backup ls {subject}`, and run \
          shoal backup restore {subject} --at TIME, which sets the present files aside, with all that was written \
          after that backup"
     ))
