@@ -20,6 +20,7 @@ mod image_choice;
 mod newer_data;
 pub(crate) mod one_off;
 mod progress;
+mod replaced_volumes;
 mod rerun;
 mod route_guards;
 mod second_writers;

@@ -16,6 +16,7 @@ use shoal_proto::model::{
 
 use super::apply::{self, Direction};
 use super::canary::UpdateKind;
+use super::replaced_volumes::replaced_volume_warnings;
 use super::second_writers::{self, RestoredSpecs, second_writer};
 use super::services::{create_service, update_service};
 use super::side_effects::side_effect_warnings;
@@ -220,6 +221,9 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
     let mut warnings = Vec::new();
     if revision.origin == RevisionOrigin::Deploy {
         warnings.extend(changes().filter_map(|(before, after)| canary_warning(tables, before?, after)));
+        for (before, after) in changes() {
+            warnings.extend(before.iter().flat_map(|before| replaced_volume_warnings(before, after)));
+        }
         warnings.extend(route_guards::lost_host_warnings(tables, &changes().collect::<Vec<_>>()));
         if revision.policy.is_atomic
             && !revision.policy.keeps_secrets

@@ -20,11 +20,24 @@ fn site(image: &str) -> ServiceSpec {
 
 /// Rolls the stack back, and returns the warnings.
 fn roll_back(swarm: &mut Swarm, number: u64) -> String {
+    warnings_of(swarm, ReleaseTarget::Revision(Some(number)))
+}
+
+/// Releases the services together, and returns the warnings.
+fn release_all(swarm: &mut Swarm, services: Vec<ServiceSpec>) -> String {
+    let specs = StackSpecs {
+        services: services.into_iter().map(|spec| (spec, Vec::new())).collect(),
+        ..StackSpecs::default()
+    };
+    warnings_of(swarm, ReleaseTarget::Specs(specs))
+}
+
+fn warnings_of(swarm: &mut Swarm, target: ReleaseTarget) -> String {
     let release = Box::new(Release {
-        id: RevisionId::from_random(9999),
+        id: RevisionId::from_random(swarm.host.plane.tables().index().into()),
         stack: "shop".to_owned(),
         policy: ReleasePolicy::default(),
-        target: ReleaseTarget::Revision(Some(number)),
+        target,
     });
     let reply = swarm.host.request(ControlRequest::Release { release });
     let Ok(ControlReply::Revisions(views)) = reply else {
@@ -293,17 +306,7 @@ fn a_site_goes_back_alone_if_a_rollback_would_downgrade_its_database() {
         swarm.release(spec, false);
         swarm.wait(200);
     }
-    let services = [database("db", "db:2", 1), site("web:2")];
-    let release = Box::new(Release {
-        id: RevisionId::from_random(9998),
-        stack: "shop".to_owned(),
-        policy: ReleasePolicy::default(),
-        target: ReleaseTarget::Specs(StackSpecs {
-            services: services.into_iter().map(|spec| (spec, Vec::new())).collect(),
-            ..StackSpecs::default()
-        }),
-    });
-    swarm.send(ControlRequest::Release { release });
+    release_all(&mut swarm, vec![database("db", "db:2", 1), site("web:2")]);
     swarm.wait(20);
     let fix = fix_for_failing_site(&mut swarm);
     assert!(fix.contains("starts an earlier image of shop_db on data"), "{fix}");
@@ -459,4 +462,42 @@ fn a_release_does_not_succeed_while_a_kept_task_keeps_exiting() {
     swarm.wait(600);
     let revisions = swarm.host.plane.tables().stack_revisions("shop");
     assert!(revisions[1].failure.is_some(), "{revisions:#?}");
+}
+
+#[test]
+fn no_rollback_is_advised_that_removes_a_dependency() {
+    let mut swarm = Swarm::new();
+    let services = |image: &str| {
+        let client = labelled("depends-on", "shop_api:started", site(image));
+        vec![in_stack("shop", "api", service("api", 1)), client]
+    };
+    release_all(&mut swarm, services("web:1"));
+    swarm.wait(200);
+    let reference = "shop_api".to_owned();
+    swarm.send(ControlRequest::RemoveService { reference });
+    swarm.wait(10);
+    release_all(&mut swarm, services("web:2"));
+    let fix = fix_for_failing_site(&mut swarm);
+    assert!(fix.contains("that would remove shop_api"), "{fix}");
+    assert!(!fix.contains("`shoal stack rollback"), "{fix}");
+}
+
+#[test]
+fn a_release_warns_if_it_replaces_a_volume() {
+    let mut swarm = Swarm::new();
+    for image in ["db:1", "db:2"] {
+        let warnings = release_all(&mut swarm, vec![database("db", image, 1)]);
+        assert!(!warnings.contains("in place of"), "{warnings}");
+        swarm.wait(20);
+    }
+    let mut renamed = database("db", "db:2", 1);
+    renamed.task.container.mounts[0].kind = MountKind::Volume {
+        source: "pgdata".to_owned(),
+        options: Default::default(),
+    };
+    let warning = release_all(&mut swarm, vec![renamed]);
+    assert!(
+        warning.contains("gets the volume pgdata at /data in place of data"),
+        "{warning}"
+    );
 }
