@@ -363,7 +363,7 @@ fn worker_config(settings: &Settings, description: NodeDescription) -> WorkerCon
 }
 
 /// Finds `shoal-runtime` next to shoald, where packages install it. Falls back to searching `PATH`.
-fn runtime_binary() -> PathBuf {
+pub(crate) fn runtime_binary() -> PathBuf {
     let sibling = std::env::current_exe()
         .ok()
         .and_then(|executable| executable.parent().map(|directory| directory.join("shoal-runtime")));

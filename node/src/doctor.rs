@@ -16,6 +16,7 @@ use shoal_proto::model::PortProtocol::{self, Tcp, Udp};
 use shoal_proto::model::{LogConfig, LogDriver};
 use shoal_runtime::host::Severity;
 
+use crate::daemon::runtime_binary;
 use crate::limits::{LOW_DISK_BYTES, MIN_KERNEL, MIN_KERNEL_USERNS_REMAP};
 use crate::settings::Settings;
 
@@ -52,6 +53,7 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
         None => ok("kernel", format!("Linux {release}")),
     };
     let mut checks = vec![kernel];
+    checks.extend(unusable_runtime(&runtime_binary()));
     checks.extend(runtime_checks());
     checks.push(clock());
     checks.extend(disks(&settings.data_root));
@@ -80,6 +82,20 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
         });
     }
     checks
+}
+
+/// Running containers do not need the program, so its loss shows only at the keeper's next start.
+fn unusable_runtime(program: &Path) -> Option<DoctorCheck> {
+    let reason = match Command::new(program).arg("--version").output() {
+        Ok(output) if output.status.success() => return None,
+        Ok(output) => output.status.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Some(error(
+        "shoal-runtime",
+        format!("cannot run {}: {reason}", program.display()),
+        "install Shoal's package again, and check that no virus scanner removes or blocks the program",
+    ))
 }
 
 fn runtime_checks() -> impl Iterator<Item = DoctorCheck> {
@@ -269,6 +285,16 @@ fn error(name: &str, message: impl Into<String>, fix: impl Into<String>) -> Doct
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_runtime_that_cannot_run_is_an_error() {
+        assert!(unusable_runtime(Path::new("true")).is_none());
+        for program in ["false", "/nonexistent/shoal-runtime", "/etc/passwd"] {
+            let check = unusable_runtime(Path::new(program)).unwrap();
+            assert_eq!(check.status, DoctorStatus::Error);
+            assert!(check.message.contains(program), "{}", check.message);
+        }
+    }
 
     #[test]
     fn a_nearly_full_disk_is_an_error() {
