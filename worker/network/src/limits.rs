@@ -94,7 +94,7 @@ pub(super) const PORT_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// How long the network thread must be idle before deferred eBPF programs are preloaded. The verifier would otherwise
 /// compete with this node's join, and with the joins that follow it.
-pub(super) const PRELOAD_QUIET_TIME: Duration = Duration::from_millis(250);
+pub(super) const PRELOAD_QUIET_TIME: Duration = Duration::from_secs(1);
 
 /// How often to retry reserving a published port that Docker has bound. An attempt costs only two sockets, and a
 /// migration from Docker waits until one succeeds.
