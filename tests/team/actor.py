@@ -49,11 +49,11 @@ class Actor:
         """Runs the client, in a project's checkout or else in the user's home."""
         directory = project.checkout(self.user) if project else self.user
         start = time.monotonic()
-        result = self._run(f"at {directory} shoal {arguments}", self.step.kill_after)
-        timeout = f"timeout -s KILL {time.monotonic() - start:.1f} " if result.was_killed else ""
-        self.transcript.append(f"at {directory} {timeout}shoal {arguments}")
-        require("panicked at" not in result.stderr, "panic", result.stderr)
-        require("--help` shows the usage" not in result.stderr, "invalid command", f"{arguments}: {result.stderr}")
+        line = f"at {directory} shoal {arguments}"
+        self.transcript.append(line)
+        result = self._run(line, self.step.kill_after)
+        if result.was_killed:
+            self.transcript[-1] = f"at {directory} timeout -s KILL {time.monotonic() - start:.1f} shoal {arguments}"
         return result
 
     def shoal(self, arguments: str, project: Project | None = None) -> str:
@@ -98,6 +98,8 @@ class Actor:
         result = world.hosts.run(line, gives_up)
         seconds = time.monotonic() - start
         world.log(f"$ {line}  # exit {result.code} after {seconds:.1f} s\n{result.output}")
+        require("panicked at" not in result.stderr, "panic", f"{line}: {result.stderr}")
+        require("--help` shows the usage" not in result.stderr, "invalid command", f"{line}: {result.stderr}")
         if result.was_killed:
             require(seconds < limits.COMMAND or not world.is_calm, "hung command", f"{line}: {result.output}")
             world.disturb()
