@@ -129,6 +129,12 @@ def print_summary(names: list[str], counts: Counter[tuple[str, str]]) -> None:
         print(f"{name:16}" + "".join(f"{counts[name, outcome]:11}" for outcome in OUTCOMES))
 
 
+def has_tested_nothing(selected: list[str], untested: list[str]) -> bool:
+    """A fault nearly always succeeds, so it counts only if the selection has no action."""
+    actions = [name for name in selected if name in ACTIONS]
+    return all(name in untested for name in actions or selected)
+
+
 def main() -> int:
     arguments = parse_arguments()
     # The hosts are then removed as after Ctrl-C.
@@ -151,8 +157,7 @@ def main() -> int:
             break
     print_summary(arguments.only, counts)
     untested = [name for name in arguments.only if not counts[name, "succeeded"]]
-    has_tested_nothing = untested == arguments.only
-    if has_tested_nothing or (untested and seconds >= limits.LONG_RUN):
+    if has_tested_nothing(arguments.only, untested) or (untested and seconds >= limits.LONG_RUN):
         print(f"FAILED: these never succeeded: {', '.join(untested)}\nLogs: {logs}")
         return 1
     shutil.rmtree(logs)
