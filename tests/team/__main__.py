@@ -113,13 +113,13 @@ def shorten(options: Options, failed: Report, check: str, minutes: float) -> Rep
     return shortest
 
 
-def print_failure(options: Options, seed: int, report: Report) -> None:
+def print_failure(options: Options, title: str, report: Report) -> None:
     replay = ["tests/team/run.sh", "--release", str(options.release), "--hosts", str(options.host_count)]
     if options.old:
         replay += ["--old", str(options.old)]
     print("\nPaste these commands into Bash as root, and clean up with `hosts down`:\n")
-    print("\n".join(report.commands))
-    print(f"\nFAILED with seed {seed}: {report.failure}\nLogs: {report.logs}")
+    print(report.script)
+    print(f"FAILED with {title}: {report.failure}\nLogs: {report.logs}")
     print(f"Replay: {shlex.join([*replay, '--replay', str(report.logs / 'plan.jsonl')])}")
 
 
@@ -146,12 +146,16 @@ def main() -> int:
     deadline = time.monotonic() + (seconds or math.inf)
     counts: Counter[tuple[str, str]] = Counter()
     for seed in itertools.count(arguments.seed):
-        print(f"== seed {seed}, with logs in {logs}/{seed}", flush=True)
-        report = Runner(options, logs / str(seed)).run(steps_for(arguments, seed), deadline)
+        is_replay = arguments.replay is not None
+        plan_logs = logs / ("replay" if is_replay else str(seed))
+        title = "the replay" if is_replay else f"seed {seed}"
+        print(f"== {title}, with logs in {plan_logs}", flush=True)
+        report = Runner(options, plan_logs).run(steps_for(arguments, seed), deadline)
         counts += report.counts
         if report.failure:
             print_summary(arguments.only, counts)
-            print_failure(options, seed, shorten(options, report, report.failure.check, arguments.shrink_minutes))
+            shortest = shorten(options, report, report.failure.check, arguments.shrink_minutes)
+            print_failure(options, title, shortest)
             return 1
         if not seconds or time.monotonic() > deadline:
             break

@@ -30,7 +30,7 @@ class Result:
 
 class Hosts:
     def __init__(self, count: int) -> None:
-        self.name = os.environ.get("SHOAL_HOSTS", f"shoal-team-{os.getpid()}")
+        self.name = os.environ.get("SHOAL_HOSTS") or f"shoal-team-{os.getpid()}"
         self.names = [f"host{number + 1}" for number in range(count)]
         self.laptop = Path("/tmp", self.name, "laptop")
         # Every command line runs after these definitions, so that a person can paste the same text.

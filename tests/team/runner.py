@@ -27,18 +27,28 @@ class Report:
     logs: Path
     # The steps that have begun.
     steps: list[Step] = field(default_factory=list)
+    # The definitions, and the command that starts the hosts.
+    preamble: str = ""
+    start: str = ""
     commands: list[str] = field(default_factory=list)
     # By action and outcome.
     counts: Counter[tuple[str, str]] = field(default_factory=Counter)
     failure: Failure | None = None
+
+    @property
+    def script(self) -> str:
+        """The commands to paste. None runs without its definitions, or on the hosts of an earlier paste."""
+        body = "\n".join(self.commands) or "true"
+        return f"{self.preamble}if {self.start}; then\n{body}\nfi\n"
 
 
 class Runner:
     def __init__(self, options: Options, logs: Path) -> None:
         logs.mkdir(parents=True)
         self.world = World(options, logs)
-        # Without the definitions, the pasted commands of a failed setup would change this machine.
-        self.report = Report(logs, commands=[self.world.hosts.preamble])
+        hosts = self.world.hosts
+        start = f"hosts up --minimal --small-disk {len(hosts.names)}"
+        self.report = Report(logs, preamble=hosts.preamble, start=start)
 
     def run(self, steps: list[Step], deadline: float) -> Report:
         """After the deadline, which is monotonic, it goes straight to the final checks."""
@@ -46,7 +56,6 @@ class Runner:
         if hosts.laptop.parent.exists():
             sys.exit(f"the hosts {hosts.name} exist; remove them with: SHOAL_HOSTS={hosts.name} {SCRIPT} down")
         try:
-            self._phase("hosts", setup.start_hosts)
             try:
                 self._set_up(steps)
                 self._play(steps, deadline)
@@ -64,8 +73,13 @@ class Runner:
         release = options.release
         if options.old and any(step.action == UPGRADE for step in steps):
             release = options.old
+        # If the setup fails, a replay needs the whole plan to choose the same release.
+        self.report.steps = list(steps)
+        started = self.world.hosts.run(self.report.start)
+        require(started.code == 0, "harness", f"{self.report.start}: {started.output}")
         self._phase("setup", lambda actor: setup.create_swarm(actor, release))
         self._phase(SETTLE, settle)
+        self.report.steps = []
         script = self.report.logs / "setup.sh"
         script.write_text("\n".join(self.report.commands) + "\n")
         self.report.commands = [f"source {quote(str(script))}"]
@@ -92,6 +106,10 @@ class Runner:
             action(actor)
         except Refused as refusal:
             raise Failure(f"refused {name}", str(refusal)) from refusal
+        except Failure:
+            raise
+        except Exception as error:
+            raise Failure("harness", traceback.format_exc()) from error
         finally:
             self.report.commands += actor.transcript
 
@@ -145,7 +163,7 @@ class Runner:
         hosts = self.world.hosts
         logs = self.report.logs
         (logs / "plan.jsonl").write_text(plan.encode(self.report.steps))
-        (logs / "commands.sh").write_text("\n".join(self.report.commands) + "\n")
+        (logs / "commands.sh").write_text(self.report.script)
         hosts.run(f"cp $L/events.jsonl $L/*.log {quote(str(logs))}")
         for host in hosts.names:
             # This also works for a host without power.

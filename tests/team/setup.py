@@ -27,10 +27,6 @@ def _install_client(actor: Actor, release: Path) -> None:
         actor.shell(f"install --strip -t $L/bin {source}/{{shoal,shoald,shoal-runtime}}")
 
 
-def start_hosts(actor: Actor) -> None:
-    actor.shell(f"hosts up --minimal --small-disk {len(actor.world.hosts.names)}")
-
-
 def create_swarm(actor: Actor, first_release: Path) -> None:
     world = actor.world
     actor.shell(f"mkdir $L/{{bin,{','.join(USERS)}}} && touch $L/events.jsonl")
