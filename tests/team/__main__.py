@@ -137,9 +137,10 @@ def has_tested_nothing(selected: list[str], untested: list[str]) -> bool:
 
 def main() -> int:
     arguments = parse_arguments()
-    # The hosts are then removed as after Ctrl-C.
+    # The hosts are then removed as after Ctrl-C. Under nohup, SIGHUP stays ignored.
     for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, signal.default_int_handler)
     options = Options(arguments.release, arguments.old, arguments.hosts)
     logs = Path(tempfile.mkdtemp(prefix="team-logs-", dir=arguments.logs))
     seconds = (arguments.minutes or 0) * 60
