@@ -22,6 +22,8 @@ from .setup import has_packages
 from .shrink import shrink
 from .world import Options
 
+ROUNDS = 9
+
 
 def directory(text: str) -> Path:
     if not Path(text).is_dir():
@@ -42,11 +44,20 @@ def positive(text: str) -> int:
     return int(text)
 
 
+def minutes(text: str) -> float:
+    if not 0 <= float(text) < math.inf:
+        raise argparse.ArgumentTypeError(f"{text} is not a duration; give 0 or more minutes")
+    return float(text)
+
+
 def plan_file(text: str) -> list[Step]:
     try:
-        return plan.decode(Path(text).read_text())
+        steps = plan.decode(Path(text).read_text())
     except (OSError, TypeError, ValueError) as error:
         raise argparse.ArgumentTypeError(f"{text} is not a plan: {error}") from error
+    if not plan.names_in(steps):
+        raise argparse.ArgumentTypeError(f"{text} has no action")
+    return steps
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -55,20 +66,25 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--release", type=release_directory, required=True, metavar="DIR", help="release files, or the programs")
     add("--old", type=release_directory, metavar="DIR", help="the last release's files, to test the upgrade")
-    add("--seed", type=int, default=random.randrange(10**9), help="the first plan's seed (default: random)")
-    add("--minutes", type=float, help="begin no step after this time (default: run one plan)")
+    add("--seed", type=int, help="the first plan's seed (default: random)")
+    add("--minutes", type=minutes, help="begin no step after this time (default: run one plan)")
     add("--only", type=lambda text: text.split(","), metavar="ACTIONS", help=f"some of: {', '.join(names)}")
-    add("--rounds", type=positive, default=9, help="rounds in a plan (default: 9)")
+    add("--rounds", type=positive, help=f"rounds in a plan (default: {ROUNDS})")
     add("--hosts", type=int, default=4, choices=[2, 3, 4], help="the fourth begins as a spare (default: 4)")
-    add("--shrink-minutes", type=float, default=20, help="time for shortening a failed plan (default: 20)")
+    add("--shrink-minutes", type=minutes, default=20, help="time for shortening a failed plan (default: 20)")
     add("--replay", type=plan_file, metavar="FILE", help="run this plan.jsonl instead")
     add("--logs", type=directory, metavar="DIR", help="where to keep a failure's logs (default: TMPDIR)")
     arguments = parser.parse_args()
     is_selection = arguments.only is not None and arguments.replay is None
     if arguments.replay is not None:
-        if arguments.minutes:
-            parser.error("--minutes could end a replay before its last step; leave it out")
+        for option in ("minutes", "only", "rounds", "seed"):
+            if getattr(arguments, option) is not None:
+                parser.error(f"a replay runs its whole plan unchanged; leave out --{option}")
         arguments.only = sorted({step.action for step in arguments.replay} - {plan.SETTLE})
+    if arguments.seed is None:
+        arguments.seed = random.randrange(10**9)
+    if arguments.rounds is None:
+        arguments.rounds = ROUNDS
     if arguments.only is None:
         arguments.only = [name for name in names if arguments.old or name != UPGRADE]
     for name in arguments.only:
@@ -78,6 +94,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("an upgrade needs --old")
     if UPGRADE in arguments.only and not has_packages(arguments.release):
         parser.error(f"an upgrade needs release files, and {arguments.release} has none; run deploy/package.sh")
+    if is_selection and arguments.rounds == 1 and not set(arguments.only) <= set(ACTIONS):
+        parser.error("the first round has no faults; add rounds")
     if is_selection and not arguments.minutes:
         planned = plan.names_in(steps_for(arguments, arguments.seed))
         if missing := [name for name in arguments.only if name not in planned]:
@@ -93,8 +111,8 @@ def steps_for(arguments: argparse.Namespace, seed: int) -> list[Step]:
     return plan.generate(seed, arguments.rounds, actions, faults)
 
 
-def shorten(options: Options, failed: Report, check: str, minutes: float) -> Report:
-    deadline = time.monotonic() + minutes * 60
+def shorten(options: Options, failed: Report, check: str, seconds: float) -> Report:
+    deadline = time.monotonic() + seconds
     numbers = itertools.count(1)
     shortest = failed
 
@@ -155,7 +173,7 @@ def main() -> int:
         counts += report.counts
         if report.failure:
             print_summary(arguments.only, counts)
-            shortest = shorten(options, report, report.failure.check, arguments.shrink_minutes)
+            shortest = shorten(options, report, report.failure.check, arguments.shrink_minutes * 60)
             print_failure(options, title, shortest)
             return 1
         if not seconds or time.monotonic() > deadline:

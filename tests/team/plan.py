@@ -27,6 +27,14 @@ class Step:
     # Seconds after which the step's clients are killed.
     kill_after: float | None = None
 
+    def __post_init__(self) -> None:
+        """Checks the values, because a person may have edited the plan."""
+        if self.user not in USERS:
+            raise ValueError(f"unknown user '{self.user}'; choose from {', '.join(USERS)}")
+        for seconds in (self.joins_after, self.kill_after):
+            if not isinstance(seconds, int | float | None):
+                raise ValueError(f"'{seconds}' is not a number of seconds")
+
 
 def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> list[Step]:
     """Returns rounds that each end with SETTLE. Every third has no faults, so that false alerts show."""
