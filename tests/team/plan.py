@@ -33,7 +33,7 @@ class Step:
             raise ValueError(f"unknown user '{self.user}'; choose from {', '.join(USERS)}")
         for seconds in (self.joins_after, self.kill_after):
             if not isinstance(seconds, int | float | None):
-                raise ValueError(f"'{seconds}' is not a number of seconds")
+                raise TypeError(f"'{seconds}' is not a number of seconds")
 
 
 def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> list[Step]:
