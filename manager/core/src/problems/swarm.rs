@@ -10,10 +10,10 @@ use shoal_syntax::human::counted;
 
 use super::check::{Check, Key, Subject, problem, subject};
 use super::{data, nodes};
-use crate::limits::ROOT_EXPIRY_NOTICE;
+use crate::limits::{ROOT_EXPIRY_NOTICE, ROUTE_DOWN_DELAY};
 use crate::maintenance;
 use crate::names::{display_name, name_list, node_name, utc};
-use crate::routes::Leaf;
+use crate::routes::{self, Leaf};
 use crate::store::Tables;
 use crate::volumes::lost;
 
@@ -78,6 +78,7 @@ pub(super) fn check(check: &mut Check<'_>) {
     check.subject = Some(swarm_subject(tables));
     check.depends_on_time = true;
     check_quorum(check);
+    check_proxy_nodes(check);
     check_floating(check);
     check_root_certificate(check);
     check_versions(check);
@@ -106,6 +107,26 @@ fn check_paused(check: &mut Check<'_>) {
         let fix = "Power the old hosts off, then run `shoal swarm resume` and `shoal backup create --all`.";
         check.add(Rule::DataCopyProblem, title, cause, fix);
     }
+}
+
+/// Reports that no node is chosen to serve the routes. No proxy runs then, so no node reports errors or sends probes.
+fn check_proxy_nodes(check: &mut Check<'_>) {
+    let tables = check.tables;
+    let settings = routes::settings(tables);
+    let has_proxy = tables.nodes().any(|node| routes::is_selected(&settings, node));
+    if has_proxy || tables.routed_hosts().next().is_none() {
+        return;
+    }
+    let cause = format!(
+        "No node meets the swarm's --proxy-nodes, which is {}. These sites are down: {}.",
+        settings.nodes.join(","),
+        name_list(tables.routed_hosts().cloned().collect())
+    );
+    let fix = "Correct that setting with shoal swarm update --proxy-nodes CONSTRAINT, or restore a node's label with \
+               shoal node update --label-add KEY=VALUE NODE. If every node may have the sites' private keys, \
+               `shoal swarm update --proxy-nodes ''` lets all of them serve routes.";
+    let finding = check.add(Rule::ProxyDown, "No node serves routes", &cause, fix);
+    finding.delay = ROUTE_DOWN_DELAY;
 }
 
 /// Reports all nodes that fail to ship logs as one problem, with the reason of the first.
