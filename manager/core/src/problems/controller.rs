@@ -148,6 +148,11 @@ impl Controller {
         if let Some(spec) = tables.route_spec(id) {
             self.dirty
                 .extend(spec.routes.iter().map(|route| Subject::Route(route.host.clone())));
+            // A new route may take the path of another service's probe.
+            let hosts: BTreeSet<&String> = spec.routes.iter().map(|route| &route.host).collect();
+            for (other, ..) in hosts.into_iter().flat_map(|host| tables.host_services(host)) {
+                self.dirty.extend(routes::probed(tables, other.id));
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Finds and describes the results of a route's probes. `routes` combines them with the visitors' errors.
 
-use shoal_proto::model::{NodeId, NodeState, ProbeFault, ProbeFinding, RouteProbe, Rule, Service, TaskState};
+use shoal_proto::model::{NodeId, NodeState, ProbeFault, ProbeFinding, Route, RouteProbe, Rule, Service, TaskState};
+use shoal_syntax::label::{ROUTE, ROUTE_PROBE};
 
 use super::check::Check;
 use crate::explain::remedies::in_compose_file;
@@ -48,6 +49,62 @@ pub(super) fn verdict(check: &mut Check<'_>, service: &Service, url: &str) -> Op
         });
     }
     None
+}
+
+/// Reports a probe whose path another service's route has taken. The probe still asks its own service, so it would
+/// pass whatever visitors get there.
+pub(super) fn check_diverted(check: &mut Check<'_>, service: &Service, url: &str) {
+    let tables = check.tables;
+    let mut probes = tables
+        .route_spec(service.id)
+        .into_iter()
+        .flat_map(|routes| routes.probes());
+    let Some((route, probe)) = probes.find(|(route, _)| route.to_string() == url) else {
+        return;
+    };
+    let path = format!("{}{}", route.path, probe_path(probe));
+    let Some((other, taken)) = narrower_route(tables, service, route, &path) else {
+        return;
+    };
+    // The stack's viewers must not learn the names of other stacks' services.
+    let owner = if other.spec.stack() == service.spec.stack() {
+        other.spec.name.as_str()
+    } else {
+        "a service of another stack"
+    };
+    let name = &service.spec.name;
+    let title = format!("Requests for {}{path} do not reach {name}", route.host);
+    let cause = format!("That is the path of its probe, but the route {taken} sends them to {owner}.");
+    let fix = format!(
+        "If {name} should serve that path, remove or narrow that route in the label {ROUTE} of {owner}. Otherwise set \
+         the label {ROUTE_PROBE} of {name} to a path that it still serves."
+    );
+    check.add(Rule::RouteErrors, &title, &cause, &fix);
+}
+
+/// Returns another service's route that gets the requests for `path` in place of `route`.
+fn narrower_route<'a>(
+    tables: &'a Tables,
+    service: &Service,
+    route: &Route,
+    path: &str,
+) -> Option<(&'a Service, &'a Route)> {
+    let mut best = None;
+    let mut longest = route.path.len();
+    for (other, routes, _) in tables.host_services(&route.host) {
+        for (candidate, options) in routes.with_options() {
+            if candidate.host == route.host && candidate.path.len() > longest && options.matches(candidate, path) {
+                longest = candidate.path.len();
+                best = Some((&**other, candidate));
+            }
+        }
+    }
+    best.filter(|(other, _)| other.id != service.id)
+}
+
+/// Leaves out the query, which may have a token.
+fn probe_path(probe: &RouteProbe) -> &str {
+    probe.target.split('?').next().unwrap_or_default()
 }
 
 /// Returns the node of the running task with this name, if the service also runs on another.
@@ -101,7 +158,5 @@ fn describe(probe: &RouteProbe, finding: &ProbeFinding, node: &str) -> String {
         }
         ProbeFault::NoSignInService => "finds that the sign-in service is missing, so nobody is admitted".to_owned(),
     };
-    // The query is left out, because it may have a token.
-    let path = probe.target.split('?').next().unwrap_or_default();
-    format!("The probe of {path} on {node} {outcome}.")
+    format!("The probe of {} on {node} {outcome}.", probe_path(probe))
 }

@@ -93,6 +93,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         (Some(probe), _) => probe.cause.clone(),
         (None, Some(rate)) => describe_rate(tables, rate),
         (None, None) if is_known_down => String::new(),
+        (None, None) if is_watched => return probes::check_diverted(check, service, url),
         (None, None) => return,
     };
     let fault = probe.as_ref().map(|probe| probe.fault);
