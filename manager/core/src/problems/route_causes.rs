@@ -21,7 +21,7 @@ use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
     reverted_migration, rollback_before_errors,
 };
-use super::server_changes::{competing_client, recreated_server};
+use super::server_changes::{ambiguous_server, competing_client, recreated_server};
 use super::slots::Slots;
 use super::task_fixes::{is_safe_to_paste, logs_command};
 use super::undo::service_rollback;
@@ -105,6 +105,7 @@ pub(super) fn likely_cause(
         if !lacks_server {
             leads.extend(absent_nearby(check, service, dependencies));
             leads.extend(recreated_server(tables, service, dependencies, onset));
+            leads.extend(ambiguous_server(tables, service, dependencies, onset));
         }
         // The site's own release often is that of its neighbours too.
         if fault.is_none() && !has_rollback && was_just_rolled_back(check, service, since) {
@@ -409,6 +410,9 @@ fn for_symptom(
         }
     }
     let (cause, mut fix) = unexplained(service, &names, fault);
+    if let Some(advice) = host_gateway_advice(tables, service) {
+        fix = format!("{fix} {advice}");
+    }
     if matches!(fault, Some(ProbeFault::Status(_)) | None) {
         // Only the stack's own backups are named.
         let mut in_stack = needed_in_stack(tables, service, dependencies)
@@ -419,6 +423,19 @@ fn for_symptom(
         }
     }
     (cause, fix)
+}
+
+/// Returns the advice for a site that connects to its own node, whose input rules apply to those connections.
+fn host_gateway_advice(tables: &Tables, service: &Service) -> Option<String> {
+    let container = &service.spec.task.container;
+    if !container.hosts.iter().any(|line| line.starts_with("host-gateway ")) {
+        return None;
+    }
+    let subnet = tables.ingress()?.subnet?;
+    Some(format!(
+        "If it cannot reach a program on its node through host-gateway, the node's firewall must admit {subnet} to that \
+         port, as with ufw allow from {subnet} to any port PORT."
+    ))
 }
 
 /// Returns whether all of the service's tasks have exited with 0, and are not replaced.

@@ -1,5 +1,5 @@
-//! Finds two causes of a site's errors in the rest of its stack: a backend that was recreated with a new address, and
-//! another client that competes for the site's database.
+//! Finds the causes of a site's errors in the services around it: a backend that was recreated with a new address, a
+//! second service with a backend's name, and another client that competes for the site's database.
 
 use shoal_proto::model::{Service, TaskState, Timestamp};
 use shoal_syntax::label::STOPPED;
@@ -9,6 +9,7 @@ use super::other_changes::{describe_scaling, is_shortly_before};
 use super::rollbacks::was_removed;
 use super::task_fixes::logs_command;
 use crate::limits::ROUTE_RELEASE_PROVEN;
+use crate::named_hosts::{hosts, resolves_to};
 use crate::names::utc;
 use crate::predicates::is_live;
 use crate::store::Tables;
@@ -41,6 +42,39 @@ pub(super) fn recreated_server(
         service.spec.name
     );
     Some((cause, fix))
+}
+
+/// Returns the cause and the fix if a host name in the site's settings belongs to two services of other stacks, one of
+/// which has changed shortly before `onset`.
+pub(super) fn ambiguous_server(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    for host in hosts(&service.spec) {
+        let mut namesakes = dependencies.external.clone();
+        namesakes.retain(|other| resolves_to(tables, &service.spec, host, &other.spec));
+        namesakes.sort_by_key(|other| other.meta.created_at);
+        let has_changed = |other: &&Service| is_shortly_before(other.meta.updated_at, onset);
+        if let [first, .., last] = namesakes.as_slice()
+            && namesakes.iter().any(has_changed)
+        {
+            let older = &first.spec.name;
+            let newer = &last.spec.name;
+            let cause = format!(
+                "A host name in its settings belongs to both {older} and the newer {newer}, so its requests may reach \
+                 the wrong one."
+            );
+            let fix = format!(
+                "Use the full name of the right one, such as {older}, in the settings of {}. Or rename {newer} in its \
+                 Compose file, or take it off the shared network.",
+                service.spec.name
+            );
+            return Some((cause, fix));
+        }
+    }
+    None
 }
 
 /// Returns the cause and the fix if another client of the site's servers began to use more of them shortly before
