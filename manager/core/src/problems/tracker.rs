@@ -471,7 +471,7 @@ impl Tracker {
                 if is_over && !is_new_leader {
                     steps.extend(entry.records().map(|written| written.step(tables, Some(end), now)));
                     if !is_quiet {
-                        self.restart_delay_of_routes(&key, now);
+                        self.restart_delay_of_effects(&key, now);
                     }
                     continue;
                 }
@@ -504,11 +504,11 @@ impl Tracker {
         steps
     }
 
-    /// Starts the delay of the routes' errors again when their cause ends early, as with the removal of a lost node.
-    /// Their error rate may only count the requests from before the repair.
-    fn restart_delay_of_routes(&mut self, cause: &Key, now: Timestamp) {
-        for (key, entry) in &mut self.entries {
-            if key.family == Rule::RouteErrors && entry.finding.cause.as_ref() == Some(cause) {
+    /// Starts the delay of the effects again when their cause ends early, as with the removal of a lost node. The node may
+    /// be about to join again, and a route's error rate may only count the requests from before the repair.
+    fn restart_delay_of_effects(&mut self, cause: &Key, now: Timestamp) {
+        for entry in self.entries.values_mut() {
+            if entry.finding.cause.as_ref() == Some(cause) {
                 entry.counts_from = now;
             }
         }

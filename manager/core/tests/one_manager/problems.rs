@@ -519,7 +519,11 @@ fn an_effect_that_outlasts_its_cause_stands_alone() {
             force: true,
         })
         .unwrap();
-    swarm.wait(65);
+    // The host may be joining again.
+    swarm.wait(40);
+    assert!(swarm.announced().is_empty());
+    // The delay of a minute counts from the next slow pass.
+    swarm.wait(55);
     let records = swarm.records(false);
     assert!(records[0].end.unwrap().is_removed);
     assert_eq!(
