@@ -31,6 +31,9 @@ const SLOTS_NAMED: usize = 3;
 
 const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age of each copy.";
 
+const CHECK_STORAGE: &str =
+    "Check that the storage is up, has free space and quota, and lets the node write. Its own log may have the reason.";
+
 const ERROR_LEFT_OUT: &str =
     "The last attempt failed. Its error is left out here, because it may quote the output of the service's command.";
 
@@ -398,6 +401,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
             SEE_STATUS.to_owned(),
             "The next backup without a warning ends this. To make one now,",
         )
+    } else if BackupFailure::of(record, Activity::Backup) == Some(BackupFailure::Storage) {
+        (format!("{CHECK_STORAGE} {SEE_STATUS}"), "Remove the cause, then")
     } else {
         (SEE_STATUS.to_owned(), "Remove the cause, then")
     };
