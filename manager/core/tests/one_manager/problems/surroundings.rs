@@ -6,7 +6,7 @@ use shoal_proto::model::{
     NetworkAttachmentSpec, NetworkSpec, Rollback, Rule, ServiceMode, ServiceSpec,
 };
 
-use super::causes::expect;
+use super::causes::{expect, labelled};
 use super::incidents::with_volume;
 use super::{SITE, Swarm, in_stack, on_worker, service, shop, with_routes, worker};
 use crate::changes::{change, update};
@@ -408,4 +408,70 @@ fn a_disk_that_pauses_briefly_is_not_announced() {
     swarm.report(HealthReport::default());
     swarm.wait(600);
     assert_eq!(swarm.recorded(), []);
+}
+
+#[test]
+fn a_swarm_in_which_no_node_serves_routes_is_an_outage() {
+    let mut swarm = Swarm::new();
+    swarm.set_label("shoal.proxy.nodes", "node.labels.egde==true").unwrap();
+    swarm.wait(200);
+    assert_eq!(swarm.recorded(), []);
+    swarm.create(with_routes(&[SITE], service("web", 1)));
+    swarm.wait(130);
+    swarm.assert_outage("node.labels.egde==true. These sites are down: a.example");
+    swarm.set_label("shoal.proxy.nodes", "node.role==manager").unwrap();
+    swarm.wait(400);
+    assert_eq!(swarm.recorded(), [(Rule::ProxyDown, false)]);
+}
+
+#[test]
+fn a_route_that_takes_the_path_of_a_probe_is_announced() {
+    let mut swarm = Swarm::new();
+    let site = with_routes(&[SITE], in_stack("shop", "web", service("web", 1)));
+    swarm.create(labelled("route.probe", "/api/health?token=1", site));
+    let other = |name: &str| with_routes(&[&format!("{SITE}/{name}")], in_stack("shop", name, service("web", 1)));
+    swarm.create(other("ap"));
+    swarm.wait(400);
+    assert!(swarm.announced().is_empty());
+    swarm.create(other("api"));
+    swarm.wait(330);
+    let records = swarm.announced();
+    assert_eq!(records.len(), 1, "{records:#?}");
+    let problem = &records[0].problem;
+    assert_eq!(problem.title, "Requests for a.example/api/health do not reach shop_web");
+    assert!(problem.cause.contains("sends them to shop_api"), "{problem:?}");
+    let reference = "shop_api".to_owned();
+    swarm.send(ControlRequest::RemoveService { reference });
+    // The problem stays open until every node has reported.
+    swarm.report(HealthReport::default());
+    swarm.fail_routes(&[]);
+    swarm.wait(400);
+    assert!(swarm.announced().is_empty());
+}
+
+#[test]
+fn a_second_service_with_the_name_of_a_backend_is_named() {
+    let mut swarm = site_with(in_stack("data", "db", service("db", 1)), "pg");
+    swarm.wait(1000);
+    swarm.create(attached("pg", in_stack("stage", "db", service("db", 1))));
+    swarm.wait(10);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(100);
+    swarm.assert_outage("belongs to both data_db and the newer stage_db");
+}
+
+#[test]
+fn a_site_that_uses_its_host_is_told_of_the_firewall() {
+    let mut swarm = Swarm::new();
+    let mut site = with_routes(&[SITE], service("web", 1));
+    site.task
+        .container
+        .hosts
+        .push("host-gateway host.docker.internal".to_owned());
+    swarm.create(site);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(100);
+    let subnet = swarm.host.plane.tables().ingress().unwrap().subnet.unwrap();
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains(&format!("ufw allow from {subnet} to any port")), "{fix}");
 }
