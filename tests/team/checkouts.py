@@ -34,15 +34,18 @@ def pull(actor: Actor, project: Project) -> None:
 
 
 def send(actor: Actor, project: Project, arguments: str) -> Result:
-    """Runs a command that sends edits, and follows the hints for a second checkout and for a conflict in ./conf."""
+    """Runs a command that sends edits, and follows the hints for a second checkout and for conflicts."""
     result = actor.attempt(arguments, project)
     if arguments.startswith(project.up) and "if this is the same project" in result.stderr:
         arguments += " --use-checkout"
         result = actor.attempt(arguments, project)
-    for command in messages.commands(result.stderr):
-        if command.startswith("shoal compose replace ./conf"):
-            actor.shoal(command.removeprefix("shoal "), project)
-            return actor.attempt(arguments, project)
+    # A hint names one path, so ./conf and ./data may each need an attempt.
+    for _ in range(2):
+        remedy = messages.conflict_remedy(result.stderr)
+        if remedy is None:
+            break
+        actor.shoal(remedy, project)
+        result = actor.attempt(arguments, project)
     return result
 
 

@@ -22,6 +22,21 @@ def commands(text: str) -> list[str]:
     return re.findall(r"`(shoal [^`]+)`", text)
 
 
+def conflict_remedy(refusal: str) -> str | None:
+    """Returns the hinted arguments that keep the user's ./conf, or else the swarm's ./data after a restore."""
+    for command in commands(refusal):
+        if command.startswith("shoal compose replace ./conf"):
+            return command.removeprefix("shoal ")
+        if command.startswith("shoal compose fetch ./data") and "a restore or a failover" in refusal:
+            return "compose fetch ./data"
+    return None
+
+
+def unlocks(fix: str) -> list[str]:
+    """Returns the scripts that remove the lock of a restic whose host has died. They read the recovery file ./FILE."""
+    return re.findall(r"`(\(set -a; [^`]+ unlock --remove-all\))`", fix)
+
+
 def repairs(fix: str) -> list[str]:
     """Returns the advice that applies when all hosts are back, so that nothing needs to be given up."""
     return [command for command in commands(fix) if not command.startswith(_LAST_RESORTS)]

@@ -4,6 +4,7 @@ import json
 import re
 import time
 from contextlib import suppress
+from shlex import quote
 from typing import Any
 
 from . import checkouts, checks, damage, limits, messages
@@ -68,6 +69,9 @@ class _Recovery:
         projects = [project for project in self.world.projects if project.name == problem["Subject"].get("Stack")]
         for script, host in re.findall(r"`(systemctl restart shoald)` on (host\d+)", problem["Fix"]):
             self.actor.on(host, script)
+        for script in messages.unlocks(problem["Fix"]):
+            script = script.replace("./FILE", "./team.recovery")
+            self.actor.try_shell(f"hosts exec laptop env -C $L bash -c {quote(script)}")
         for command in messages.repairs(problem["Fix"]):
             if command == "shoal up":
                 for project in projects:

@@ -73,3 +73,12 @@ class Messages(unittest.TestCase):
         fix = "Run `shoal explain db` or `shoal backup restore db.1`. If it is gone, run `shoal node rm x`."
         self.assertEqual(messages.repairs(fix), ["shoal explain db"])
         self.assertEqual(messages.recoveries(fix, "db"), ["shoal backup restore db.1"])
+
+    def test_data_is_fetched_only_after_a_restore(self) -> None:
+        hint = "hint: run `shoal compose fetch ./data/records`; or run `shoal compose replace ./data/records`"
+        self.assertIsNone(messages.conflict_remedy(f"./data/records changed both here and in the swarm\n{hint}"))
+        self.assertEqual(messages.conflict_remedy(f"a restore or a failover has...\n{hint}"), "compose fetch ./data")
+
+    def test_an_unlock_is_found(self) -> None:
+        script = "(set -a; . ./FILE && restic -r rest:http://storage/team unlock --remove-all)"
+        self.assertEqual(messages.unlocks(f"Remove its locks with `{script}`, then `shoal backup create`."), [script])
