@@ -82,7 +82,7 @@ def lose_both_copies(actor: Actor) -> None:
         must_succeed = world.is_calm
         for host in (standby, home):
             damage.inflict(actor, host, Damage.POWER)
-        _recover(actor, shop, must_succeed=must_succeed)
+        _recover(actor, shop, must_succeed=must_succeed, needs_advice=must_succeed)
 
 
 def _is_rebooting(actor: Actor) -> bool:
@@ -100,13 +100,17 @@ def _check_can_spare_host(actor: Actor, project: Project) -> None:
         raise Skipped("the swarm cannot spare a host")
 
 
-def _recover(actor: Actor, project: Project, *, must_succeed: bool) -> None:
-    """Waits for the alert, and runs the first recovery that `shoal status` advises."""
+def _recover(actor: Actor, project: Project, *, must_succeed: bool, needs_advice: bool = False) -> None:
+    """Waits for the alert, and runs the first recovery that `shoal status` advises.
+
+    There is rightly none if the project has no copy, or has failed over by itself.
+    """
     _await_alert(actor, project.data)
     problems = json.loads(actor.ask("status --format json").stdout or "{}").get("Problems", [])
     fixes = " ".join(problem["Fix"] for problem in problems)
     advice = messages.recoveries(fixes, project.service)
     if not advice:
+        require(not needs_advice, "no recovery", f"nothing is advised for {project.service}: {fixes}")
         return
     command = advice[0].removeprefix("shoal ")
     latest = None

@@ -50,12 +50,22 @@ def broken_release(actor: Actor) -> None:
             require(actor.wait_until(is_announced), "silent failure", "no alert followed the failed release")
 
 
+def _other_revisions(project: Project) -> list[str]:
+    """Returns the revisions to which a rollback would change something."""
+    return [number for number, settings in project.revisions.items() if settings != project.expected]
+
+
 def rollback(actor: Actor) -> None:
     shop = actor.world.shop
     with shop.release_lock:
         if not shop.revisions:
             raise Skipped("no release has succeeded")
-        revision = actor.dice.choice(list(shop.revisions)[-3:])
+        if not _other_revisions(shop):
+            shop.settings["version"] = str(actor.step.seed)
+            checkouts.release(actor, shop)
+        if not (revisions := _other_revisions(shop)):
+            raise Skipped("no revision differs from the running one")
+        revision = actor.dice.choice(revisions[-3:])
         expected = dict(shop.revisions[revision])
         flags = "--monitor 2s"
         if "secret" in shop.expected and actor.dice.random() < 0.3:
@@ -87,6 +97,9 @@ def toggle_failover(actor: Actor) -> None:
     with shop.release_lock:
         shop.fails_over_automatically = not shop.fails_over_automatically
         checkouts.release(actor, shop)
+        if actor.is_undisturbed:
+            labels = succeeded(actor.ask(f"service inspect --format '{{{{json .Spec.Labels}}}}' {shop.service}")).stdout
+            actor.confirm(("failover-after" in labels) == shop.fails_over_automatically, f"the labels are {labels}")
 
 
 def down_and_up(actor: Actor) -> None:
