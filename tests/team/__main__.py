@@ -3,7 +3,9 @@
 import argparse
 import itertools
 import math
+import os
 import random
+import re
 import shlex
 import shutil
 import signal
@@ -33,8 +35,9 @@ def directory(text: str) -> Path:
 
 def release_directory(text: str) -> Path:
     path = directory(text)
-    if not has_packages(path) and not (path / "shoald").is_file():
-        raise argparse.ArgumentTypeError(f"{text} has neither release files nor shoald")
+    missing = [name for name in ("shoal", "shoald", "shoal-runtime") if not (path / name).is_file()]
+    if missing and not has_packages(path):
+        raise argparse.ArgumentTypeError(f"{text} has neither release files nor {', '.join(missing)}")
     return path
 
 
@@ -48,6 +51,10 @@ def minutes(text: str) -> float:
     if not 0 <= float(text) < math.inf:
         raise argparse.ArgumentTypeError(f"{text} is not a duration; give 0 or more minutes")
     return float(text)
+
+
+def name_list(text: str) -> list[str]:
+    return text.split(",")
 
 
 def plan_file(text: str) -> list[Step]:
@@ -68,13 +75,19 @@ def parse_arguments() -> argparse.Namespace:
     add("--old", type=release_directory, metavar="DIR", help="the last release's files, to test the upgrade")
     add("--seed", type=int, help="the first plan's seed (default: random)")
     add("--minutes", type=minutes, help="begin no step after this time (default: run one plan)")
-    add("--only", type=lambda text: text.split(","), metavar="ACTIONS", help=f"some of: {', '.join(names)}")
+    add("--only", type=name_list, action="extend", metavar="ACTIONS", help=f"some of: {', '.join(names)}")
     add("--rounds", type=positive, help=f"rounds in a plan (default: {ROUNDS})")
     add("--hosts", type=int, default=4, choices=[2, 3, 4], help="the fourth begins as a spare (default: 4)")
     add("--shrink-minutes", type=minutes, default=20, help="time for shortening a failed plan (default: 20)")
     add("--replay", type=plan_file, metavar="FILE", help="run this plan.jsonl instead")
+    add("--strict", action="store_true", help="fail unless each action and fault has succeeded")
     add("--logs", type=directory, metavar="DIR", help="where to keep a failure's logs (default: TMPDIR)")
     arguments = parser.parse_args()
+    if arguments.minutes == 0:
+        parser.error("--minutes 0 leaves no time for a step")
+    hosts_name = os.environ.get("SHOAL_HOSTS")
+    if hosts_name and not re.fullmatch("shoal[a-z0-9-]+", hosts_name):
+        parser.error(f"SHOAL_HOSTS is '{hosts_name}'; write 'shoal' and then lower-case letters, digits or hyphens")
     is_selection = arguments.only is not None and arguments.replay is None
     if arguments.replay is not None:
         for option in ("minutes", "only", "rounds", "seed"):
@@ -180,10 +193,13 @@ def main() -> int:
             break
     print_summary(arguments.only, counts)
     untested = [name for name in arguments.only if not counts[name, "succeeded"]]
-    if has_tested_nothing(arguments.only, untested) or (untested and seconds >= limits.LONG_RUN):
+    is_strict = arguments.strict or seconds >= limits.LONG_RUN
+    if has_tested_nothing(arguments.only, untested) or (untested and is_strict):
         print(f"FAILED: these never succeeded: {', '.join(untested)}\nLogs: {logs}")
         return 1
     shutil.rmtree(logs)
+    if untested:
+        print(f"Not tested, because they never succeeded: {', '.join(untested)}")
     print("passed")
     return 0
 
