@@ -133,7 +133,7 @@ def shorten(options: Options, failed: Report, check: str, seconds: float) -> Rep
         nonlocal shortest
         print(f"== replaying {len(steps)} of {len(failed.steps)} steps", flush=True)
         replay = Runner(options, failed.logs / f"replay-{next(numbers)}").run(steps, deadline)
-        if replay.failure is None or replay.failure.check != check:
+        if not replay.is_set_up or replay.failure is None or replay.failure.check != check:
             return False
         shortest = replay
         return True
@@ -148,10 +148,16 @@ def print_failure(options: Options, title: str, report: Report) -> None:
     replay = ["tests/team/run.sh", "--release", str(options.release), "--hosts", str(options.host_count)]
     if options.old:
         replay += ["--old", str(options.old)]
-    print("\nPaste these commands into Bash as root, and clean up with `hosts down`:\n")
-    print(report.script)
-    print(f"FAILED with {title}: {report.failure}\nLogs: {report.logs}")
-    print(f"Replay: {shlex.join([*replay, '--replay', str(report.logs / 'plan.jsonl')])}")
+    text = (
+        f"\nPaste these commands into Bash as root, and clean up with `hosts down`:\n\n{report.script}\n"
+        f"FAILED with {title}: {report.failure}\nLogs: {report.logs}\n"
+        f"Replay: {shlex.join([*replay, '--replay', str(report.logs / 'plan.jsonl')])}"
+    )
+    try:
+        print(text, flush=True)
+    except BrokenPipeError:
+        # Ctrl-C has also ended the program that read the output, such as tee.
+        print(text, file=sys.stderr)
 
 
 def print_summary(names: list[str], counts: Counter[tuple[str, str]]) -> None:
@@ -186,8 +192,9 @@ def main() -> int:
         counts += report.counts
         if report.failure:
             print_summary(arguments.only, counts)
-            shortest = shorten(options, report, report.failure.check, arguments.shrink_minutes * 60)
-            print_failure(options, title, shortest)
+            if report.is_set_up:
+                report = shorten(options, report, report.failure.check, arguments.shrink_minutes * 60)
+            print_failure(options, title, report)
             return 1
         if not seconds or time.monotonic() > deadline:
             break

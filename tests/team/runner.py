@@ -33,6 +33,7 @@ class Report:
     commands: list[str] = field(default_factory=list)
     # By action and outcome.
     counts: Counter[tuple[str, str]] = field(default_factory=Counter)
+    is_set_up: bool = False
     failure: Failure | None = None
 
     @property
@@ -80,6 +81,7 @@ class Runner:
         self._phase("setup", lambda actor: setup.create_swarm(actor, release))
         self._phase(SETTLE, settle)
         self.report.steps = []
+        self.report.is_set_up = True
         script = self.report.logs / "setup.sh"
         script.write_text("\n".join(self.report.commands) + "\n")
         self.report.commands = [f"source {quote(str(script))}"]
