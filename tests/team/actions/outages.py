@@ -5,7 +5,7 @@ import time
 
 from .. import checks, damage, limits, messages, model
 from ..actor import Actor
-from ..errors import Failure, Killed, Refused, Skipped
+from ..errors import Failure, Killed, Refused, Skipped, require
 from ..model import Period, Site
 from ..projects import Project
 from ..world import Damage
