@@ -1,5 +1,6 @@
 """Reads Shoal's messages as a user does: which writes they give up, and which commands they advise."""
 
+import math
 import re
 
 from .model import parse_time
@@ -16,6 +17,15 @@ _LAST_RESORTS = ("shoal node rm ", "shoal node demote ", "shoal volume forget ",
 def loss_since(text: str) -> float | None:
     times = [parse_time(time) for pattern in _LOSSES for time in re.findall(pattern, text)]
     return min(times, default=None)
+
+
+def least_age(text: str) -> float:
+    """Returns the fewest seconds that an age such as "2 seconds ago" can stand for. Without one, it is infinite."""
+    if found := re.match(r"(\d+) seconds? ago", text):
+        return int(found[1])
+    if text.startswith("Less than a second ago"):
+        return 0
+    return 60 if " ago" in text else math.inf
 
 
 def commands(text: str) -> list[str]:

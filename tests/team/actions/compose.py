@@ -19,7 +19,7 @@ def _edit_file(actor: Actor) -> None:
     notes = actor.world.notes
     new = str(actor.step.seed)
     key, value = actor.dice.choice([("setting", new), ("setting", new), ("page", new), ("page", ABSENT)])
-    notes.settings[key] = value
+    notes.settings[key] = new if notes.settings[key] == value else value
     notes.expected = {}
     checkouts.pull(actor, notes)
 
@@ -39,6 +39,8 @@ def edit_mounts(actor: Actor) -> None:
         notes.is_conf_read_only = actor.dice.random() < 0.5
         notes.has_cache = actor.dice.random() < 0.5
         notes.has_inactive_writer = actor.dice.random() < 0.5
+        # The site does not report its mounts, so this shows that the release has happened.
+        notes.settings["variable"] = str(actor.step.seed)
         checkouts.release(actor, notes)
 
 
@@ -75,6 +77,7 @@ def move_checkout(actor: Actor) -> None:
         program = actor.dice.choice(["mv", "cp -a", None])
         if program:
             actor.shell(f"{program} $L/{old} $L/{notes.checkout(actor.user)}")
+        notes.settings["variable"] = str(actor.step.seed)
         checkouts.release(actor, notes)
 
 
@@ -120,6 +123,8 @@ def other_file(actor: Actor) -> None:
     with notes.release_lock:
         checkouts.pull(actor, notes)
         actor.shoal("compose -f test.yaml up -d", notes)
+        if actor.is_undisturbed:
+            actor.confirm(checks.running_on(actor, "notes_test"), "notes_test does not run")
         actor.shoal("compose -f test.yaml down --volumes", notes)
         if actor.is_undisturbed:
             actor.confirm(not checks.running_on(actor, "notes_test"), "notes_test still runs")

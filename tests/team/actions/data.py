@@ -110,10 +110,14 @@ def drill(actor: Actor) -> None:
     with project.data_lock:
         _some_backup(actor, project)
         script = quote(f"test -s /data/records && echo {checks.SCRATCH_MARK} >>/data/records")
+        # Ages are in whole seconds, so this tells an earlier drill's proof from the new one.
+        actor.pause(3)
+        start = time.time()
         actor.shoal(f"backup drill {project.service} --command {script}")
         if actor.is_undisturbed:
             proofs = [row["Proven"] for row in actor.rows(f"backup status {project.service}")]
-            actor.confirm(any("ago" in proof for proof in proofs), f"the restore is not proven: {proofs}")
+            is_new = any(messages.least_age(proof) <= time.time() - start + 1 for proof in proofs)
+            actor.confirm(is_new, f"this drill has not proven the restore: {proofs}")
 
 
 def await_standby(actor: Actor) -> str:
@@ -134,9 +138,11 @@ def failover(actor: Actor) -> None:
     shop = actor.world.shop
     with shop.data_lock:
         await_standby(actor)
+        sources = checks.running_on(actor, shop.service) if actor.is_undisturbed else []
         output = switch(actor, shop, f"service failover --yes {shop.service}")
         targets = re.findall(r"failed over to (host\d+)", output)
         actor.confirm(targets, f"it names no new node: {output}")
+        actor.confirm(targets[0] not in sources, f"it names the old node: {output}")
         _confirm_home(actor, shop, targets[0])
 
 

@@ -21,11 +21,14 @@ def drain(actor: Actor) -> None:
     world = actor.world
     with world.members_lock:
         host = actor.dice.choice(world.members)
+        was_undisturbed = actor.is_undisturbed
         if len(world.members) < 3 or not actor.is_alone:
             # The standby copy, or a colleague's new task, may rightly have no node.
             world.disturb()
         try:
             actor.shoal(f"node update --availability drain --move-volumes {host}")
+            if was_undisturbed:
+                actor.confirm(actor.nodes()[host]["Availability"] == "Drain", f"{host} is not drained")
             if actor.is_undisturbed:
                 is_empty = actor.wait_until(lambda: not actor.look(host, "shoal ps --quiet"))
                 actor.confirm(is_empty, f"{host} still runs containers")

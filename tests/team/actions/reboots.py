@@ -42,6 +42,7 @@ def rival_reboots(actor: Actor) -> None:
     marker = f"/root/rival-{actor.step.seed}"
     patch = f"date +%s.%N >{marker}; sleep {limits.PATCH}; date +%s.%N >>{marker}"
     lines = [f"at {user} shoal {_command(patch, host)}" for user, host in zip(USERS, hosts, strict=True)]
+    boots = {host: actor.look(host, f"cat {_BOOT_ID}") for host in hosts if actor.is_undisturbed}
     with _maintenance(actor):
         # This succeeds if either command does.
         result = actor.try_shell(f"({lines[0]} & {lines[1]}; second=$?; wait $! || exit $second)")
@@ -55,6 +56,10 @@ def rival_reboots(actor: Actor) -> None:
                 require(not period.overlaps(patches), "two reboots", f"{hosts} were patched together")
                 patches.append(period)
         succeeded(result)
+        actor.confirm(patches, f"the command has run on neither of {hosts}")
+        if actor.is_undisturbed:
+            has_rebooted = any(actor.look(host, f"cat {_BOOT_ID}") != boot for host, boot in boots.items())
+            actor.confirm(has_rebooted, f"neither of {hosts} has rebooted")
 
 
 def corrected_reboot(actor: Actor) -> None:

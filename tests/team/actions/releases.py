@@ -78,7 +78,8 @@ def rollback(actor: Actor) -> None:
 
 
 def scale(actor: Actor) -> None:
-    replicas = actor.dice.randint(1, 4)
+    running = len(checks.running_on(actor, "shop_web")) if actor.is_undisturbed else 0
+    replicas = actor.dice.choice([count for count in range(1, 5) if count != running])
 
     def is_scaled() -> bool:
         return len(checks.running_on(actor, "shop_web")) == replicas

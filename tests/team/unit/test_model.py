@@ -82,3 +82,7 @@ class Messages(unittest.TestCase):
     def test_an_unlock_is_found(self) -> None:
         script = "(set -a; . ./FILE && restic -r rest:http://storage/team unlock --remove-all)"
         self.assertEqual(messages.unlocks(f"Remove its locks with `{script}`, then `shoal backup create`."), [script])
+
+    def test_ages_are_lower_bounds(self) -> None:
+        ages = ("Less than a second ago, in 1s", "1 second ago", "12 seconds ago, in 4s", "About a minute ago", "never")
+        self.assertEqual([messages.least_age(text) for text in ages], [0, 1, 12, 60, float("inf")])
