@@ -19,6 +19,10 @@ class Backup:
     time: str
     finished: float
 
+    @property
+    def time_file(self) -> str:
+        return f"backup-{self.service}-{self.time}"
+
 
 class Project(ABC):
     def __init__(self, name: str, up: str, sites: list[Site]) -> None:

@@ -50,6 +50,11 @@ def back_up(actor: Actor, project: Project) -> Backup:
     actor.confirm(times, f"the backup is not listed: {output}")
     actor.confirm(parse_time(times[0]) >= int(start), f"the backup is from {times[0]}, before the command")
     project.backups.append(Backup(project.service, times[0], finished))
+    # Pasted commands make their backups at other times, so a restore reads the time from a file.
+    time_file = project.backups[-1].time_file
+    (actor.world.hosts.laptop / time_file).write_text(times[0])
+    listing = f"shoal backup ls {project.service} --format '{{{{.Time}}}}'"
+    actor.transcript.append(f"at {actor.user} {listing} | tail -n 1 >$L/{time_file}")
     return project.backups[-1]
 
 
@@ -94,7 +99,9 @@ def restore(actor: Actor) -> None:
     with project.data_lock:
         chosen = _some_backup(actor, project)
         start = time.time()
-        command = f"backup restore {project.service} --at {chosen.time}" + (f" --node {target}" if target else "")
+        command = f'backup restore {project.service} --at "$(cat $L/{chosen.time_file})"'
+        if target:
+            command += f" --node {target}"
         output = switch(actor, project, command, parse_time(chosen.time))
         actor.confirm(chosen.time in output, f"it did not restore the backup of {chosen.time}: {output}")
         records = checks.parse_records(checks.read(actor, project.data, "records") or "")
