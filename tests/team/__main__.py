@@ -20,7 +20,7 @@ from . import limits, plan
 from .actions import ACTIONS, FAULTS
 from .plan import KILL_CLIENT, UPGRADE, Step
 from .runner import OUTCOMES, Report, Runner
-from .setup import has_packages
+from .setup import has_packages, is_same_release
 from .shrink import shrink
 from .world import Options
 
@@ -93,7 +93,7 @@ def parse_arguments() -> argparse.Namespace:
         for option in ("minutes", "only", "rounds", "seed"):
             if getattr(arguments, option) is not None:
                 parser.error(f"a replay runs its whole plan unchanged; leave out --{option}")
-        arguments.only = sorted({step.action for step in arguments.replay} - {plan.SETTLE})
+        arguments.only = sorted(plan.names_in(arguments.replay))
     if arguments.seed is None:
         arguments.seed = random.randrange(10**9)
     if arguments.rounds is None:
@@ -107,6 +107,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("an upgrade needs --old")
     if UPGRADE in arguments.only and not has_packages(arguments.release):
         parser.error(f"an upgrade needs release files, and {arguments.release} has none; run deploy/package.sh")
+    if UPGRADE in arguments.only and is_same_release(arguments.old, arguments.release):
+        parser.error("--old and --release have the same files, so an upgrade would change nothing")
     if is_selection and arguments.rounds == 1 and not set(arguments.only) <= set(ACTIONS):
         parser.error("the first round has no faults; add rounds")
     if is_selection and not arguments.minutes:

@@ -110,5 +110,5 @@ def succeeded(result: Result) -> Result:
     if result.was_killed:
         raise Killed("the client was killed")
     if result.code != 0:
-        raise Refused(result.stderr.strip() or result.stdout.strip())
+        raise Refused(result.stderr.strip() or result.stdout.strip() or f"a command exited with {result.code}")
     return result

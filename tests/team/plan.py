@@ -34,6 +34,14 @@ class Step:
         for seconds in (self.joins_after, self.kill_after):
             if not isinstance(seconds, int | float | None):
                 raise TypeError(f"'{seconds}' is not a number of seconds")
+        if self.joins_after is not None and self.joins_after < 0:
+            raise ValueError(f"joins_after is {self.joins_after}; give 0 or more seconds")
+        if self.kill_after is not None and self.kill_after <= 0:
+            raise ValueError(f"kill_after is {self.kill_after}; give more than 0 seconds")
+        if not isinstance(self.seed, int):
+            raise TypeError(f"the seed '{self.seed}' is not an integer")
+        if self.action == KILL_CLIENT:
+            raise ValueError(f"{KILL_CLIENT} is no step; give another step a kill_after")
 
 
 def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> list[Step]:

@@ -14,6 +14,10 @@ def has_packages(release: Path) -> bool:
     return (release / "SHA256SUMS").exists()
 
 
+def is_same_release(old: Path, new: Path) -> bool:
+    return has_packages(old) and (old / "SHA256SUMS").read_text() == (new / "SHA256SUMS").read_text()
+
+
 def package_flag(release: Path) -> str:
     """Without packages, the client installs the programs beside it."""
     return f"--package {quote(str(release))}" if has_packages(release) else ""
