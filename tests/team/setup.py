@@ -48,6 +48,10 @@ def create_swarm(actor: Actor, first_release: Path) -> None:
     outside = f"env -C {quote(str(HERE.parent))} python3 -B -m team.outside {' '.join(world.hosts.names)}"
     actor.shell(f"(hosts exec laptop {outside} >$L/events.jsonl 2>$L/outside.log &)")
     actor.shoal(f"alert add team http://{LAPTOP_ADDRESS}:{WEBHOOK_PORT}/")
+    # Without messages, no alert could be false.
+    is_delivered = actor.wait_until(lambda: actor.attempt("alert test team").code == 0)
+    has_arrived = '"webhook"' in world.observer.file.read_text()
+    actor.confirm(is_delivered and has_arrived, "the test message has not reached the webhook")
     if first_release != world.options.release:
         _install_client(actor, world.options.release)
     actor.shell(f"at {USERS[1]} shoal context connect root@host2")
