@@ -42,6 +42,12 @@ def conflict_remedy(refusal: str) -> str | None:
     return None
 
 
+def volume_to_forget(refusal: str) -> str | None:
+    """Returns the hinted arguments that give up the cache, if it was added after the last backup."""
+    found = re.search(r"without that volume: shoal (volume forget notes_cache --node host\d+)", refusal)
+    return found[1] if found else None
+
+
 def unlocks(fix: str) -> list[str]:
     """Returns the scripts that remove the lock of a restic whose host has died. They read the recovery file ./FILE."""
     return re.findall(r"`(\(set -a; [^`]+ unlock --remove-all\))`", fix)

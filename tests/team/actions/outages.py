@@ -122,8 +122,19 @@ def _recover(actor: Actor, project: Project, *, must_succeed: bool, needs_advice
         if latest is None and messages.BACKUP_CONDITION in fixes:
             return
     try:
-        data.switch(actor, project, command, latest)
+        _switch_without_cache(actor, project, command, latest)
     except Refused as refusal:
         if isinstance(refusal, Killed) or not must_succeed:
             raise
         raise Failure("refused advice", f"{advice[0]}: {refusal}") from refusal
+
+
+def _switch_without_cache(actor: Actor, project: Project, command: str, latest: float | None) -> None:
+    try:
+        data.switch(actor, project, command, latest)
+    except Refused as refusal:
+        forget = messages.volume_to_forget(str(refusal))
+        if forget is None:
+            raise
+        actor.shoal(forget)
+        data.switch(actor, project, command, latest)
