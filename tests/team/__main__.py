@@ -111,7 +111,7 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--old and --release have the same files, so an upgrade would change nothing")
     if is_selection and arguments.rounds == 1 and not set(arguments.only) <= set(ACTIONS):
         parser.error("the first round has no faults; add rounds")
-    if is_selection and not arguments.minutes:
+    if (is_selection or arguments.strict) and not arguments.minutes:
         planned = plan.names_in(steps_for(arguments, arguments.seed))
         if missing := [name for name in arguments.only if name not in planned]:
             parser.error(f"the plan of seed {arguments.seed} lacks {', '.join(missing)}; add rounds or actions")

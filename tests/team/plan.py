@@ -1,6 +1,7 @@
 """Generates a plan from a seed. Steps name no host or revision, so any sublist of a plan is a plan."""
 
 import json
+import math
 import random
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass, replace
@@ -34,9 +35,11 @@ class Step:
         for seconds in (self.joins_after, self.kill_after):
             if not isinstance(seconds, int | float | None):
                 raise TypeError(f"'{seconds}' is not a number of seconds")
-        if self.joins_after is not None and self.joins_after < 0:
+        if self.joins_after is not None and self.action == SETTLE:
+            raise ValueError(f"{SETTLE} runs alone; remove its joins_after")
+        if self.joins_after is not None and not 0 <= self.joins_after < math.inf:
             raise ValueError(f"joins_after is {self.joins_after}; give 0 or more seconds")
-        if self.kill_after is not None and self.kill_after <= 0:
+        if self.kill_after is not None and not 0 < self.kill_after < math.inf:
             raise ValueError(f"kill_after is {self.kill_after}; give more than 0 seconds")
         if not isinstance(self.seed, int):
             raise TypeError(f"the seed '{self.seed}' is not an integer")

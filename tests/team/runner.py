@@ -186,4 +186,5 @@ def _script(actors: list[Actor]) -> list[str]:
             lines += actor.transcript
         elif actor.transcript:
             lines += ["(", *(f"    {line}" for line in actor.transcript), ") &"]
-    return lines if len(actors) == 1 else [*lines, "wait"]
+    # In a subshell, `wait` ignores the other jobs of the user's shell.
+    return lines if len(actors) == 1 else ["(", *lines, "wait", ")"]
