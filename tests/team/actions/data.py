@@ -93,11 +93,18 @@ def switch(actor: Actor, project: Project, command: str, requested: float | None
     return succeeded(result).output
 
 
+def _writes_after(actor: Actor, project: Project, chosen: Backup, until: float) -> set[int]:
+    actor.world.observer.catch_up()
+    return {visit.number for visit in project.data.acknowledged(until) if visit.period.start > chosen.finished}
+
+
 def restore(actor: Actor) -> None:
     project = actor.dice.choice(actor.world.projects)
     target = actor.dice.choice([None, actor.dice.choice(actor.world.members)])
     with project.data_lock:
         chosen = _some_backup(actor, project)
+        # Without a later write, a restore that does nothing would pass.
+        actor.wait_until(lambda: _writes_after(actor, project, chosen, time.time()) or not actor.is_undisturbed, 10)
         start = time.time()
         command = f'backup restore {project.service} --at "$(cat $L/{chosen.time_file})"'
         if target:
@@ -105,8 +112,7 @@ def restore(actor: Actor) -> None:
         output = switch(actor, project, command, parse_time(chosen.time))
         actor.confirm(chosen.time in output, f"it did not restore the backup of {chosen.time}: {output}")
         records = checks.parse_records(checks.read(actor, project.data, "records") or "")
-        actor.world.observer.catch_up()
-        later = {visit.number for visit in project.data.acknowledged(start) if visit.period.start > chosen.finished}
+        later = _writes_after(actor, project, chosen, start)
         actor.confirm(not records & later, f"records from after the backup remain: {sorted(records & later)}")
         if target:
             _confirm_home(actor, project, target)

@@ -118,5 +118,7 @@ def _recreate(actor: Actor, project: Project) -> None:
         project.released_from = None
         actor.shoal(command, project)
         if actor.is_undisturbed:
-            actor.confirm(not checks.running_on(actor, project.service), f"{project.service} still runs")
+            services = [project.service, "shop_web"] if project is actor.world.shop else [project.service]
+            for service in services:
+                actor.confirm(not checks.running_on(actor, service), f"{service} still runs")
         checkouts.release(actor, project)
