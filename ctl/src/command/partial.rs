@@ -3,8 +3,8 @@
 //! Building the definitions of all commands takes more than half of the time of a short one. Clap's own `defer` cannot
 //! be used instead, because the deferred arguments would not get Docker's conventions.
 //!
-//! A partial definition accepts only what the full one accepts, with the same result. Help and errors always come from
-//! the full one, and so does a command that is not listed here.
+//! If a command line parses with a partial definition, the full definition gives the same result. The full definition is
+//! used for help, for errors, and for the commands that are not listed here.
 
 use clap::{Args, Command, Subcommand};
 
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
     use crate::command::Arguments;
 
-    /// Prints all of a command but what only its parent's help uses.
+    /// Formats a command's definition for comparison, without its description and its position in the help.
     fn syntax(command: &Command) -> String {
         let command = command.clone().about(None).long_about(None).display_order(0);
         format!("{command:?}")

@@ -46,7 +46,7 @@ pub(crate) const ROUTE_DOWN_PERCENT: u8 = 50;
 pub(crate) const LONG_RUN: Duration = Duration::from_mins(30);
 
 /// How long a node must be unable to write before that is announced. It is below `ROUTE_DOWN_DELAY`, so that the
-/// message can stand for the sites that fail with it.
+/// sites that fail with the node are listed in its alert instead of getting their own.
 pub(crate) const DISK_FAULT_DELAY: Duration = Duration::from_mins(1);
 
 /// How long before a full disk is reported its effects may begin. Nodes measure their disks only now and then.

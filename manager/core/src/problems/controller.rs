@@ -220,7 +220,7 @@ impl Controller {
         let had_disk_fault = previous.is_some_and(|previous| previous.disk_fault.is_some());
         if let Some(report) = report {
             if report.disk_fault.is_some() && !had_disk_fault {
-                // It may explain any pending problem, which must learn that before it fires.
+                // Evaluate the pending problems again, so that those caused by the disk get no alerts of their own.
                 self.slow_pass_at = self.batch_at;
             }
             self.mark_reported(node, &report);

@@ -1,5 +1,5 @@
 //! Warns of a release that gives a service another volume where it kept its data, as after a rename in a Compose file.
-//! Nothing is deleted, but a database starts empty and its clients go on to write there.
+//! Nothing is deleted, but a database starts with an empty volume, and new writes go to that volume.
 
 use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 use shoal_syntax::label::FILL_FROM;
