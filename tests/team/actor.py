@@ -101,7 +101,7 @@ class Actor:
         require("panicked at" not in result.stderr, "panic", f"{line}: {result.stderr}")
         require("--help` shows the usage" not in result.stderr, "invalid command", f"{line}: {result.stderr}")
         if result.was_killed:
-            require(seconds < limits.COMMAND or not world.is_calm, "hung command", f"{line}: {result.output}")
+            require(seconds < limits.COMMAND, "hung command", f"{line}: {result.output}")
             world.disturb()
         return result
 

@@ -12,7 +12,7 @@ VISIT_TIMEOUT = 3
 # How long a patch runs, so that two which begin at about the same time overlap.
 PATCH = 10
 
-# A command that takes longer in an undisturbed swarm hangs.
+# A command that takes longer while all hosts work hangs.
 COMMAND = 900
 # During a fault, a command may rightly wait forever, so its user gives up.
 COMMAND_DURING_FAULT = 60

@@ -10,7 +10,7 @@ from pathlib import Path
 from shlex import quote
 
 from . import checks, leftovers, plan, setup
-from .actions import ACTIONS, ALWAYS_POSSIBLE, FAULTS, Action
+from .actions import ACTIONS, FAULTS, MAY_BE_REFUSED, Action
 from .actor import Actor
 from .errors import Failure, Killed, Refused, Skipped, require
 from .hosts import SCRIPT
@@ -149,7 +149,7 @@ class Runner:
         except Refused as refusal:
             outcome = "refused"
             reason = str(refusal)
-            require(not actor.is_undisturbed or step.action not in ALWAYS_POSSIBLE, f"refused {step.action}", reason)
+            require(not actor.is_undisturbed or step.action in MAY_BE_REFUSED, f"refused {step.action}", reason)
             if not actor.is_alone:
                 # A colleague may have cut the command short, as by rebooting its manager.
                 self.world.disturb()

@@ -52,5 +52,6 @@ FAULTS: dict[str, Action] = {
     "lose-both-copies": outages.lose_both_copies,
 }
 
-# A healthy swarm in which nobody else works has no reason to refuse these.
-ALWAYS_POSSIBLE = ("release", "scale", "rotate-secret", "edit-file", "down-and-up", "backup", "prune", UPGRADE)
+# A healthy swarm in which nobody else works has no reason to refuse any other action. A host may have the last copy of a
+# scratch volume, and is then rightly not retired.
+MAY_BE_REFUSED = ("retire-host", *FAULTS)

@@ -6,7 +6,7 @@ from shlex import quote
 
 from .. import checks, damage, limits, messages
 from ..actor import Actor, succeeded
-from ..errors import Skipped, require
+from ..errors import Refused, Skipped, require
 from ..hosts import LAPTOP_ADDRESS
 from ..model import parse_time
 from ..projects import Backup, Project
@@ -109,7 +109,12 @@ def restore(actor: Actor) -> None:
         command = f'backup restore {project.service} --at "$(cat $L/{chosen.time_file})"'
         if target:
             command += f" --node {target}"
-        output = switch(actor, project, command, parse_time(chosen.time))
+        try:
+            output = switch(actor, project, command, parse_time(chosen.time))
+        except Refused as refusal:
+            if messages.volume_to_forget(str(refusal)):
+                raise Skipped("the backup is older than the cache") from refusal
+            raise
         actor.confirm(chosen.time in output, f"it did not restore the backup of {chosen.time}: {output}")
         records = checks.parse_records(checks.read(actor, project.data, "records") or "")
         later = _writes_after(actor, project, chosen, start)
@@ -121,13 +126,20 @@ def restore(actor: Actor) -> None:
 def drill(actor: Actor) -> None:
     project = actor.dice.choice(actor.world.projects)
     with project.data_lock:
-        _some_backup(actor, project)
+        # A drill needs a backup of the present service, and `down` or a rename may have replaced that.
+        back_up(actor, project)
+        was_undisturbed = actor.is_undisturbed
+        if actor.dice.random() < 0.5:
+            # Its alert is right.
+            actor.world.disturb()
+            result = actor.attempt(f"backup drill {project.service} --command 'test -s /data/missing'")
+            actor.confirm(result.code != 0, "a drill whose command fails has succeeded")
         script = quote(f"test -s /data/records && echo {checks.SCRATCH_MARK} >>/data/records")
         # Ages are in whole seconds, so this tells an earlier drill's proof from the new one.
         actor.pause(3)
         start = time.time()
         actor.shoal(f"backup drill {project.service} --command {script}")
-        if actor.is_undisturbed:
+        if was_undisturbed:
             proofs = [row["Proven"] for row in actor.rows(f"backup status {project.service}")]
             is_new = any(messages.least_age(proof) <= time.time() - start + 1 for proof in proofs)
             actor.confirm(is_new, f"this drill has not proven the restore: {proofs}")
