@@ -67,6 +67,8 @@ def check_data(actor: Actor, site: Site) -> None:
         (actor.world.logs / f"{site.name}.records").write_text(records)
         require(SCRATCH_MARK not in records, "two writers", f"a drill or a test run has written to {site.name}")
         model.check_records(site, parse_records(records), start)
+        model.check_restore(site, parse_records(records))
+    model.check_failovers(site, actor.world.disturbances)
     # The signatures show two writers of one directory, and the visits show two live copies.
     model.check_one_writer(site, re.findall(r"\w{8}", read(actor, site, "writers") or ""))
     model.check_one_writer(site, [visit.writer for visit in site.visits if visit.writer])

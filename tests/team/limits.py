@@ -19,6 +19,9 @@ COMMAND_DURING_FAULT = 60
 # For an effect that follows a command, such as a site's first answer.
 EFFECT = 120
 
+# The greatest age of the standby copy in a healthy swarm. The copy pauses during a move, a restore or a reboot.
+STANDBY_AGE = 300
+
 # A longer outage needs an alert. Shoal gives a starting task two minutes, whatever the alert delay is.
 UNANNOUNCED_OUTAGE = 180
 # Shoal counts a route's errors over three minutes, and then waits for the alert delay.

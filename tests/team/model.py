@@ -50,6 +50,13 @@ class Alert:
     critical_at: float | None = None
 
 
+@dataclass(frozen=True)
+class Restore:
+    loss: Period
+    # The records that were acknowledged between its backup and its start.
+    later_records: set[int]
+
+
 @dataclass
 class Site:
     name: str
@@ -58,6 +65,9 @@ class Site:
     # In order, and never two at once.
     visits: list[Visit] = field(default_factory=list)
     announced_losses: list[Period] = field(default_factory=list)
+    # Those of them that a failover has announced.
+    failovers: list[Period] = field(default_factory=list)
+    last_restore: Restore | None = None
     # When it may be down without an alert, as after `compose stop`.
     excuses: list[Period] = field(default_factory=list)
 
@@ -70,6 +80,23 @@ def check_records(site: Site, records: set[int], read_at: float) -> None:
     lost = [visit for visit in missing if not visit.period.overlaps(site.announced_losses)]
     examples = [f"{visit.number} by {visit.writer} at {clock(visit.period.end)}" for visit in lost[:3] + lost[3:][-1:]]
     require(not lost, "lost write", f"{site.name} lacks {len(lost)} acknowledged records: {', '.join(examples)}")
+
+
+def check_restore(site: Site, records: set[int]) -> None:
+    """The writes that a restore has undone stay away, until another restore or a failover chooses other data."""
+    restore = site.last_restore
+    if restore and restore.loss is site.announced_losses[-1]:
+        remaining = sorted(records & restore.later_records)
+        require(not remaining, "false success of restore", f"{site.name} has records from after the backup: {remaining}")
+
+
+def check_failovers(site: Site, disturbances: list[Period]) -> None:
+    """The standby copy was current until something went wrong, so an announcement cannot excuse older writes."""
+    for loss in site.failovers:
+        recent = Period(loss.end - limits.EFFECT, loss.end)
+        began = min((period.start for period in disturbances if period.overlaps([recent])), default=loss.end)
+        details = f"a failover of {site.name} at {clock(loss.end)} went back to {clock(loss.start)}"
+        require(loss.start > began - limits.STANDBY_AGE, "lost write", details)
 
 
 def check_one_writer(site: Site, writers: list[str]) -> None:

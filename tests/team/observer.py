@@ -52,3 +52,4 @@ class Observer:
             for site in self._sites.values():
                 if site.stack == data["subject"]["stack"]:
                     site.announced_losses.append(Period(since, time))
+                    site.failovers.append(Period(since, time))

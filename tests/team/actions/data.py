@@ -8,7 +8,7 @@ from .. import checks, damage, limits, messages
 from ..actor import Actor, succeeded
 from ..errors import Refused, Skipped, require
 from ..hosts import LAPTOP_ADDRESS
-from ..model import parse_time
+from ..model import Period, Restore, parse_time
 from ..projects import Backup, Project
 
 STORAGE = f"{LAPTOP_ADDRESS}:8000"
@@ -90,6 +90,8 @@ def switch(actor: Actor, project: Project, command: str, requested: float | None
         loss.end = time.time()
     if since and (may_continue or result.code == 0):
         loss.start = since
+        if command.startswith("service failover"):
+            project.data.failovers.append(Period(since, time.time()))
     return succeeded(result).output
 
 
@@ -104,11 +106,12 @@ def restore(actor: Actor) -> None:
     with project.data_lock:
         chosen = _some_backup(actor, project)
         # Without a later write, a restore that does nothing would pass.
-        actor.wait_until(lambda: _writes_after(actor, project, chosen, time.time()) or not actor.is_undisturbed, 10)
+        actor.wait_until(lambda: _writes_after(actor, project, chosen, time.time()), 10)
         start = time.time()
         command = f'backup restore {project.service} --at "$(cat $L/{chosen.time_file})"'
         if target:
             command += f" --node {target}"
+        loss_number = len(project.data.announced_losses)
         try:
             output = switch(actor, project, command, parse_time(chosen.time))
         except Refused as refusal:
@@ -116,9 +119,8 @@ def restore(actor: Actor) -> None:
                 raise Skipped("the backup is older than the cache") from refusal
             raise
         actor.confirm(chosen.time in output, f"it did not restore the backup of {chosen.time}: {output}")
-        records = checks.parse_records(checks.read(actor, project.data, "records") or "")
-        later = _writes_after(actor, project, chosen, start)
-        actor.confirm(not records & later, f"records from after the backup remain: {sorted(records & later)}")
+        loss = project.data.announced_losses[loss_number]
+        project.data.last_restore = Restore(loss, _writes_after(actor, project, chosen, start))
         if target:
             _confirm_home(actor, project, target)
 

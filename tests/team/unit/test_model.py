@@ -4,7 +4,7 @@ import unittest
 
 from .. import messages, model
 from ..errors import Failure
-from ..model import Alert, Period, Site, Visit
+from ..model import Alert, Period, Restore, Site, Visit
 
 
 def site_with(writers: list[str | None]) -> Site:
@@ -25,6 +25,21 @@ class Writes(unittest.TestCase):
         model.check_records(site, {0, 3}, read_at=9)
         for records in ({0}, {3}):
             self.assertRaises(Failure, model.check_records, site, records, read_at=9)
+
+    def test_restored_data_lacks_the_later_writes_until_the_next_switch(self) -> None:
+        site = site_with(["a"] * 4)
+        site.announced_losses.append(Period(1, 3))
+        site.last_restore = Restore(site.announced_losses[0], {2})
+        model.check_restore(site, {0, 3})
+        self.assertRaisesRegex(Failure, "false success", model.check_restore, site, {0, 2, 3})
+        site.announced_losses.append(Period(3, 4))
+        model.check_restore(site, {0, 2})
+
+    def test_a_failover_excuses_no_writes_from_long_before_the_fault(self) -> None:
+        site = site_with([])
+        site.failovers.append(Period(1000, 2000))
+        model.check_failovers(site, [Period(1010)])
+        self.assertRaisesRegex(Failure, "lost write", model.check_failovers, site, [Period(0, 900), Period(1900)])
 
     def test_a_writer_never_returns(self) -> None:
         model.check_one_writer(site_with([]), list("aabbc"))
