@@ -52,7 +52,7 @@ def send(actor: Actor, project: Project, arguments: str) -> Result:
 def release(actor: Actor, project: Project, flags: str = "") -> None:
     with project.release_lock:
         pull(actor, project)
-        project.expected = {}
+        project.forget_expectations()
         project.released_from = None
         start = time.time()
         output = succeeded(send(actor, project, f"{project.up} {flags}".strip())).output
@@ -65,6 +65,7 @@ def release(actor: Actor, project: Project, flags: str = "") -> None:
 
 def expect_settings(actor: Actor, project: Project, sent_at: float) -> None:
     project.expected = dict(project.settings)
+    project.replicas = project.declared_replicas
     if Period(sent_at).overlaps(project.data.announced_losses):
         # A restore also takes ./conf back.
         project.expected.pop("setting", None)

@@ -46,13 +46,31 @@ def parse_settings(body: str) -> dict[str, str]:
 def check_settings(actor: Actor, project: Project) -> None:
     for site in project.sites:
         body = read(actor, site, "settings")
-        if body is None:
-            continue
-        reported = parse_settings(body)
-        for key, value in list(project.expected.items()):
-            if site is project.sites[0] or key == "version":
-                details = f"{site.name} has the {key} {reported[key]} instead of {value}"
-                require(reported[key] == value, f"wrong {key}", details)
+        if body is not None:
+            _compare_settings(project, site, body)
+
+
+def _compare_settings(project: Project, site: Site, body: str) -> None:
+    reported = parse_settings(body)
+    for key, value in list(project.expected.items()):
+        if site is project.sites[0] or key == "version":
+            details = f"{site.name} has the {key} {reported[key]} instead of {value}"
+            require(reported[key] == value, f"wrong {key}", details)
+
+
+def _check_replicas(actor: Actor, project: Project) -> None:
+    """Counts the site's containers, and asks each for its settings. A request may always reach the same one."""
+    service = project.site_service
+    if project.replicas is not None:
+        is_complete = actor.wait_until(lambda: len(running_on(actor, service)) == project.replicas)
+        require(is_complete, "wrong replicas", f"{service} does not have {project.replicas} containers")
+    if not project.expected:
+        return
+    # A container that is stopping gives no answer.
+    script = f"for id in $({_list_containers(service)}); do shoal exec $id /www/cgi-bin/app || true; done"
+    for host in actor.world.members:
+        for body in re.findall(r"^writer .*?^end$", actor.look(host, script), re.MULTILINE | re.DOTALL):
+            _compare_settings(project, project.sites[0], body)
 
 
 def parse_records(text: str) -> set[int]:
@@ -80,6 +98,8 @@ def check_invariants(actor: Actor) -> None:
     for project in world.projects:
         check_data(actor, project.data)
         check_settings(actor, project)
+        if world.is_calm and not project.stop:
+            _check_replicas(actor, project)
     alerts = world.observer.alerts()
     for site in world.sites:
         model.check_outages(site, alerts)
@@ -87,10 +107,13 @@ def check_invariants(actor: Actor) -> None:
         model.check_alert(alert, world.sites, world.disturbances, world.reboots)
 
 
+def _list_containers(service: str) -> str:
+    return f"shoal ps --quiet --filter label=com.docker.swarm.service.name={service}"
+
+
 def running_on(actor: Actor, service: str) -> list[str]:
     """Returns the host of each running container. It asks the hosts instead of the managers."""
-    script = f"shoal ps --quiet --filter label=com.docker.swarm.service.name={service}"
-    return [host for host in actor.world.members for _ in actor.look(host, script).split()]
+    return [host for host in actor.world.members for _ in actor.look(host, _list_containers(service)).split()]
 
 
 def home(actor: Actor, project: Project) -> str:

@@ -25,16 +25,19 @@ class Backup:
 
 
 class Project(ABC):
-    def __init__(self, name: str, up: str, sites: list[Site]) -> None:
+    def __init__(self, name: str, up: str, sites: list[Site], declared_replicas: int) -> None:
         self.name = name
         self.up = up
         # The first reports the settings, and the last has the data.
         self.sites = sites
         self.data = sites[-1]
+        self.declared_replicas = declared_replicas
         self.database = "db"
         self.settings = {"version": "0", "variable": "0", "secret": "0", "page": "0"}
         # What the site must report. It is empty while the outcome of a command is unknown.
         self.expected: dict[str, str] = {}
+        # The site's number of containers, which is `None` in the same case.
+        self.replicas: int | None = None
         self.revisions: dict[str, dict[str, str]] = {}
         self.backups: list[Backup] = []
         # Each user's directory, if it has been moved.
@@ -51,6 +54,15 @@ class Project(ABC):
     @property
     def service(self) -> str:
         return f"{self.name}_{self.database}"
+
+    @property
+    def site_service(self) -> str:
+        """The service that reports the settings."""
+        return self.service if self.sites[0] is self.data else f"{self.name}_web"
+
+    def forget_expectations(self) -> None:
+        self.expected = {}
+        self.replicas = None
 
     def checkout(self, user: str) -> str:
         return f"{user}/{self.directories.get(user, self.name)}"
@@ -83,14 +95,14 @@ class Shop(Project):
 
     def __init__(self) -> None:
         sites = [Site("web.shop.test", "shop", has_data=False), Site("db.shop.test", "shop", has_data=True)]
-        super().__init__("shop", "up --monitor 2s", sites)
+        super().__init__("shop", "up --monitor 2s", sites, declared_replicas=2)
         self.fails_over_automatically = False
 
     def compose(self) -> dict[str, object]:
         labels = {"shoal.standby": f"{limits.STANDBY_INTERVAL}s"}
         if self.fails_over_automatically:
             labels["shoal.standby.failover-after"] = f"{limits.FAILOVER_DELAY}s"
-        web = {**_service(self.sites[0], ["./site:/site:ro"], {}, replicas=2), **_SETTINGS}
+        web = {**_service(self.sites[0], ["./site:/site:ro"], {}, self.declared_replicas), **_SETTINGS}
         return {"services": {"web": web, "db": _service(self.data, ["data:/data"], labels)}, "volumes": {"data": {}}}
 
 
@@ -98,16 +110,15 @@ class Notes(Project):
     """One service with Compose's life cycle, whose data is in the project's directory."""
 
     def __init__(self) -> None:
-        super().__init__("notes", "compose up -d --remove-orphans", [Site("notes.test", "notes", has_data=True)])
-        self.settings["setting"] = "0"
+        sites = [Site("notes.test", "notes", has_data=True)]
+        super().__init__("notes", "compose up -d --remove-orphans", sites, declared_replicas=1)
+        self.settings.update(setting="0", conf="rw", cache=ABSENT)
         self.data_mount: object = "./data:/data"
-        self.is_conf_read_only = False
-        self.has_cache = False
         self.has_inactive_writer = False
 
     def compose(self) -> dict[str, object]:
-        volumes = [self.data_mount, "./site:/site:ro", "./conf:/conf:ro" if self.is_conf_read_only else "./conf:/conf"]
-        if self.has_cache:
+        volumes = [self.data_mount, "./site:/site:ro", f"./conf:/conf:{self.settings['conf']}"]
+        if self.settings["cache"] != ABSENT:
             volumes.append("cache:/cache")
         services = {self.database: {**_service(self.data, volumes, {}), **_SETTINGS}}
         if self.has_inactive_writer:

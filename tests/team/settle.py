@@ -79,7 +79,7 @@ class _Recovery:
                 continue
             if "rollback" in command:
                 for project in projects:
-                    project.expected = {}
+                    project.forget_expectations()
                     project.released_from = None
             for part in command.split(" && "):
                 self.actor.attempt(part.removeprefix("shoal "))

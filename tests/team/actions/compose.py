@@ -20,7 +20,7 @@ def _edit_file(actor: Actor) -> None:
     new = str(actor.step.seed)
     key, value = actor.dice.choice([("setting", new), ("setting", new), ("page", new), ("page", ABSENT)])
     notes.settings[key] = new if notes.settings[key] == value else value
-    notes.expected = {}
+    notes.forget_expectations()
     checkouts.pull(actor, notes)
 
 
@@ -36,10 +36,10 @@ def edit_mounts(actor: Actor) -> None:
     spellings: list[object] = ["./data:/data", "./conf/../data:/data", "./data/:/data:rw", long_syntax]
     with notes.release_lock:
         notes.data_mount = actor.dice.choice(spellings)
-        notes.is_conf_read_only = actor.dice.random() < 0.5
-        notes.has_cache = actor.dice.random() < 0.5
+        notes.settings["conf"] = actor.dice.choice(["ro", "rw"])
+        notes.settings["cache"] = actor.dice.choice(["rw", ABSENT])
         notes.has_inactive_writer = actor.dice.random() < 0.5
-        # The site does not report its mounts, so this shows that the release has happened.
+        # The mounts may be the same as before, so this shows that the release has happened.
         notes.settings["variable"] = str(actor.step.seed)
         checkouts.release(actor, notes)
 

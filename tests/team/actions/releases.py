@@ -35,7 +35,7 @@ def broken_release(actor: Actor) -> None:
         checkouts.pull(actor, shop)
         shop.settings["version"] = version
         before = shop.expected
-        shop.expected = {}
+        shop.forget_expectations()
         start = time.time()
         result = actor.attempt("up --monitor 15s web", shop)
         actor.confirm(result.code != 0, "the release of a program that cannot start has succeeded")
@@ -71,7 +71,7 @@ def rollback(actor: Actor) -> None:
         if "secret" in shop.expected and actor.dice.random() < 0.3:
             flags += " --keep-secrets"
             expected["secret"] = shop.expected["secret"]
-        shop.expected = {}
+        shop.forget_expectations()
         actor.shoal(f"stack rollback {flags} shop {revision}")
         shop.expected = expected
         checks.check_settings(actor, shop)
@@ -80,17 +80,13 @@ def rollback(actor: Actor) -> None:
 def scale(actor: Actor) -> None:
     running = len(checks.running_on(actor, "shop_web")) if actor.is_undisturbed else 0
     replicas = actor.dice.choice([count for count in range(1, 5) if count != running])
-
-    def is_scaled() -> bool:
-        return len(checks.running_on(actor, "shop_web")) == replicas
-
-    with actor.world.shop.release_lock:
+    shop = actor.world.shop
+    with shop.release_lock:
+        shop.replicas = None
         actor.shoal(f"service scale shop_web={replicas}")
-        mode = actor.ask("service inspect --format '{{.Spec.Mode.Replicated.Replicas}}' shop_web")
-        if actor.world.is_calm and mode.code == 0:
-            actor.confirm(int(mode.stdout) == replicas, f"shop_web has {mode.stdout.strip()} replicas")
-        if actor.is_undisturbed:
-            actor.confirm(actor.wait_until(is_scaled), f"shop_web does not have {replicas} containers")
+        # An interrupted release may still go on, or be reverted.
+        if shop.expected:
+            shop.replicas = replicas
 
 
 def toggle_failover(actor: Actor) -> None:
