@@ -72,6 +72,15 @@ def expect_settings(actor: Actor, project: Project, sent_at: float) -> None:
     checks.check_settings(actor, project)
 
 
+def stop(actor: Actor, project: Project, command: str) -> None:
+    """Runs a command that stops or removes all of the project's services."""
+    mark_stopped(project)
+    actor.shoal(command, project)
+    if actor.is_undisturbed:
+        for service in {project.service, project.site_service}:
+            actor.confirm(not checks.running_on(actor, service), f"{service} still runs after `{command}`")
+
+
 def mark_stopped(project: Project) -> None:
     if project.stop is None:
         project.stop = Period(time.time())

@@ -7,7 +7,11 @@ from .errors import require
 # The manual says that these copies stay until the user removes them.
 REMOVE_KEPT_COPIES = r"shoal volume ls --quiet | grep -E '\.(set-aside|standby)-' | xargs -r shoal volume rm"
 
-# Prints one line for each leftover. The daemon keeps its BPF file system, and the ingress network with the ID 0x1000.
+# An interrupted prune leaves these.
+_REMOVE_UNUSED = "shoal volume rm --force unused; shoal network ls --quiet --filter name=unused- | xargs -r shoal network rm"
+
+# Prints one line for each leftover. The daemon keeps its BPF file system, its default and gateway bridges, and the ingress
+# network with the ID 0x1000.
 _INSPECT = r"""
 set +e
 shoal ps --all --format 'container {{.Names}}'
@@ -16,6 +20,7 @@ for program in serve httpd restic; do pgrep --list-full --exact $program; done
 findmnt --list --noheadings --output TARGET | grep -E '^/(var/lib|run)/shoal/' | grep -v '/bpf$'
 ip -brief link show type veth | grep -v ^eth0
 ip -brief link show type vxlan | grep -v -e '-1000 '
+ip -brief link show type bridge | grep -Ev -e '-1000 |^(shoal0|shoal-gw) '
 find /var/lib/shoal/containers /run/shoal/netns /run/shoal/endpoints -mindepth 1 -maxdepth 1
 find /var/lib/shoal/volumes -mindepth 1 -maxdepth 1 ! -name '.*'
 find /var/lib/shoal -type f -name records
@@ -38,7 +43,7 @@ def remove_everything(actor: Actor) -> None:
 
 def _inspect(actor: Actor, host: str) -> None:
     def is_clean() -> bool:
-        actor.on(host, f"{REMOVE_KEPT_COPIES}; shoal volume rm --force unused")
+        actor.on(host, f"{REMOVE_KEPT_COPIES}; {_REMOVE_UNUSED}")
         return not actor.look(host, _INSPECT)
 
     if not actor.wait_until(is_clean):

@@ -4,7 +4,7 @@ from pathlib import Path
 from shlex import quote
 
 from . import checkouts, limits
-from .actor import Actor
+from .actor import Actor, succeeded
 from .hosts import HERE, LAPTOP_ADDRESS
 from .outside import WEBHOOK_PORT
 from .plan import USERS
@@ -43,6 +43,9 @@ def create_swarm(actor: Actor, first_release: Path) -> None:
     destinations = " ".join(f"admin@{host}" for host in world.members)
     actor.shoal(f"swarm create --yes {package_flag(first_release)} {destinations}")
     actor.shoal(f"swarm update --dispatcher-heartbeat {limits.HEARTBEAT}s --alert-delay {limits.ALERT_DELAY}s")
+    spec = succeeded(actor.ask("info --format '{{json .Swarm.Cluster.Spec}}'")).stdout
+    has_settings = f'"HeartbeatPeriod":{limits.HEARTBEAT * 10**9}' in spec and "shoal.alert-delay" in spec
+    actor.confirm(has_settings, f"the swarm's settings are {spec}")
     for project in world.projects:
         checkouts.release(actor, project)
     outside = f"env -C {quote(str(HERE.parent))} python3 -B -m team.outside {' '.join(world.hosts.names)}"

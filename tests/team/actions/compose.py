@@ -25,9 +25,20 @@ def _edit_file(actor: Actor) -> None:
 
 
 def edit_file(actor: Actor) -> None:
-    with actor.world.notes.release_lock:
+    notes = actor.world.notes
+    with notes.release_lock:
         _edit_file(actor)
-        checkouts.release(actor, actor.world.notes, actor.dice.choice(["", "--force-recreate", "-V", "--wait"]))
+        flag = actor.dice.choice(["", "--force-recreate", "-V", "--wait"])
+        before = checks.read(actor, notes.data, "settings")
+        checkouts.release(actor, notes, flag)
+        if flag == "--force-recreate":
+            _confirm_new_process(actor, before)
+
+
+def _confirm_new_process(actor: Actor, before: str | None) -> None:
+    after = checks.read(actor, actor.world.notes.data, "settings")
+    if before and after:
+        actor.confirm(checks.parse_settings(before)["writer"] not in after, "the old process still answers")
 
 
 def edit_mounts(actor: Actor) -> None:
@@ -49,9 +60,8 @@ def rename_service(actor: Actor) -> None:
     with notes.release_lock, notes.data_lock:
         _rename(actor, 0)
         # The second rename is an atomic release, and comes while the one that created the service is monitored.
-        checkouts.mark_stopped(notes)
         notes.released_from = None
-        actor.shoal("compose down", notes)
+        checkouts.stop(actor, notes, "compose down")
         checkouts.release(actor, notes, "--monitor 30s")
         _rename(actor, 1, "--monitor 5s")
         # Return to Compose's life cycle.
@@ -91,15 +101,11 @@ def restart(actor: Actor) -> None:
         checkouts.mark_stopped(notes)
         command = actor.dice.choice(["restart", "start"])
         if command == "start":
-            actor.shoal("compose stop", notes)
-            if actor.is_undisturbed:
-                actor.confirm(not checks.running_on(actor, notes.service), f"{notes.service} still runs")
+            checkouts.stop(actor, notes, "compose stop")
         succeeded(checkouts.send(actor, notes, f"compose {command}"))
         checkouts.mark_started(notes)
         checkouts.expect_settings(actor, notes, start)
-        after = checks.read(actor, notes.data, "settings")
-        if before and after:
-            actor.confirm(checks.parse_settings(before)["writer"] not in after, "the old process still answers")
+        _confirm_new_process(actor, before)
 
 
 def run(actor: Actor) -> None:
@@ -113,8 +119,16 @@ def run(actor: Actor) -> None:
         checkouts.pull(actor, notes)
         script = quote(f"cat /site/page && echo {checks.SCRATCH_MARK} >>/data/records")
         command = f"compose -f compose.yaml -f scratch.yaml run --rm {notes.database} sh -c {script}"
+        earlier_runs = _one_off_services(actor)
         output = succeeded(checkouts.send(actor, notes, command)).stdout
         actor.confirm(page in output, f"the command printed {output!r} instead of {page}")
+        if actor.is_undisturbed:
+            remaining = _one_off_services(actor) - earlier_runs
+            actor.confirm(not remaining, f"--rm has left {remaining}")
+
+
+def _one_off_services(actor: Actor) -> set[str]:
+    return {row["Name"] for row in actor.rows("service ls") if "-run-" in row["Name"]}
 
 
 def other_file(actor: Actor) -> None:
@@ -136,8 +150,7 @@ def fetch(actor: Actor) -> None:
     notes = world.notes
     with notes.release_lock, notes.data_lock:
         _take_over(actor)
-        checkouts.mark_stopped(notes)
-        actor.shoal("compose stop", notes)
+        checkouts.stop(actor, notes, "compose stop")
         start = time.time()
         actor.shoal("compose fetch data", notes)
         file = world.hosts.laptop / notes.checkout(actor.user) / "data/records"

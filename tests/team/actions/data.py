@@ -176,13 +176,17 @@ def failover(actor: Actor) -> None:
 
 
 def prune(actor: Actor) -> None:
-    """Prunes every host. An unused volume must go, and the later checks show whether anything else went."""
+    """Prunes every host. An unused volume and network must go, and the later checks show whether anything else went."""
     world = actor.world
     # After `down`, a project's volumes are rightly unused.
     with world.shop.release_lock, world.notes.release_lock:
         if any(project.stop for project in world.projects):
             raise Skipped("a project is down")
+        network = f"unused-{actor.step.seed}"
+        list_unused = f"find /var/lib/shoal/volumes -name unused -printf '%f '; shoal network ls -q -f name={network}"
         for host in [host for host in world.members if host not in world.damage]:
-            succeeded(actor.on(host, "shoal volume create unused"))
+            succeeded(actor.on(host, f"shoal volume create unused; shoal network create {network}"))
+            actor.confirm(len(actor.look(host, list_unused).split()) == 2, f"{host} has not created them")
             succeeded(actor.on(host, "shoal system prune --all --force --volumes; shoal volume prune --all --force"))
-            actor.confirm("unused" not in actor.look(host, "ls /var/lib/shoal/volumes"), f"{host} kept the volume")
+            remaining = actor.look(host, list_unused).split()
+            actor.confirm(not remaining, f"{host} has kept {remaining}")

@@ -93,7 +93,13 @@ def _reuse(actor: Actor, host: str) -> None:
     actor.shell(f"on {host} 'shoal volume ls --quiet | xargs -r shoal volume rm'")
     result = actor.on(host, "shoal swarm init --advertise-addr eth0 >/dev/null")
     actor.confirm(result.code == 0, f"{host} cannot start another swarm: {result.output}")
+    actor.confirm(_swarm_state(actor, host) == "active", f"{host} has not started another swarm")
     for user in USERS:
         listed = actor.try_shell(f"at {user} shoal node ls").stdout
         require(host not in listed, "wrong swarm", f"{user}'s context leads to the new swarm on {host}")
     actor.shell(f"on {host} 'shoal swarm leave --force'")
+    actor.confirm(_swarm_state(actor, host) == "inactive", f"{host} has not left its own swarm")
+
+
+def _swarm_state(actor: Actor, host: str) -> str:
+    return actor.look(host, "shoal info --format '{{.Swarm.LocalNodeState}}'")

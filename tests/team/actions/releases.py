@@ -109,12 +109,7 @@ def _recreate(actor: Actor, project: Project) -> None:
     command = "down" if project is actor.world.shop else "compose down --remove-orphans --volumes"
     with project.release_lock:
         checkouts.pull(actor, project)
-        checkouts.mark_stopped(project)
         project.revisions.clear()
         project.released_from = None
-        actor.shoal(command, project)
-        if actor.is_undisturbed:
-            services = [project.service, "shop_web"] if project is actor.world.shop else [project.service]
-            for service in services:
-                actor.confirm(not checks.running_on(actor, service), f"{service} still runs")
+        checkouts.stop(actor, project, command)
         checkouts.release(actor, project)
