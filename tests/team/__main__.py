@@ -80,7 +80,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--hosts", type=int, default=4, choices=[2, 3, 4], help="the fourth begins as a spare (default: 4)")
     add("--shrink-minutes", type=minutes, default=20, help="time for shortening a failed plan (default: 20)")
     add("--replay", type=plan_file, metavar="FILE", help="run this plan.jsonl instead")
-    add("--strict", action="store_true", help="fail unless each action and fault has succeeded")
+    add("--strict", action="store_true", help="fail unless each action and fault has succeeded and was checked")
     add("--logs", type=directory, metavar="DIR", help="where to keep a failure's logs (default: TMPDIR)")
     arguments = parser.parse_args()
     if arguments.minutes == 0:
@@ -109,6 +109,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"an upgrade needs release files, and {arguments.release} has none; run deploy/package.sh")
     if UPGRADE in arguments.only and is_same_release(arguments.old, arguments.release):
         parser.error("--old and --release have the same files, so an upgrade would change nothing")
+    if arguments.old and UPGRADE not in arguments.only:
+        print("--old is not used, because the selection has no upgrade", file=sys.stderr)
     if is_selection and arguments.rounds == 1 and not set(arguments.only) <= set(ACTIONS):
         parser.error("the first round has no faults; add rounds")
     if (is_selection or arguments.strict) and not arguments.minutes:
@@ -190,7 +192,11 @@ def main() -> int:
         plan_logs = logs / ("replay" if is_replay else str(seed))
         title = "the replay" if is_replay else f"seed {seed}"
         print(f"== {title}, with logs in {plan_logs}", flush=True)
-        report = Runner(options, plan_logs).run(steps_for(arguments, seed), deadline)
+        try:
+            report = Runner(options, plan_logs).run(steps_for(arguments, seed), deadline)
+        except KeyboardInterrupt:
+            print(f"Logs: {plan_logs}", file=sys.stderr)
+            raise
         counts += report.counts
         if report.failure:
             print_summary(arguments.only, counts)
@@ -202,13 +208,16 @@ def main() -> int:
             break
     print_summary(arguments.only, counts)
     untested = [name for name in arguments.only if not counts[name, "succeeded"]]
-    is_strict = arguments.strict or seconds >= limits.LONG_RUN
-    if has_tested_nothing(arguments.only, untested) or (untested and is_strict):
-        print(f"FAILED: these never succeeded: {', '.join(untested)}\nLogs: {logs}")
-        return 1
-    shutil.rmtree(logs)
+    unchecked = [name for name in arguments.only if not counts[name, "checked"]]
     if untested:
         print(f"Not tested, because they never succeeded: {', '.join(untested)}")
+    if partly_checked := [name for name in unchecked if name not in untested]:
+        print(f"Partly checked, because they never ran alone in a healthy swarm: {', '.join(partly_checked)}")
+    lacks_success = untested and seconds >= limits.LONG_RUN
+    if has_tested_nothing(arguments.only, unchecked) or lacks_success or (unchecked and arguments.strict):
+        print(f"FAILED: too little was tested\nLogs: {logs}")
+        return 1
+    shutil.rmtree(logs)
     print("passed")
     return 0
 

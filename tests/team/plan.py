@@ -14,6 +14,7 @@ KILL_CLIENT = "kill-client"
 # These faults take a site down, and wait for its alert. An earlier fault's alert could stand in for that, so they come
 # first in their round.
 OUTAGES = ("hang", "lose-home", "shut-down-home", "lose-both-copies")
+BATCHES_PER_ROUND = 4
 FAULTS_PER_ROUND = 3
 
 
@@ -48,7 +49,10 @@ class Step:
 
 
 def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> list[Step]:
-    """Returns rounds that each end with SETTLE. Every third has no faults, so that false alerts show."""
+    """Returns rounds that each end with SETTLE. Every third has no faults, so that false alerts show.
+
+    In the first round, each action runs alone in a healthy swarm, where all of its effects can be checked.
+    """
     dice = random.Random(seed)
     action_deck = _deal(dice, [name for name in actions if name != UPGRADE])
     outages = [name for name in faults if name in OUTAGES]
@@ -61,7 +65,9 @@ def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> l
         if KILL_CLIENT in faults and dice.random() < 0.3:
             upgrade = replace(upgrade, kill_after=dice.randint(5, 40))
         steps += [upgrade, Step(SETTLE)]
-    for number in range(rounds):
+    for action in islice(action_deck, BATCHES_PER_ROUND):
+        steps += [Step(action, dice.choice(USERS), dice.getrandbits(24)), Step(SETTLE)]
+    for number in range(1, rounds):
         has_faults = number % 3 != 0
         fault_count = FAULTS_PER_ROUND if has_faults else 0
         if has_faults and outages:
@@ -73,7 +79,7 @@ def generate(seed: int, rounds: int, actions: list[str], faults: list[str]) -> l
             steps += batch
             fault_count -= 1
         round_faults: list[str] = []
-        for position in range(4):
+        for position in range(BATCHES_PER_ROUND):
             batch = _actions(dice, action_deck)
             if position == 1:
                 round_faults = list(islice(fault_deck, fault_count))

@@ -19,7 +19,8 @@ from .plan import KILL_CLIENT, SETTLE, UPGRADE, Step
 from .settle import settle
 from .world import Options, World
 
-OUTCOMES = ("succeeded", "refused", "killed", "skipped")
+# A success is also *checked* if all of its postconditions applied, because it began alone in a healthy swarm.
+OUTCOMES = ("succeeded", "checked", "refused", "killed", "skipped")
 
 
 @dataclass
@@ -27,7 +28,7 @@ class Report:
     logs: Path
     # The steps that have begun.
     steps: list[Step] = field(default_factory=list)
-    # The definitions, and the command that starts the hosts.
+    # The definitions, and the commands that start the hosts and set the swarm up.
     preamble: str = ""
     start: str = ""
     commands: list[str] = field(default_factory=list)
@@ -38,7 +39,7 @@ class Report:
 
     @property
     def script(self) -> str:
-        """The commands to paste. None runs without its definitions, or on the hosts of an earlier paste."""
+        """The commands to paste. None runs after a failed setup, or on the hosts of an earlier paste."""
         body = "\n".join(self.commands) or "true"
         return f"{self.preamble}if {self.start}; then\n{body}\nfi\n"
 
@@ -83,8 +84,11 @@ class Runner:
         self.report.steps = []
         self.report.is_set_up = True
         script = self.report.logs / "setup.sh"
-        script.write_text("\n".join(self.report.commands) + "\n")
-        self.report.commands = [f"source {quote(str(script))}"]
+        # Some of its commands may rightly fail, so the last line gives the script's result.
+        requests = [checks.request(site, "host1", "settings") + " --retry 10" for site in self.world.sites]
+        script.write_text("\n".join([*self.report.commands, " && ".join(requests)]) + "\n")
+        self.report.start += f" && source {quote(str(script))}"
+        self.report.commands = []
 
     def _play(self, steps: list[Step], deadline: float) -> None:
         for planned in plan.batches(steps):
@@ -137,15 +141,18 @@ class Runner:
             actor.pause(step.joins_after)
         self.world.log(f"== {step}")
         reason = ""
+        is_checked = actor.is_undisturbed or step.action in FAULTS
         try:
             (ACTIONS | FAULTS)[step.action](actor)
             outcome = "succeeded"
+            self.report.counts[step.action, "checked"] += is_checked
         except Skipped as skip:
             outcome = "skipped"
             reason = str(skip)
         except Killed:
             outcome = "killed"
-            self.report.counts[KILL_CLIENT, "succeeded"] += 1
+            if step.kill_after:
+                self.report.counts.update([(KILL_CLIENT, "succeeded"), (KILL_CLIENT, "checked")])
         except Refused as refusal:
             outcome = "refused"
             reason = str(refusal)

@@ -20,6 +20,12 @@ class Plans(unittest.TestCase):
     def test_one_plan_has_every_action_and_fault(self) -> None:
         self.assertEqual(plan.names_in(generate(2)), {*ACTIONS, *FAULTS, plan.KILL_CLIENT})
 
+    def test_the_first_actions_run_alone_in_a_healthy_swarm(self) -> None:
+        batches = plan.batches(plan.generate(1, 2, ["move", "scale"], ["crash"]))
+        self.assertEqual([len(batch) for batch in batches[:4]], [1, 1, 1, 1])
+        self.assertEqual({batches[0][0].action, batches[2][0].action}, {"move", "scale"})
+        self.assertEqual(batches[1], [Step(SETTLE)])
+
     def test_each_outage_first_meets_a_healthy_swarm(self) -> None:
         batches = plan.batches(generate(2))
         for outage in plan.OUTAGES:
