@@ -20,7 +20,7 @@ for program in serve httpd restic; do pgrep --list-full --exact $program; done
 findmnt --list --noheadings --output TARGET | grep -E '^/(var/lib|run)/shoal/' | grep -v '/bpf$'
 ip -brief link show type veth | grep -v ^eth0
 ip -brief link show type vxlan | grep -v -e '-1000 '
-ip -brief link show type bridge | grep -Ev -e '-1000 |^(shoal0|shoal-gw) '
+ip -brief link show type bridge | grep -Ev -e '-1000 |^sb'
 find /var/lib/shoal/containers /run/shoal/netns /run/shoal/endpoints -mindepth 1 -maxdepth 1
 find /var/lib/shoal/volumes -mindepth 1 -maxdepth 1 ! -name '.*'
 find /var/lib/shoal -type f -name records
