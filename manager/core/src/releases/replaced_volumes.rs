@@ -1,5 +1,6 @@
-//! Warns of a release that gives a service another volume where it kept its data, as after a rename in a Compose file.
-//! Nothing is deleted, but a database starts with an empty volume, and new writes go to that volume.
+//! Warns of a release that takes a volume away from the path where a service kept its data, as after an edit of the
+//! volume's name or target in a Compose file. Nothing is deleted, but a database starts empty and its clients go on to
+//! write there.
 
 use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 use shoal_syntax::label::FILL_FROM;
@@ -9,10 +10,20 @@ use crate::store::mounts::{is_per_task, written_volumes};
 pub(super) fn replaced_volume_warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::new();
     for mount in &before.task.container.mounts {
-        let mut mounts_after = after.task.container.mounts.iter();
-        let successor = mounts_after.find(|other| other.target == mount.target);
-        if let Some(old) = named_volume(mount)
-            && let Some(new) = successor.and_then(named_volume)
+        let Some(old) = named_volume(mount) else { continue };
+        let mounts_after = &after.task.container.mounts;
+        let successor = mounts_after.iter().find(|other| other.target == mount.target);
+        let moved = mounts_after.iter().find(|other| named_volume(other) == Some(old));
+        if successor.is_none_or(Mount::replaces_anonymous)
+            && let Some(moved) = moved
+            && !before.task.container.mounts.contains(moved)
+        {
+            warnings.push(format!(
+                "WARNING: {} gets the volume {old} at {} in place of {}; if its program still uses the old path, it starts \
+                 without its data",
+                after.name, moved.target, mount.target
+            ));
+        } else if let Some(new) = successor.and_then(named_volume)
             && !written_volumes(&after.task).any(|kept| kept == old)
         {
             warnings.push(format!(

@@ -501,3 +501,14 @@ fn a_release_warns_if_it_replaces_a_volume() {
         "{warning}"
     );
 }
+
+#[test]
+fn a_release_warns_if_it_mounts_a_volume_elsewhere() {
+    let mut swarm = Swarm::new();
+    let mut spec = database("db", "db:1", 1);
+    release_all(&mut swarm, vec![spec.clone()]);
+    swarm.wait(20);
+    spec.task.container.mounts[0].target = "/var/data".to_owned();
+    let warning = release_all(&mut swarm, vec![spec]);
+    assert!(warning.contains("data at /var/data in place of /data"), "{warning}");
+}
