@@ -34,6 +34,13 @@ const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age
 const CHECK_STORAGE: &str =
     "Check that the storage is up, has free space and quota, and lets the node write. Its own log may have the reason.";
 
+/// The words with which restic reports that it does not trust a storage's certificate.
+const UNKNOWN_CA: &str = "certificate signed by unknown authority";
+
+const TRUST_CA: &str = "If you expect the storage to use a private CA, trust that CA on every node: on Debian or Ubuntu, copy \
+    its certificate to /usr/local/share/ca-certificates/storage.crt and run `update-ca-certificates`. Otherwise give the \
+    storage a public certificate with its full chain.";
+
 const ERROR_LEFT_OUT: &str =
     "The last attempt failed. Its error is left out here, because it may quote the output of the service's command.";
 
@@ -394,6 +401,8 @@ fn disk_suspects(
 fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> String {
     let (first_step, next) = if has_succeeded && cause.contains(RETENTION_WARNING) {
         (RETENTION_ADVICE.to_owned(), "After removing the rules,")
+    } else if cause.contains(UNKNOWN_CA) {
+        (TRUST_CA.to_owned(), "Then")
     } else if let Some(remedy) = remedy_in(cause) {
         (remedy, "Then")
     } else if has_succeeded {

@@ -449,7 +449,7 @@ fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) ->
     let name = &service.spec.name;
     let mut logs = vec![logs_command(name)];
     logs.extend(needed.iter().copied().map(logs_command));
-    let read = format!("To see why, run {}.", logs.join(" and "));
+    let read = format!("To see why, run {}, and repair what the logs show.", logs.join(" and "));
     let restart = format!("If the program hangs, {} restarts it.", restart_command(name));
     let mut causes = Vec::new();
     let mut fixes = match fault {

@@ -135,7 +135,10 @@ fn for_failed_start(tables: &Tables, task: &Task) -> String {
         steps.push("If the image lacks the service's user or group, give its number instead.".to_owned());
     }
     if has_hook {
-        steps.push("If a post_start command fails, correct it.".to_owned());
+        steps.push(
+            "If a post_start command fails, repair what it needs, or correct it in the Compose file and release that."
+                .to_owned(),
+        );
     }
     if steps.is_empty() {
         return format!("Correct that error on {node}, or in the service's settings.");
