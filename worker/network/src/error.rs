@@ -58,6 +58,16 @@ pub enum NetworkError {
         "the interface {link} of another program already has VXLAN ID {vni} on UDP port {port}: remove it, or create the swarm with another --data-path-port"
     )]
     VxlanTaken { link: String, vni: u32, port: u16 },
+    /// A VXLAN interface with other options has the data path port.
+    #[error(
+        "the interface {link} of another program has UDP port {port}, which overlay networks need: remove it with ip link delete {link}, and give that program another port"
+    )]
+    VxlanPortHeld { link: String, port: u16 },
+    /// A socket is bound to the data path port.
+    #[error(
+        "another program has UDP port {0}, which overlay networks need: give it another port or stop it; ss -lunp names it"
+    )]
+    VxlanPortBound(u16),
     /// Another container has the address.
     #[error("Address already in use: {0}")]
     AddressTaken(IpAddr),

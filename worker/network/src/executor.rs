@@ -84,6 +84,13 @@ impl Executor {
         if let Err(clash) = self.check_vxlan_ids(plan) {
             return clash;
         }
+        // The kernel binds a VXLAN interface's UDP port when it brings the interface up.
+        if failure.error.kind() == ErrorKind::AddrInUse
+            && let Some((_, Step::LinkUp { name })) = failed_step
+            && let Some(error) = self.taken_port(name)
+        {
+            return error;
+        }
         let step = match failed_step {
             Some((_, step)) => step.to_string(),
             None => "communicate with the kernel".to_owned(),
@@ -92,6 +99,19 @@ impl Executor {
             step,
             source: failure.error,
         }
+    }
+
+    /// Returns the error for an interface whose UDP port is in use. Returns `None` unless it is a VXLAN interface.
+    fn taken_port(&mut self, name: &str) -> Option<NetworkError> {
+        let links = self.routes.links().ok()?;
+        let port = links.iter().find(|link| link.name == name)?.port?;
+        let holder = links
+            .into_iter()
+            .find(|link| link.port == Some(port) && !link.is_own_vxlan());
+        Some(match holder {
+            Some(link) => NetworkError::VxlanPortHeld { link: link.name, port },
+            None => NetworkError::VxlanPortBound(port),
+        })
     }
 
     /// Fails if another program's interface has the VXLAN ID and port of an interface that the plan creates.
