@@ -15,6 +15,7 @@ use shoal_engine::{ContainerRecord, ContainerUsage, Engine, HostCpu, HostMemory,
 use shoal_fs::disk::space::Disk;
 use shoal_history::limits::SAMPLE_SECONDS;
 use shoal_history::{ContainerReading, Frame, Grid, ProxyReading, Reading, Recorder, RouteReading, Sample, Store};
+use shoal_network::BlockedPorts;
 use shoal_network::FloatingProbes;
 use shoal_proto::model::{
     AssignmentSet, DiskFault, HealthReport, ProbeFinding, RestartCondition, ServiceId, ShippingFailure, TaskState,
@@ -151,13 +152,13 @@ impl HistorySampler {
         let recorder = Mutex::new(Recorder::new(saved_report));
         // Wakes `publish` when the health report may have changed.
         let changed = Notify::new();
-        let closed_ports = watch::Sender::default();
+        let blocked_ports = watch::Sender::default();
         let disk_fault = watch::Sender::default();
         tokio::join!(
-            self.watch_firewall(&closed_ports),
+            self.watch_firewall(&blocked_ports),
             self.sample(&recorder, &changed, &disk_fault),
             self.follow(events, &recorder, &changed),
-            self.publish(&recorder, &changed, closed_ports.subscribe(), disk_fault.subscribe()),
+            self.publish(&recorder, &changed, blocked_ports.subscribe(), disk_fault.subscribe()),
             self.save_reports()
         );
     }
@@ -274,18 +275,18 @@ impl HistorySampler {
         }
     }
 
-    /// Checks whether the host firewall closes the proxy's ports, while the node serves routes.
-    async fn watch_firewall(&self, closed_ports: &watch::Sender<Vec<u16>>) {
+    /// Checks whether the host firewall closes or diverts the proxy's ports, while the node serves routes.
+    async fn watch_firewall(&self, blocked_ports: &watch::Sender<BlockedPorts>) {
         loop {
-            let mut closed = Vec::new();
+            let mut blocked = BlockedPorts::default();
             if let Some(ports) = self.proxy.ports() {
-                match spawn_blocking(move || shoal_network::closed_ports(&ports)).await {
-                    Ok(Ok(found)) => closed = found,
+                match spawn_blocking(move || shoal_network::blocked_ports(&ports)).await {
+                    Ok(Ok(found)) => blocked = found,
                     failure => tracing::debug!(?failure, "failed to read the host firewall"),
                 }
             }
-            if *closed_ports.borrow() != closed {
-                closed_ports.send_replace(closed);
+            if *blocked_ports.borrow() != blocked {
+                blocked_ports.send_replace(blocked);
             }
             sleep(FIREWALL_CHECK_PERIOD).await;
         }
@@ -305,7 +306,7 @@ impl HistorySampler {
         &self,
         recorder: &Mutex<Recorder>,
         changed: &Notify,
-        mut closed_ports: watch::Receiver<Vec<u16>>,
+        mut blocked_ports: watch::Receiver<BlockedPorts>,
         mut disk_fault: watch::Receiver<Option<DiskFault>>,
     ) {
         let mut floating_error = self.floating_error.clone();
@@ -313,7 +314,9 @@ impl HistorySampler {
         let mut route_probes = self.route_probes.clone();
         loop {
             let mut report = lock(recorder).report().clone();
-            report.closed_route_ports.clone_from(&closed_ports.borrow_and_update());
+            let blocked = blocked_ports.borrow_and_update().clone();
+            report.closed_route_ports = blocked.closed;
+            report.diverted_route_ports = blocked.diverted;
             report.disk_fault = disk_fault.borrow_and_update().clone().map(Box::new);
             report.floating_error.clone_from(&floating_error.borrow_and_update());
             let probes = floating_probes.borrow_and_update().clone();
@@ -328,7 +331,7 @@ impl HistorySampler {
             }
             tokio::select! {
                 () = changed.notified() => {}
-                Ok(()) = closed_ports.changed() => {}
+                Ok(()) = blocked_ports.changed() => {}
                 Ok(()) = disk_fault.changed() => {}
                 Ok(()) = floating_error.changed() => {}
                 Ok(()) = floating_probes.changed() => {}

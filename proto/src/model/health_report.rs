@@ -37,6 +37,9 @@ pub struct HealthReport {
     /// The ports of the node's proxy that its host firewall closes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closed_route_ports: Vec<u16>,
+    /// The ports of the node's proxy that another program's NAT rule sends elsewhere. Added in format version 17.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub diverted_route_ports: Vec<u16>,
     /// The routes that this node probes and finds failing or slow.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub route_probes: Vec<ProbeFinding>,

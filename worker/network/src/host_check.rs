@@ -12,12 +12,13 @@ use crate::ebpf::attach_reply_program;
 use crate::error::protocol_name;
 use crate::executor::{ipv6_available, setting_is_absent_or_equals, test_reply_hooks};
 use crate::firewall::{
-    BRIDGE_GROUP, FoundRule, FoundTable, FoundVerdict, HostRules, IpFamily, PortKey, ReplyHook, Transaction,
-    isolation_rules, probe_reply_rules, verdicts,
+    BRIDGE_GROUP, FoundRule, FoundTable, FoundVerdict, HostRules, IpFamily, PortKey, PortVerdict, ReplyHook,
+    Transaction, isolation_rules, probe_reply_rules, verdicts,
 };
 use crate::limits::DEFAULT_UNDERLAY_MTU;
 use crate::netlink::{
-    Channel, FoundChain, FoundLink, Namespace, RouteChannel, TunQueue, chains, commit, input_rules, legacy_filters,
+    Channel, FoundChain, FoundLink, Namespace, RouteChannel, TunQueue, chains, commit, dnat_rules, input_rules,
+    legacy_filters,
 };
 use crate::plan::{Port, Step};
 use crate::{MacAddress, NetworkError};
@@ -287,16 +288,37 @@ fn check_port(chains: &[FoundChain], tables: &[FoundTable], key: PortKey) -> Hos
     }
 }
 
-/// Returns those of the TCP `ports` that the host firewall seems to close to all clients. This blocks, and needs root.
-pub fn closed_ports(ports: &[u16]) -> io::Result<Vec<u16>> {
+/// The TCP ports that the host's own rules keep all clients from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct BlockedPorts {
+    /// The firewall seems to close these.
+    pub closed: Vec<u16>,
+    /// A NAT rule sends these elsewhere.
+    pub diverted: Vec<u16>,
+}
+
+/// Returns those of the TCP `ports` that clients cannot reach. This blocks, and needs root.
+pub fn blocked_ports(ports: &[u16]) -> io::Result<BlockedPorts> {
     let (chains, tables) = read_firewall()?;
+    let nat_tables = dnat_rules(&mut Channel::open(NETLINK_NETFILTER)?, &chains)?;
+    let is_diverted = |port: &u16| {
+        // A rule for one interface, destination or source is probably meant for a virtual machine or a VPN.
+        let diverts_all = |verdict: &PortVerdict| {
+            verdict.denied && verdict.link.is_none() && verdict.destination.is_none() && verdict.source.prefix == 0
+        };
+        let found = verdicts(&nat_tables, (IpFamily::V4, (PortProtocol::Tcp, *port)));
+        found.iter().any(diverts_all) && found.iter().all(|verdict| verdict.denied)
+    };
     let is_closed = |port: &u16| {
         let key = (PortProtocol::Tcp, *port);
         // A rule for all ports of certain sources is probably meant for the other nodes, and not for visitors.
         let admits_clients = |rule: &FoundRule| rule.conditions.ports.is_some() && accepts_port(rule, key);
         port_problem(&chains, &tables, key, admits_clients).is_some()
     };
-    Ok(ports.iter().copied().filter(is_closed).collect())
+    Ok(BlockedPorts {
+        closed: ports.iter().copied().filter(is_closed).collect(),
+        diverted: ports.iter().copied().filter(is_diverted).collect(),
+    })
 }
 
 /// Says why the host firewall seems to close a port. `admits` recognizes the rules that open it.

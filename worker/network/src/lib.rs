@@ -70,7 +70,7 @@ pub use host::{
     LocalNetworkRecord, LocalNetworkSpec, LocalNetworkView, NetworkEvent, PortRequest, RequestedAttachments,
     SwarmNetworks, ignored_options, supports_option,
 };
-pub use host_check::{CheckSubject, HostCheck, check_host, check_vxlan_port, closed_ports};
+pub use host_check::{BlockedPorts, CheckSubject, HostCheck, blocked_ports, check_host, check_vxlan_port};
 pub use host_routes::{host_routes, host_routes_changed_from};
 pub use limits::{BRIDGE_CAPACITY, TUNNEL_KEY_AGE};
 pub use macvlan::{IpvlanFlag, IpvlanMode, LinkSharing, MacvlanMode, SharedLink};

@@ -97,6 +97,7 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
     report.near_memory_limit.truncate(HEALTH_ENTRIES_MAX);
     report.throttled.truncate(HEALTH_ENTRIES_MAX);
     report.closed_route_ports.truncate(HEALTH_ENTRIES_MAX);
+    report.diverted_route_ports.truncate(HEALTH_ENTRIES_MAX);
     report.failing_routes.truncate(HEALTH_ENTRIES_MAX);
     for kills in report.out_of_memory.iter_mut() {
         kills.last_at = kills.last_at.min(now);

@@ -320,6 +320,19 @@ fn check_report(check: &mut Check<'_>, node: NodeId, report: &HealthReport, name
         let finding = check.add(Rule::RoutePortClosed, &title, &cause, &fix);
         finding.shared = Some(SharedCause::ClosedRoutePorts(report.closed_route_ports.clone()));
     }
+    if !report.diverted_route_ports.is_empty() {
+        let ports: Vec<String> = report.diverted_route_ports.iter().map(u16::to_string).collect();
+        let title = format!("A NAT rule of node {name} diverts the ports of its routes");
+        let cause = format!(
+            "It sends all TCP for {} elsewhere, so visitors do not reach the routes there.",
+            ports.join(",")
+        );
+        let fix = format!(
+            "On {name}, find the DNAT or REDIRECT rule with `nft -a list ruleset`. Delete it, also from the file or the \
+             program that creates it at boot."
+        );
+        check.add(Rule::RoutePortClosed, &title, &cause, &fix);
+    }
     if let Some(error) = &report.proxy_error {
         let fix = "If another program has the port, stop it; `ss -lntp` on that host names it. `shoal route ls` shows \
                    the proxy's state. Until this is fixed, take the node out of DNS or the load balancer.";

@@ -29,8 +29,8 @@ pub(super) use cookie::{cookie_of, namespace_cookie};
 pub(super) use monitor::ChangeMonitor;
 pub(super) use namespace::{Namespace, SparePool, mount_namespace, on_temporary_thread, unmount_namespace};
 pub(super) use nftables::{
-    FoundChain, LegacyFilter, chains, commit, element_counters, find_chain, generation, host_ports, input_rules,
-    legacy_filters, published, tables, translations,
+    FoundChain, LegacyFilter, chains, commit, dnat_rules, element_counters, find_chain, generation, host_ports,
+    input_rules, legacy_filters, published, tables, translations,
 };
 pub(super) use offload::offload_checksums;
 pub use packet::FrameSocket;

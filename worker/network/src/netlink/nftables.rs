@@ -27,7 +27,7 @@ mod xtables;
 use attributes::{chain, data, expr, hook, rule, set, set_elem, set_elem_list, table};
 pub(crate) use dnat_dump::{element_counters, host_ports, published, translations};
 pub(crate) use dump::{chains, find_chain, generation, tables};
-pub(crate) use input_rules::input_rules;
+pub(crate) use input_rules::{dnat_rules, input_rules};
 pub(crate) use legacy::{LegacyFilter, legacy_filters};
 pub(crate) use query::FoundChain;
 

@@ -123,3 +123,26 @@ fn host_checks_name_closed_ports_and_change_nothing() {
     );
     assert_eq!(problems(), ["host firewall, port 4789/udp"]);
 }
+
+#[test]
+fn only_a_nat_rule_for_all_clients_diverts_a_port() {
+    let fabric = Fabric::new(1);
+    let host = &fabric.hosts[0];
+    for (rule, diverted) in [
+        ("tcp dport 443 dnat to 192.0.2.1", vec![443]),
+        ("tcp dport { 80, 443 } redirect to 8080", vec![80, 443]),
+        ("tcp dport 8443 dnat to 192.0.2.1", vec![]),
+        ("iifname virbr0 tcp dport 443 dnat to 192.0.2.1", vec![]),
+        ("iifname != eth0 tcp dport 443 dnat to 192.0.2.1", vec![]),
+        ("ip daddr 192.0.2.7 tcp dport 443 dnat to 192.0.2.1", vec![]),
+        ("ip saddr 10.0.0.0/8 tcp dport 443 dnat to 192.0.2.1", vec![]),
+    ] {
+        host.run_nft(&format!(
+            "table ip old {{ chain pre {{ type nat hook prerouting priority -100; {rule}; }}; }}"
+        ));
+        let found = within(&host.namespace, || crate::blocked_ports(&[80, 443])).unwrap();
+        assert_eq!(found.diverted, diverted, "{rule}");
+        assert!(found.closed.is_empty(), "{rule}");
+        host.run_nft("delete table ip old");
+    }
+}

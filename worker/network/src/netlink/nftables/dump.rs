@@ -117,13 +117,17 @@ fn parse_chain(message: &ChainMessage) -> FoundChain {
     let mut input = false;
     let mut drops = false;
     let mut is_filter = false;
+    let mut is_nat = false;
     for attribute in &message.attributes {
         match attribute {
             ChainAttribute::Table(name) => found.table.clone_from(name),
             ChainAttribute::Name(name) => found.name.clone_from(name),
             ChainAttribute::Use(uses) => found.uses = *uses,
             ChainAttribute::Policy(policy) => drops = *policy == POLICY_DROP,
-            ChainAttribute::Type(kind) => is_filter = kind == "filter",
+            ChainAttribute::Type(kind) => {
+                is_filter = kind == "filter";
+                is_nat = kind == "nat";
+            }
             ChainAttribute::Hook(hook) => {
                 forwarded = hook.iter().any(|part| is_hook_number(part, FORWARD));
                 prerouting = hook.iter().any(|part| is_hook_number(part, PREROUTING));
@@ -137,6 +141,7 @@ fn parse_chain(message: &ChainMessage) -> FoundChain {
     found.drops_forwarded = forwarded && drops;
     found.filters = is_filter && (forwarded || prerouting);
     found.input = is_filter && input;
+    found.translates = is_nat && prerouting;
     found.drops_by_policy = drops;
     found
 }

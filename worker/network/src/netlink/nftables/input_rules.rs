@@ -31,8 +31,17 @@ type TableId<'a> = (u8, &'a str);
 
 /// Reads the rules of every non-Shoal table that has an input chain. `chains` must list all chains on the host.
 pub(crate) fn input_rules(channel: &mut Channel, chains: &[FoundChain]) -> io::Result<Vec<FoundTable>> {
-    let mut base_chains: Vec<&FoundChain> = chains.iter().filter(|chain| chain.input && chain.uses > 0).collect();
-    base_chains.retain(|chain| !chain.table.starts_with("shoal-"));
+    foreign_rules(channel, chains.iter().filter(|chain| chain.input).collect())
+}
+
+/// Reads the rules of every non-Shoal table that has a prerouting NAT chain, as if that were an input chain. A rule that
+/// changes the destination counts as a denial, because its packets do not reach the port.
+pub(crate) fn dnat_rules(channel: &mut Channel, chains: &[FoundChain]) -> io::Result<Vec<FoundTable>> {
+    foreign_rules(channel, chains.iter().filter(|chain| chain.translates).collect())
+}
+
+fn foreign_rules(channel: &mut Channel, mut base_chains: Vec<&FoundChain>) -> io::Result<Vec<FoundTable>> {
+    base_chains.retain(|chain| chain.uses > 0 && !chain.table.starts_with("shoal-"));
     base_chains.sort_by_key(|chain| chain.priority);
     let mut tables: BTreeMap<(u8, &str), FoundTable> = BTreeMap::new();
     for base in base_chains {
@@ -311,9 +320,9 @@ impl RuleParser {
     fn read_undecoded(&mut self, name: &str, attributes: &[DefaultNla]) {
         let conditions = &mut self.rule.conditions;
         match name {
-            "reject" => self.rule.verdict = FoundVerdict::Deny,
+            "reject" | "nat" | "redir" => self.rule.verdict = FoundVerdict::Deny,
             "target" => {
-                if let Some("REJECT" | "DROP") = attribute_text(attributes, XT_NAME).as_deref() {
+                if let Some("REJECT" | "DROP" | "DNAT" | "REDIRECT") = attribute_text(attributes, XT_NAME).as_deref() {
                     self.rule.verdict = FoundVerdict::Deny;
                 }
             }

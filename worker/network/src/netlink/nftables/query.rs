@@ -18,6 +18,8 @@ pub(crate) struct FoundChain {
     pub(crate) forward: bool,
     /// Whether it is a filter chain on the input hook.
     pub(crate) input: bool,
+    /// Whether it is a NAT chain on the prerouting hook.
+    pub(crate) translates: bool,
     /// Whether it is a base chain whose policy is to drop.
     pub(crate) drops_by_policy: bool,
     /// Lower is earlier.
