@@ -402,6 +402,7 @@ fn path_faults(faults: shoal_proto::grpc::PathFaults) -> Result<PathFaults, Stat
         software_checksums: faults.software_checksums,
         tunnel_filtered: faults.tunnel_filtered,
         ports_in_use: faults.ports_in_use.into_iter().collect(),
+        network_error: faults.network_error,
     })
 }
 

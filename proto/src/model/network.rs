@@ -287,6 +287,9 @@ pub struct PathFaults {
     #[serde(default)]
     #[serde(rename = "taken")]
     pub ports_in_use: BTreeSet<String>,
+    /// Why this node cannot create one of its networks. Added in format version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_error: Option<String>,
 }
 
 /// A host that is probed.

@@ -354,6 +354,7 @@ fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Resul
         on_fallback_port,
         tunnel_filtered,
         ports_in_use,
+        network_error,
         ..
     } = faults;
     write!(out, "report path faults: unreachable {}", Hosts(unreachable.iter()))?;
@@ -373,7 +374,8 @@ fn write_faults(out: &mut fmt::Formatter<'_>, faults: &PathFaults) -> fmt::Resul
     if *tunnel_filtered {
         write!(out, " filtered")?;
     }
-    ports_in_use.iter().try_for_each(|port| write!(out, "; {port}"))
+    let mut texts = ports_in_use.iter().chain(network_error);
+    texts.try_for_each(|text| write!(out, "; {text}"))
 }
 
 impl Action {

@@ -223,7 +223,10 @@ impl WorkerCore {
             Input::NetworkReady { network } => self.network_done(network, NetworkOutcome::Ready, out),
             Input::NetworkRemoved { network } => self.network_done(network, NetworkOutcome::Removed, out),
             Input::PeersSet { network } => self.network_done(network, NetworkOutcome::PeersSet, out),
-            Input::NetworkFailed { network, .. } => self.datapath.failed(network, out.now, &self.config.limits),
+            Input::NetworkFailed { network, failure } => {
+                self.datapath
+                    .failed(network, failure.message, out.now, &self.config.limits)
+            }
             Input::ServicesSet => {
                 self.datapath.services_done();
                 out.touched.extend(self.tasks.keys());
@@ -487,7 +490,8 @@ impl WorkerCore {
             out.actions.insert(0, Action::PersistEnded(Arc::clone(&self.ended)));
         }
         if self.outbox.is_connected() {
-            out.actions.extend(self.peer_health.report());
+            out.actions
+                .extend(self.peer_health.report(self.datapath.creation_error()));
             // The leader's attachments are unknown until the full assignments arrive.
             if self.revision.is_some() {
                 out.actions

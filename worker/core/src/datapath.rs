@@ -35,6 +35,8 @@ struct NetworkMachine {
     has_stale_peers: bool,
     in_progress: Option<NetworkStep>,
     retry: Retry,
+    /// Set while the last step has failed.
+    last_error: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -177,16 +179,26 @@ impl DataPath {
             }
         }
         machine.retry.succeeded();
+        machine.last_error = None;
     }
 
     /// Records that the step in progress on a network has failed.
-    pub(crate) fn failed(&mut self, network: NetworkId, now: Timestamp, limits: &CoreLimits) {
+    pub(crate) fn failed(&mut self, network: NetworkId, error: String, now: Timestamp, limits: &CoreLimits) {
         if let Some(machine) = self.networks.get_mut(&network)
             && machine.in_progress.is_some()
         {
             machine.in_progress = None;
             machine.retry.failed(now, limits);
+            machine.last_error = Some(error);
         }
+    }
+
+    /// Returns why a wanted network does not exist. Its tasks wait for it without an error of their own.
+    pub(crate) fn creation_error(&self) -> Option<&str> {
+        self.networks
+            .values()
+            .filter(|machine| machine.wanted.is_some() && machine.applied.is_none())
+            .find_map(|machine| machine.last_error.as_deref())
     }
 
     /// Records that the service update in progress has been applied.

@@ -68,13 +68,17 @@ impl PeerHealth {
     }
 
     /// Returns a report if the faults have changed. A new session needs no report if there are no faults.
-    pub(crate) fn report(&mut self) -> Option<Action> {
+    pub(crate) fn report(&mut self, network_error: Option<&str>) -> Option<Action> {
+        let faults = PathFaults {
+            network_error: network_error.map(str::to_owned),
+            ..self.faults.clone()
+        };
         let reported = self.reported.get_or_insert_default();
-        if *reported == self.faults {
+        if *reported == faults {
             return None;
         }
-        reported.clone_from(&self.faults);
-        Some(Action::ReportPathFaults(self.faults.clone()))
+        reported.clone_from(&faults);
+        Some(Action::ReportPathFaults(faults))
     }
 
     /// Returns whether any host, or its daemon, is unreachable.
@@ -221,15 +225,15 @@ mod tests {
         let others = peers(2..5);
         assert!(health.probe(node(1), Some((mesh, &others))).is_some());
         assert!(health.probe(node(1), Some((mesh, &others))).is_none());
-        assert!(health.report().is_none(), "there are no faults to report");
+        assert!(health.report(None).is_none(), "there are no faults to report");
         let unreachable = |hosts: &[u128]| PathFaults {
             unreachable: hosts.iter().map(|n| node(*n)).collect(),
             ..PathFaults::default()
         };
         assert!(health.set_faults(unreachable(&[2, 9])));
         assert!(!health.set_faults(unreachable(&[2])), "node 9 is not probed");
-        assert_eq!(health.report(), Some(Action::ReportPathFaults(unreachable(&[2]))));
-        assert!(health.report().is_none());
+        assert_eq!(health.report(None), Some(Action::ReportPathFaults(unreachable(&[2]))));
+        assert!(health.report(None).is_none());
         let mut backends: BTreeMap<u8, NodeId> = [(1, node(2)), (2, node(3))].into();
         health.remove_unreachable(&mut backends, |_| false, |node| *node);
         assert_eq!(backends.keys().copied().collect::<Vec<_>>(), [2]);
@@ -237,7 +241,7 @@ mod tests {
         health.remove_unreachable(&mut alone, |_| false, |node| *node);
         assert_eq!(alone.len(), 1);
         health.reset_session();
-        assert!(health.report().is_some(), "a new leader needs the report again");
+        assert!(health.report(None).is_some(), "a new leader needs the report again");
         assert!(health.probe(node(1), None).is_some());
         assert_eq!(health.faults, PathFaults::default());
     }

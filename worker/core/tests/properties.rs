@@ -320,6 +320,7 @@ impl World {
                     }
                     self.inputs.push(Input::ReportsAcknowledged { sequence });
                 }
+                Action::ReportPathFaults(_) => assert!(self.connected, "a report without a session"),
                 Action::Applied { revision } => self.applied = revision,
                 Action::Resync => panic!("resync requested although no update was lost"),
                 Action::ArmTimer { at } => self.timer = Some(at),

@@ -209,6 +209,8 @@ impl<I: From<PathFaults>> ProbeActor<I> {
             tunnel_filtered: *self.tunnel_blocked.borrow(),
             ports_in_use: self.port_conflicts.borrow().clone(),
             daemon_away,
+            // The worker's core adds this.
+            network_error: None,
         }
     }
 

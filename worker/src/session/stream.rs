@@ -568,6 +568,7 @@ fn path_faults_frame(faults: &model::PathFaults) -> PathFaults {
         tunnel_unreachable_ids: id_texts(&faults.tunnel_unreachable),
         ports_in_use: faults.ports_in_use.iter().cloned().collect(),
         tunnel_filtered: faults.tunnel_filtered,
+        network_error: faults.network_error.clone(),
     }
 }
 

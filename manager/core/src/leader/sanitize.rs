@@ -55,7 +55,7 @@ pub(super) fn bound_status(reported: &mut TaskStatus, task: &Task) {
     }
 }
 
-/// Drops faults about unknown nodes, and limits the list of ports.
+/// Drops faults about unknown nodes, and limits the list of ports and the error.
 pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
     let only_known_nodes =
         |hosts: BTreeSet<NodeId>| hosts.into_iter().filter(|node| tables.node(*node).is_some()).collect();
@@ -70,7 +70,11 @@ pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
         software_checksums,
         tunnel_filtered,
         ports_in_use,
+        mut network_error,
     } = reported;
+    if let Some(error) = &mut network_error {
+        truncate_text(error);
+    }
     let ports_in_use = ports_in_use
         .into_iter()
         .filter(|port| port.len() <= STATUS_TEXT_BYTES)
@@ -87,6 +91,7 @@ pub(super) fn faults(reported: PathFaults, tables: &Tables) -> PathFaults {
         software_checksums,
         tunnel_filtered,
         ports_in_use,
+        network_error,
     }
 }
 

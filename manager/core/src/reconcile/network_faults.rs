@@ -1,5 +1,5 @@
-//! Reports data-path faults in the status of the node that detects them: blocked tunnels, a path MTU too low for IPv6,
-//! bad checksums, and published ports that are already in use.
+//! Reports data-path faults in the status of the node that detects them: a network that it cannot create, blocked
+//! tunnels, a path MTU too low for IPv6, bad checksums, and published ports that are already in use.
 //!
 //! Workers report the results of their probes. An unreachable peer is reported only after the time it takes to mark a
 //! dead node as down. `failure_detector` decides which nodes receive no new connections.
@@ -14,6 +14,15 @@ use super::liveness;
 use crate::labels::network_options::is_encrypted;
 use crate::limits::{PATH_FAULT_DELAY_MAX, PATH_FAULT_NAMES, PATH_MTU_IPV6, TUNNEL_FAULT_DELAY};
 use crate::store::Tables;
+
+/// Begins the part of a status message that quotes the node's error.
+const NETWORK_ERROR: &str = "cannot create a network: ";
+
+/// Returns the node's error if it cannot create a network, with any later parts of its status message.
+pub(crate) fn network_error(node: &Node) -> Option<&str> {
+    let (_, error) = node.status.message.split_once(NETWORK_ERROR)?;
+    Some(error)
+}
 
 /// The faults that each worker has reported, and since when.
 #[derive(Debug, Default)]
@@ -115,12 +124,20 @@ impl FaultReports {
         let port = tables.cluster().map_or(0, |cluster| cluster.data_path_port);
         let mut messages = BTreeMap::new();
         for (reporter, report) in &self.by_node {
-            let message = report.message(tables, &self.last_heard, now, min_duration, port);
+            let message = report.message(tables, self, now, min_duration, port);
             if !message.is_empty() {
                 messages.insert(*reporter, message);
             }
         }
         messages
+    }
+
+    /// Returns whether only the path can explain that a peer has been unreachable from `since`. One that has sent no
+    /// heartbeat since then may simply be dead, and one that lacks a network reports that itself.
+    fn should_answer(&self, peer: NodeId, since: Timestamp) -> bool {
+        let is_alive = self.last_heard.get(&peer).is_some_and(|heard| *heard > since);
+        let report = self.by_node.get(&peer);
+        is_alive && report.is_none_or(|report| report.faults.network_error.is_none())
     }
 }
 
@@ -131,7 +148,7 @@ impl FaultReport {
     fn message(
         &self,
         tables: &Tables,
-        last_heard: &BTreeMap<NodeId, Timestamp>,
+        all: &FaultReports,
         now: Timestamp,
         min_duration: Duration,
         port: u16,
@@ -142,10 +159,9 @@ impl FaultReport {
                 .map(AsRef::as_ref)
                 .filter(|node: &&Node| node.status.state == NodeState::Ready)
         };
-        // Name only the peers that have sent a heartbeat since they became unreachable. Any other may simply be dead.
         let names_of_live = |hosts: &BTreeMap<NodeId, Timestamp>, min_duration: Duration| {
             let lasting = hosts.iter().filter(|(_, since)| now.since(**since) >= min_duration);
-            let live = lasting.filter(|(host, since)| last_heard.get(*host).is_some_and(|heard| heard > *since));
+            let live = lasting.filter(|(host, since)| all.should_answer(**host, **since));
             names(live.filter_map(|(host, _)| ready_node(host)))
         };
         let mut blocked = names_of_live(&self.unreachable_since, min_duration);
@@ -158,6 +174,9 @@ impl FaultReport {
             encrypted_blocked = blocked.take().or(encrypted_blocked);
         }
         let mut parts = Vec::new();
+        if let Some(error) = &self.faults.network_error {
+            parts.push(format!("{NETWORK_ERROR}{error}"));
+        }
         if let Some(hosts) = blocked {
             parts.push(format!(
                 "no reply to overlay packets from {hosts}, which the managers can reach: allow UDP port {port} between the hosts"

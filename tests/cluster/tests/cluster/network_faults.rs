@@ -300,3 +300,27 @@ fn payloads_pass_with_nftables_forwarding() {
         true,
     );
 }
+
+#[test]
+fn a_node_names_the_program_that_has_taken_the_overlay_port() {
+    let swarm = Swarm::unjoined(1);
+    let host = &swarm.hosts[0];
+    let ip = |arguments: &str| {
+        assert!(
+            host.command("ip")
+                .args(arguments.split(' '))
+                .status()
+                .unwrap()
+                .success()
+        )
+    };
+    ip("link add theirs up type vxlan dstport 4789 external");
+    swarm.cli_ok(&format!("swarm init --advertise-addr {}", host.address()));
+    let registry = swarm.start_registry();
+    let image = registry.push_web("web", "1");
+    swarm.cli_ok(&format!("service create --detach --name web -p 8080:80 {image}"));
+    wait_message(&swarm, "remove it with ip link delete theirs", TIMEOUT);
+    ip("link delete theirs");
+    wait_message(&swarm, "", TIMEOUT);
+    swarm.wait_running(0, "web", 1, &[]);
+}
