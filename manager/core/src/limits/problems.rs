@@ -45,9 +45,9 @@ pub(crate) const ROUTE_DOWN_PERCENT: u8 = 50;
 /// A task that has run this long is taken for a server, which should not exit with 0 either.
 pub(crate) const LONG_RUN: Duration = Duration::from_mins(30);
 
-/// How long a node must be unable to write before that is announced. It is below `ROUTE_DOWN_DELAY`, so that the
-/// sites that fail with the node are listed in its alert instead of getting their own.
-pub(crate) const DISK_FAULT_DELAY: Duration = Duration::from_mins(1);
+/// How long a node must be unable to write, or to create a network, before that is announced. It is below
+/// `ROUTE_DOWN_DELAY`, so that the sites that fail with the node are listed in its alert instead of getting their own.
+pub(crate) const HOST_FAULT_DELAY: Duration = Duration::from_mins(1);
 
 /// How long before a full disk is reported its effects may begin. Nodes measure their disks only now and then.
 pub(crate) const FULL_DISK_LAG: Duration = Duration::from_secs(45);

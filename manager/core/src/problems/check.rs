@@ -202,6 +202,8 @@ pub(super) enum SharedCause {
     },
     /// A UDP port of the overlay networks.
     BlockedPort(u16),
+    /// The error with which nodes fail to create a network.
+    NetworkError(String),
     /// The ports of routes that the hosts' own firewalls close.
     ClosedRoutePorts(Vec<u16>),
     /// The swarm's default backups fail in this way.

@@ -9,7 +9,7 @@ use shoal_proto::model::{DiskFault, FillingDisk, HealthReport, NodeId, Rule, Sev
 
 use super::check::{Check, Finding, Key, Observations, Subject, Suspect};
 use super::task_fixes::is_safe_to_paste;
-use crate::limits::DISK_FAULT_DELAY;
+use crate::limits::HOST_FAULT_DELAY;
 use crate::names::name_list;
 use crate::predicates::is_live;
 use crate::store::Tables;
@@ -148,7 +148,7 @@ pub(super) fn add_fault(check: &mut Check<'_>, node: NodeId, fault: &DiskFault, 
     let title = format!("Node {name} cannot write to its disk");
     let finding = add_problem(check, node, Rule::NodeFault, &title, &cause, &fix);
     finding.problem.severity = Severity::Critical;
-    finding.delay = DISK_FAULT_DELAY;
+    finding.delay = HOST_FAULT_DELAY;
 }
 
 /// The node does not say whether it lacks bytes or inodes, but its report has each disk's use of bytes.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState, Rule, Severity, SubjectKind};
+use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState, Rule, Service, Severity, SubjectKind};
 
 use super::check::{AVAILABILITY, Check, Key, SharedCause, Subject, Suspect, sentence, subject};
 use super::data::recovery_advice;
@@ -11,10 +11,11 @@ use super::error_remedies::remedy_in;
 use super::shared_causes::{blocked_peers, blocked_port, open_port_advice};
 use crate::alerts::silenced_until;
 use crate::explain::rejoined::Rejoined;
-use crate::limits::PLANNED_ABSENCE;
+use crate::limits::{HOST_FAULT_DELAY, PLANNED_ABSENCE};
 use crate::names::{display_name, end_maintenance, name_list, utc};
-use crate::predicates::is_in_maintenance;
+use crate::predicates::{is_in_maintenance, is_live};
 use crate::reconcile::liveness::heartbeat_timeout;
+use crate::reconcile::network_faults::network_error;
 use crate::store::Tables;
 use crate::volumes::{advice, records};
 
@@ -42,6 +43,23 @@ pub(super) fn departed<'a>(tables: &'a Tables, loss: &Key) -> Option<&'a Node> {
     let record = tables.newest_problem_record(&format!("{}:{id}", Rule::NodeDown));
     let is_reported = record.is_some_and(|record| record.end.is_none() && record.problem.caused_by.is_none());
     (node.status.departure.is_some() && !is_planned && !is_reported).then_some(node)
+}
+
+/// Returns the problem of a node that cannot create a network, which explains tasks that do not start and failed requests.
+pub(super) fn network_suspect(node: &Node) -> Option<Suspect> {
+    network_error(node).map(|_| Suspect::possible(Subject::Node(node.id), Rule::NodeFault))
+}
+
+/// Returns the cause and the fix if all of the service's tasks are on a disconnected node. They count as running during
+/// the node grace period, but nothing restarts them.
+pub(super) fn unsupervised(tables: &Tables, service: &Service) -> Option<(String, String)> {
+    let mut live_tasks = tables.service_tasks(service.id).filter(|task| is_live(task));
+    let node = tables.node(live_tasks.next()?.node?)?;
+    if node.status.state != NodeState::Disconnected || live_tasks.any(|task| task.node != Some(node.id)) {
+        return None;
+    }
+    let cause = format!("Its node {} is not connected.", display_name(node));
+    Some((cause, daemon_advice(tables, node)))
 }
 
 /// Begins the cause of a service that is down because its node has [`departed`].
@@ -93,7 +111,8 @@ fn daemon_advice(tables: &Tables, node: &Node) -> String {
     format!(
         "If the host is up, run `systemctl restart shoald` on {name}{unlock}. If that does not help, read \
          `systemctl status shoald`, and check that TCP port 2377 is open between it and the managers. `shoal doctor` there \
-         shows if that link is slow or loses packets, or if another machine has its address."
+         shows if that link is slow or loses packets, or if another machine has its address. If you cannot log in, as when \
+         the host is out of memory or processes, reboot it from its console."
     )
 }
 
@@ -270,26 +289,48 @@ fn check_status(check: &mut Check<'_>, node: &Node, name: &str) {
     }
     // A status message normally describes a fault. During a drain or maintenance it also shows the progress, so it is
     // not reported then.
-    if !node.status.message.is_empty() && node.spec.availability != Availability::Drain && !is_in_maintenance(node) {
-        let mut title = format!("Node {name} reports a fault");
-        let mut hosts = name.to_owned();
-        // The firewall may be at either end.
-        if let Some(peers) = blocked_peers(node) {
-            title += &format!(" in its link to {peers}");
-            hosts += &format!(" and on {peers}");
+    if node.status.message.is_empty() || node.spec.availability == Availability::Drain || is_in_maintenance(node) {
+        return;
+    }
+    match network_error(node) {
+        Some(error) => add_network_error(check, error, name),
+        None => add_status_fault(check, node, name),
+    }
+}
+
+fn add_network_error(check: &mut Check<'_>, error: &str, name: &str) {
+    let title = format!("Node {name} cannot create a network");
+    let cause = format!(
+        "{} Its tasks on that network cannot start or be reached.",
+        sentence(error)
+    );
+    let repair = remedy_in(error).unwrap_or_else(|| "Correct that error; `shoal doctor` checks the kernel.".to_owned());
+    let fix = format!("{repair} Do that on {name}, which then tries again by itself.");
+    let finding = check.add(Rule::NodeFault, &title, &cause, &fix);
+    finding.problem.severity = Severity::Critical;
+    finding.delay = HOST_FAULT_DELAY;
+    finding.shared = Some(SharedCause::NetworkError(error.to_owned()));
+}
+
+fn add_status_fault(check: &mut Check<'_>, node: &Node, name: &str) {
+    let mut title = format!("Node {name} reports a fault");
+    let mut hosts = name.to_owned();
+    // The firewall may be at either end.
+    if let Some(peers) = blocked_peers(node) {
+        title += &format!(" in its link to {peers}");
+        hosts += &format!(" and on {peers}");
+    }
+    let fix = format!("Run `shoal doctor` on {hosts} for a full check.");
+    let tables = check.tables;
+    let finding = check.add(Rule::NodeFault, &title, &node.status.message, &fix);
+    if let Some((fault, port)) = blocked_port(node) {
+        finding.add_likely_cause("", &open_port_advice(tables, port));
+        // A node with a second fault needs its own message.
+        if fault == node.status.message {
+            finding.shared = Some(SharedCause::BlockedPort(port));
         }
-        let fix = format!("Run `shoal doctor` on {hosts} for a full check.");
-        let tables = check.tables;
-        let finding = check.add(Rule::NodeFault, &title, &node.status.message, &fix);
-        if let Some((fault, port)) = blocked_port(node) {
-            finding.add_likely_cause("", &open_port_advice(tables, port));
-            // A node with a second fault needs its own message.
-            if fault == node.status.message {
-                finding.shared = Some(SharedCause::BlockedPort(port));
-            }
-        } else if let Some(remedy) = remedy_in(&node.status.message) {
-            finding.add_likely_cause("", &remedy);
-        }
+    } else if let Some(remedy) = remedy_in(&node.status.message) {
+        finding.add_likely_cause("", &remedy);
     }
 }
 

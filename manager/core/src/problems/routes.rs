@@ -16,7 +16,7 @@ use super::route_causes::{
 };
 use super::shared_causes::{relate_to_overlay, repair};
 use super::task_fixes::logs_command;
-use super::{excuses, probes};
+use super::{excuses, nodes, probes};
 use crate::limits::{
     ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY, ROUTE_DOWN_PERCENT,
     ROUTE_EXPIRY_CRITICAL,
@@ -73,7 +73,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let mut probe = probes::verdict(check, service, url);
     // No probe is sent to a service without tasks, so the leader finds those outages itself.
     let is_watched = is_watched(tables, service, url);
-    if is_watched && probe.is_none() && error_rate.is_some_and(|rate| is_left_over(check, service, url, rate)) {
+    if probe.is_none() && error_rate.is_some_and(|rate| is_outdated(check, service, url, rate)) {
         check.depends_on_time = true;
         error_rate = None;
     }
@@ -167,7 +167,8 @@ fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
     )
 }
 
-/// Relates the errors to full or failed disks and blocked overlay ports where the site or its servers run.
+/// Relates the errors to full or failed disks and blocked overlay ports where the site or its servers run, and
+/// to any node that lacks a network, because each has a proxy.
 fn relate_to_nodes(
     tables: &Tables,
     observed: &Observations,
@@ -183,7 +184,19 @@ fn relate_to_nodes(
     for other in &needed {
         finding.suspects.extend(disk_suspects(tables, observed, other));
     }
+    finding
+        .suspects
+        .extend(tables.nodes().filter_map(|node| nodes::network_suspect(node)));
     relate_to_overlay(tables, finding, &needed, since);
+    if let Some((cause, fix)) = nodes::unsupervised(tables, service) {
+        finding.add_likely_cause(&cause, &fix);
+    }
+}
+
+/// Returns whether to ignore the rate of a route whose probe, if it has one, reports no fault.
+fn is_outdated(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate) -> bool {
+    let has_probe = is_watched(check.tables, service, url);
+    (has_probe && is_left_over(check, service, url, rate)) || follows_ended_outage(check, service, url, rate)
 }
 
 /// Returns whether the rate may only count the errors of an outage during which the service was changed. A node
@@ -201,6 +214,19 @@ fn is_left_over(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate
         && record.end.is_none_or(|end| end.at >= changed_at);
     let is_minor = !rate.is_down && rate.percent < ROUTE_DOWN_PERCENT;
     was_down && is_minor && check.now.since(changed_at) < ERROR_RATE_LINGERS
+}
+
+/// Returns whether the rate may only count the errors of the service's outage, whose end has been announced. With a short
+/// alert delay, that end comes before the errors have left the rate.
+fn follows_ended_outage(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate) -> bool {
+    let tables = check.tables;
+    let own = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
+    if rate.is_down || own.is_some_and(|record| record.end.is_none()) {
+        return false;
+    }
+    let outage = tables.newest_problem_record(&format!("{}:{}", Rule::NoRunningTask, service.id));
+    let end = outage.and_then(|record| record.end);
+    end.is_some_and(|end| check.now.since(end.at) < ERROR_RATE_LINGERS)
 }
 
 fn with_details(advice: &str, service: &Service, url: &str) -> String {

@@ -790,6 +790,10 @@ impl AvailabilityRules<'_> {
             finding.delay = UNHEALTHY_DELAY;
         }
         finding.lacks_node = is_unplaced(task) && task.failures == 0;
+        let node = task.node.and_then(|node| tables.node(node));
+        finding
+            .suspects
+            .extend(node.and_then(|node| nodes::network_suspect(node)));
         if is_unplaced(task) && worst.is_some_and(|blocked| blocked.lost_node.is_none()) {
             shared_causes::relate_to_drain(tables, finding, task);
             full_networks::relate(tables, finding, service, task);

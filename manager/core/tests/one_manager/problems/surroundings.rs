@@ -1,16 +1,17 @@
 //! Incidents whose cause lies outside the failing service.
 
+use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, Availability, ControlRequest, DiskFault, FailingRoute, HealthReport, IpamConfig, Mount, MountKind,
-    NetworkAttachmentSpec, NetworkSpec, Rollback, Rule, ServiceMode, ServiceSpec,
+    NetworkAttachmentSpec, NetworkSpec, PathFaults, Rollback, Rule, ServiceMode, ServiceSpec,
 };
 
 use super::causes::{expect, labelled};
 use super::incidents::with_volume;
-use super::{SITE, Swarm, in_stack, on_worker, service, shop, with_routes, worker};
+use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_worker, service, shop, with_routes, worker};
 use crate::changes::{change, update};
-use crate::host::{get, node};
+use crate::host::{SESSION, get, node};
 
 fn attached(alias: &str, mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.networks = vec![NetworkAttachmentSpec {
@@ -474,4 +475,87 @@ fn a_site_that_uses_its_host_is_told_of_the_firewall() {
     let subnet = swarm.host.plane.tables().ingress().unwrap().subnet.unwrap();
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains(&format!("ufw allow from {subnet} to any port")), "{fix}");
+}
+
+#[test]
+fn a_node_that_cannot_create_a_network_is_not_blamed_on_a_firewall() {
+    let mut swarm = shop();
+    let unanswered = PathFaults {
+        unreachable: [worker()].into(),
+        ..PathFaults::default()
+    };
+    let failed = PathFaults {
+        network_error: Some("another program has UDP port 4789: give it another port".to_owned()),
+        ..PathFaults::default()
+    };
+    for (node, session, faults) in [(node(), SESSION, unanswered), (worker(), WORKER_SESSION, failed)] {
+        swarm.host.input(Input::PathFaults { node, session, faults });
+    }
+    swarm.wait(10);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(400);
+    swarm.assert_outage("Node two cannot create a network");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.starts_with("Give it another port. Do that on two"), "{fix}");
+}
+
+#[test]
+fn a_nat_rule_on_a_port_of_the_routes_is_reported() {
+    let mut swarm = Swarm::new();
+    swarm.report(HealthReport {
+        diverted_route_ports: vec![443],
+        ..HealthReport::default()
+    });
+    swarm.wait(70);
+    assert_eq!(swarm.recorded(), [(Rule::RoutePortClosed, true)]);
+    assert!(swarm.announced()[0].problem.cause.contains("TCP for 443 elsewhere"));
+}
+
+#[test]
+fn a_site_that_fails_on_a_disconnected_node_names_it() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_routes(&[SITE], on_worker(service("web", 1))));
+    swarm.wait(20);
+    swarm.is_worker_up = false;
+    swarm.host.input(Input::PathFaults {
+        node: node(),
+        session: SESSION,
+        faults: PathFaults {
+            daemon_away: [worker()].into(),
+            ..PathFaults::default()
+        },
+    });
+    swarm.wait(10);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(20);
+    let views = swarm.list(ActorKind::Host, None);
+    let errors = views.iter().find(|view| view.problem.rule == Rule::RouteErrors);
+    let problem = &errors.unwrap().problem;
+    assert!(problem.cause.contains("Its node two is not connected"), "{problem:?}");
+    assert!(problem.fix.starts_with("If the host is up"), "{problem:?}");
+}
+
+#[test]
+fn the_errors_of_an_ended_outage_start_no_new_problem() {
+    for is_down in [false, true] {
+        let mut swarm = Swarm::new();
+        swarm.set_label("shoal.alert-delay", "20s").unwrap();
+        swarm.create(with_routes(&[SITE], on_worker(service("web", 1))));
+        swarm.is_worker_up = false;
+        swarm.wait(120);
+        swarm.revive_worker();
+        swarm.wait(70);
+        assert_eq!(swarm.announced(), []);
+        swarm.report(HealthReport {
+            failing_routes: vec![FailingRoute {
+                service: "web".to_owned(),
+                url: SITE.to_owned(),
+                error_percent: 83,
+                is_down,
+            }],
+            ..HealthReport::default()
+        });
+        swarm.wait(100);
+        assert_eq!(swarm.announced().len(), usize::from(is_down));
+    }
 }
