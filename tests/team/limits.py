@@ -5,6 +5,8 @@ ALERT_DELAY = 15
 HEARTBEAT = 5
 STANDBY_INTERVAL = 10
 FAILOVER_DELAY = 30
+# A drill repeats a failing command for this long.
+DRILL = 40
 
 VISIT_INTERVAL = 1
 VISIT_TIMEOUT = 3

@@ -83,6 +83,8 @@ class Project(ABC):
 
 
 def _service(site: Site, volumes: list[object], labels: dict[str, str], replicas: int = 1) -> dict[str, object]:
+    if site.has_data:
+        labels = {**labels, "shoal.backup.drill-timeout": f"{limits.DRILL}s"}
     deploy = {"replicas": replicas, "labels": {"shoal.route": f"http://{site.name}:80", **labels}}
     return {"build": "image", "restart": "always", "volumes": volumes, "deploy": deploy}
 
