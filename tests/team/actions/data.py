@@ -185,7 +185,7 @@ def prune(actor: Actor) -> None:
         network = f"unused-{actor.step.seed}"
         list_unused = f"find /var/lib/shoal/volumes -name unused -printf '%f '; shoal network ls -q -f name={network}"
         for host in [host for host in world.members if host not in world.damage]:
-            succeeded(actor.on(host, f"shoal volume create unused; shoal network create {network}"))
+            succeeded(actor.on(host, f"shoal volume create unused; shoal network create --driver bridge {network}"))
             actor.confirm(len(actor.look(host, list_unused).split()) == 2, f"{host} has not created them")
             succeeded(actor.on(host, "shoal system prune --all --force --volumes; shoal volume prune --all --force"))
             remaining = actor.look(host, list_unused).split()
