@@ -86,7 +86,7 @@ def check_data(actor: Actor, site: Site) -> None:
         require(SCRATCH_MARK not in records, "two writers", f"a drill or a test run has written to {site.name}")
         model.check_records(site, parse_records(records), start)
         model.check_restore(site, parse_records(records))
-    model.check_failovers(site, actor.world.disturbances)
+    model.check_failovers(site, actor.world.host_faults + actor.world.reboots)
     # The signatures show two writers of one directory, and the visits show two live copies.
     model.check_one_writer(site, re.findall(r"\w{8}", read(actor, site, "writers") or ""))
     model.check_one_writer(site, [visit.writer for visit in site.visits if visit.writer])

@@ -23,6 +23,8 @@ EFFECT = 120
 
 # The greatest age of the standby copy in a healthy swarm. The copy pauses during a move, a restore or a reboot.
 STANDBY_AGE = 300
+# How long the webhook's message of an automatic failover may trail the recovery of the swarm.
+EVENT_DELAY = 20
 
 # A longer outage needs an alert. Shoal gives a starting task two minutes, whatever the alert delay is.
 UNANNOUNCED_OUTAGE = 180

@@ -90,12 +90,12 @@ def check_restore(site: Site, records: set[int]) -> None:
         require(not remaining, "false success of restore", f"{site.name} has records from after the backup: {remaining}")
 
 
-def check_failovers(site: Site, disturbances: list[Period]) -> None:
-    """The standby copy was current until something went wrong, so an announcement cannot excuse older writes."""
+def check_failovers(site: Site, absences: list[Period]) -> None:
+    """A failover may lose writes only while a host may be away. Until then, the standby copy was current."""
     for loss in site.failovers:
-        recent = Period(loss.end - limits.EFFECT, loss.end)
-        began = min((period.start for period in disturbances if period.overlaps([recent])), default=loss.end)
-        details = f"a failover of {site.name} at {clock(loss.end)} went back to {clock(loss.start)}"
+        recent = Period(loss.end - limits.EVENT_DELAY, loss.end)
+        began = min((period.start for period in absences if period.overlaps([recent])), default=math.inf)
+        details = f"a failover of {site.name} at {clock(loss.end)} gave up the writes since {clock(loss.start)}"
         require(loss.start > began - limits.STANDBY_AGE, "lost write", details)
 
 
@@ -136,7 +136,8 @@ def check_outages(site: Site, alerts: list[Alert]) -> None:
 
 def check_alert(alert: Alert, sites: list[Site], disturbances: list[Period], reboots: list[Period]) -> None:
     received = alert.period.start
-    if alert.rule in RULES_OF_THE_MACHINE or Period(alert.since, received).overlaps(disturbances):
+    began = max(alert.since, received - limits.ERROR_MEMORY)
+    if alert.rule in RULES_OF_THE_MACHINE or Period(began, received).overlaps(disturbances):
         return
     if alert.rule == "route_errors":
         # Requests really fail while a database is replaced. Only for reboots does the manual promise silence.

@@ -42,6 +42,8 @@ class World:
         self.has_backups = False
         self.damage: dict[str, Damage] = {}
         self.disturbances: list[Period] = []
+        # The disturbances that can make a host unreachable.
+        self.host_faults: list[Period] = []
         self.reboots: list[Period] = []
         # When each rebooted host was away.
         self.absences: list[Period] = []
@@ -58,8 +60,16 @@ class World:
         """Whether nothing has gone wrong since the swarm was last found healthy."""
         return all(period.end < math.inf for period in self.disturbances)
 
+    @property
+    def has_host_fault(self) -> bool:
+        return any(period.end == math.inf for period in self.host_faults)
+
     def disturb(self) -> None:
         self.disturbances.append(self.until_settled(time.time()))
+
+    def begin_host_fault(self) -> None:
+        self.disturb()
+        self.host_faults.append(self.until_settled(time.time()))
 
     def until_settled(self, start: float) -> Period:
         period = Period(start)

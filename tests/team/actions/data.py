@@ -6,7 +6,7 @@ from shlex import quote
 
 from .. import checks, damage, limits, messages
 from ..actor import Actor, succeeded
-from ..errors import Refused, Skipped, require
+from ..errors import Refused, Skipped
 from ..hosts import LAPTOP_ADDRESS
 from ..model import Period, Restore, parse_time
 from ..projects import Backup, Project
@@ -169,8 +169,6 @@ def failover(actor: Actor) -> None:
         output = switch(actor, shop, f"service failover --yes {shop.service}")
         targets = re.findall(r"failed over to (host\d+)", output)
         actor.confirm(targets, f"it names no new node: {output}")
-        if actor.is_undisturbed:
-            require(messages.loss_since(output) is None, "lost write", f"both hosts were up: {output}")
         actor.confirm(targets[0] not in sources, f"it names the old node: {output}")
         _confirm_home(actor, shop, targets[0])
 

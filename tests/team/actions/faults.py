@@ -42,6 +42,7 @@ def _kill(actor: Actor, host: str, script: str) -> None:
 
 
 def kill_daemon(actor: Actor) -> None:
+    actor.world.begin_host_fault()
     _kill(actor, intact_host(actor), "systemctl kill --signal=KILL shoald")
 
 

@@ -86,7 +86,7 @@ def _confirm_reboot(actor: Actor, host: str, marker: str) -> None:
     boots = actor.look(host, f"cat {_BOOT_ID} {marker} || true").split()
     actor.confirm(len(boots) == 2, f"the command has not run on {host}")
     actor.confirm(boots[0] != boots[1], f"{host} has not rebooted")
-    if world.is_calm:
+    if not world.has_host_fault:
         patched, booted = actor.look(host, f"stat -c %.3Y {marker} /run/sshd.pid").split()
         absence = Period(float(patched), float(booted))
         require(not absence.overlaps(world.absences), "two reboots", f"{host} rebooted together with another host")

@@ -35,11 +35,12 @@ class Writes(unittest.TestCase):
         site.announced_losses.append(Period(3, 4))
         model.check_restore(site, {0, 2})
 
-    def test_a_failover_excuses_no_writes_from_long_before_the_fault(self) -> None:
+    def test_a_failover_excuses_only_writes_from_shortly_before_a_fault(self) -> None:
         site = site_with([])
         site.failovers.append(Period(1000, 2000))
         model.check_failovers(site, [Period(1010)])
-        self.assertRaisesRegex(Failure, "lost write", model.check_failovers, site, [Period(0, 900), Period(1900)])
+        for absences in ([], [Period(0, 900)], [Period(0, 900), Period(1900)]):
+            self.assertRaisesRegex(Failure, "lost write", model.check_failovers, site, absences)
 
     def test_a_writer_never_returns(self) -> None:
         model.check_one_writer(site_with([]), list("aabbc"))
