@@ -99,7 +99,11 @@ class Runner:
                 self._phase(SETTLE, settle)
                 self._say("the swarm is healthy")
             else:
+                was_calm = self.world.is_calm
                 self._run_batch(batch)
+                if was_calm and not self.world.is_calm and not any(_has_fault(step) for step in batch):
+                    # Otherwise a failed release or a refusal would postpone the checks, and excuse the later steps.
+                    self._phase(SETTLE, settle)
             self._phase("the last steps", checks.check_invariants)
             if is_late:
                 break
@@ -153,10 +157,12 @@ class Runner:
             outcome = "killed"
             if step.kill_after:
                 self.report.counts.update([(KILL_CLIENT, "succeeded"), (KILL_CLIENT, "checked")])
+            else:
+                reason = "the user gave up waiting"
         except Refused as refusal:
             outcome = "refused"
             reason = str(refusal)
-            require(not actor.is_undisturbed or step.action in MAY_BE_REFUSED, f"refused {step.action}", reason)
+            require(not is_checked or step.action in MAY_BE_REFUSED, f"refused {step.action}", reason)
             if not actor.is_alone:
                 # A colleague may have cut the command short, as by rebooting its manager.
                 self.world.disturb()
@@ -183,6 +189,10 @@ class Runner:
             script = "; ".join(f"shoal {view}" for view in views)
             result = hosts.run(f"at {plan.USERS[0]} sh -c {quote(script)} 2>&1", lambda seconds: seconds > 60)
             (logs / "state.txt").write_text(result.stdout)
+
+
+def _has_fault(step: Step) -> bool:
+    return step.action in FAULTS or step.kill_after is not None
 
 
 def _script(actors: list[Actor]) -> list[str]:

@@ -36,18 +36,24 @@ def broken_release(actor: Actor) -> None:
         shop.settings["version"] = version
         before = shop.expected
         shop.forget_expectations()
+        image = _web_image(actor) if was_undisturbed else None
         start = time.time()
         result = actor.attempt("up --monitor 15s web", shop)
         actor.confirm(result.code != 0, "the release of a program that cannot start has succeeded")
         if result.was_killed or "reverted" not in result.output:
             succeeded(result)
         if was_undisturbed:
+            actor.confirm(_web_image(actor) == image, "the release says that it was reverted, but its image remains")
             shop.expected = before
 
             def is_announced() -> bool:
                 return any(alert.period.start > start and shop.name in alert.text for alert in world.observer.alerts())
 
             require(actor.wait_until(is_announced), "silent failure", "no alert followed the failed release")
+
+
+def _web_image(actor: Actor) -> str:
+    return succeeded(actor.ask("service inspect --format '{{.Spec.TaskTemplate.ContainerSpec.Image}}' shop_web")).stdout
 
 
 def _other_revisions(project: Project) -> list[str]:
