@@ -64,13 +64,22 @@ def _check_replicas(actor: Actor, project: Project) -> None:
     if project.replicas is not None:
         is_complete = actor.wait_until(lambda: len(running_on(actor, service)) == project.replicas)
         require(is_complete, "wrong replicas", f"{service} does not have {project.replicas} containers")
-    if not project.expected:
-        return
-    # A container that is stopping gives no answer.
+    bodies: list[str] = []
+
+    def have_all_answered() -> bool:
+        bodies[:] = _ask_containers(actor, service)
+        return len(bodies) == len(running_on(actor, service))
+
+    require(actor.wait_until(have_all_answered), "wrong replicas", f"a container of {service} does not answer")
+    for body in bodies:
+        _compare_settings(project, project.sites[0], body)
+
+
+def _ask_containers(actor: Actor, service: str) -> list[str]:
+    """Returns the settings of each container that answers. One that is stopping does not."""
     script = f"for id in $({_list_containers(service)}); do shoal exec $id /www/cgi-bin/app || true; done"
-    for host in actor.world.members:
-        for body in re.findall(r"^writer .*?^end$", actor.look(host, script), re.MULTILINE | re.DOTALL):
-            _compare_settings(project, project.sites[0], body)
+    output = "\n".join(actor.look(host, script) for host in actor.world.members)
+    return re.findall(r"^writer .*?^end$", output, re.MULTILINE | re.DOTALL)
 
 
 def parse_records(text: str) -> set[int]:
