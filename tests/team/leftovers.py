@@ -8,7 +8,7 @@ from .errors import require
 REMOVE_KEPT_COPIES = r"shoal volume ls --quiet | grep -E '\.(set-aside|standby)-' | xargs -r shoal volume rm"
 
 # An interrupted prune leaves these.
-_REMOVE_UNUSED = "shoal volume rm --force unused; shoal network ls --quiet --filter name=unused- | xargs -r shoal network rm"
+_REMOVE_UNUSED = "shoal volume rm --force unused; shoal network ls -q --filter name=unused- | xargs -r shoal network rm"
 
 # Prints one line for each leftover. The daemon keeps its BPF file system, its default and gateway bridges, and the ingress
 # network with the ID 0x1000.
@@ -48,5 +48,6 @@ def _inspect(actor: Actor, host: str) -> None:
 
     if not actor.wait_until(is_clean):
         require(False, "leftovers", f"on {host}:\n{actor.look(host, _INSPECT)}")
-    panics = actor.look(host, "grep -A 2 'panicked at' /var/log/shoald.log || true")
+    logs = "/var/log/shoald.log $(find /var/lib/shoal /run/shoal -name keeper.log -o -name output.log)"
+    panics = actor.look(host, f"grep -A 2 'panicked at' {logs} || true")
     require(not panics, "panic", f"on {host}: {panics}")

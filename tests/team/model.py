@@ -87,7 +87,8 @@ def check_restore(site: Site, records: set[int]) -> None:
     restore = site.last_restore
     if restore and restore.loss is site.announced_losses[-1]:
         remaining = sorted(records & restore.later_records)
-        require(not remaining, "false success of restore", f"{site.name} has records from after the backup: {remaining}")
+        details = f"{site.name} has records from after the backup: {remaining}"
+        require(not remaining, "false success of restore", details)
 
 
 def check_failovers(site: Site, absences: list[Period]) -> None:
