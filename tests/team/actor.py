@@ -22,6 +22,8 @@ class Actor:
         self.user = step.user
         self.dice = random.Random(step.seed)
         self.is_alone = is_alone
+        # Whether every postcondition applies. The step's own disturbances do not change that.
+        self.is_checked = self.is_undisturbed
         self.transcript: list[str] = []
 
     @property

@@ -145,7 +145,7 @@ class Runner:
             actor.pause(step.joins_after)
         self.world.log(f"== {step}")
         reason = ""
-        is_checked = actor.is_undisturbed or step.action in FAULTS
+        is_checked = actor.is_checked or step.action in FAULTS
         try:
             (ACTIONS | FAULTS)[step.action](actor)
             outcome = "succeeded"
@@ -162,7 +162,7 @@ class Runner:
         except Refused as refusal:
             outcome = "refused"
             reason = str(refusal)
-            require(not is_checked or step.action in MAY_BE_REFUSED, f"refused {step.action}", reason)
+            require(not actor.is_checked or step.action in MAY_BE_REFUSED, f"refused {step.action}", reason)
             if not actor.is_alone:
                 # A colleague may have cut the command short, as by rebooting its manager.
                 self.world.disturb()

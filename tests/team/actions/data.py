@@ -130,7 +130,6 @@ def drill(actor: Actor) -> None:
     with project.data_lock:
         # A drill needs a backup of the present service, and `down` or a rename may have replaced that.
         back_up(actor, project)
-        was_undisturbed = actor.is_undisturbed
         if actor.dice.random() < 0.5:
             # Its alert is right.
             actor.world.disturb()
@@ -141,7 +140,7 @@ def drill(actor: Actor) -> None:
         actor.pause(3)
         start = time.time()
         actor.shoal(f"backup drill {project.service} --command {script}")
-        if was_undisturbed:
+        if actor.is_checked:
             proofs = [row["Proven"] for row in actor.rows(f"backup status {project.service}")]
             is_new = any(messages.least_age(proof) <= time.time() - start + 1 for proof in proofs)
             actor.confirm(is_new, f"this drill has not proven the restore: {proofs}")

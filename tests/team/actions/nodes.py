@@ -2,7 +2,7 @@
 
 from .. import checks
 from ..actor import Actor, succeeded
-from ..errors import Skipped, require
+from ..errors import Refused, Skipped, require
 from ..leftovers import REMOVE_KEPT_COPIES
 from ..plan import USERS
 from ..setup import package_flag
@@ -21,19 +21,25 @@ def drain(actor: Actor) -> None:
     world = actor.world
     with world.members_lock:
         host = actor.dice.choice(world.members)
-        was_undisturbed = actor.is_undisturbed
         if len(world.members) < 3 or not actor.is_alone:
             # The standby copy, or a colleague's new task, may rightly have no node.
             world.disturb()
         try:
-            actor.shoal(f"node update --availability drain --move-volumes {host}")
-            if was_undisturbed:
-                actor.confirm(actor.nodes()[host]["Availability"] == "Drain", f"{host} is not drained")
-            if actor.is_undisturbed:
+            _set_availability(actor, host, "drain", "--move-volumes")
+            if actor.is_checked:
                 is_empty = actor.wait_until(lambda: not actor.look(host, "shoal ps --quiet"))
                 actor.confirm(is_empty, f"{host} still runs containers")
-        finally:
+        except Refused:
             actor.attempt(f"node update --availability active {host}")
+            raise
+        _set_availability(actor, host, "active")
+
+
+def _set_availability(actor: Actor, host: str, availability: str, *flags: str) -> None:
+    actor.shoal(" ".join(["node update --availability", availability, *flags, host]))
+    if actor.is_checked:
+        found = actor.nodes()[host]["Availability"]
+        actor.confirm(found.lower() == availability, f"the availability of {host} is {found}")
 
 
 def upgrade(actor: Actor) -> None:

@@ -37,29 +37,33 @@ def reboot(actor: Actor) -> None:
 
 def rival_reboots(actor: Actor) -> None:
     """Both users reboot a host at the same moment. One of them must wait or be refused."""
-    world = actor.world
-    hosts = actor.dice.sample(world.members, len(USERS))
+    hosts = actor.dice.sample(actor.world.members, len(USERS))
     marker = f"/root/rival-{actor.step.seed}"
     patch = f"date +%s.%N >{marker}; sleep {limits.PATCH}; date +%s.%N >>{marker}"
-    lines = [f"at {user} shoal {_command(patch, host)}" for user, host in zip(USERS, hosts, strict=True)]
-    boots = {host: actor.look(host, f"cat {_BOOT_ID}") for host in hosts if actor.is_undisturbed}
+    commands = [
+        f"(at {user} shoal {_command(patch, host)} && echo {host} is done)"
+        for user, host in zip(USERS, hosts, strict=True)
+    ]
+    boots = {host: actor.look(host, f"cat {_BOOT_ID}") for host in hosts if actor.is_checked}
     with _maintenance(actor):
         # This succeeds if either command does.
-        result = actor.try_shell(f"({lines[0]} & {lines[1]}; second=$?; wait $! || exit $second)")
-        patches: list[Period] = []
-        for host in hosts:
-            # Unlike a command on the host, this also works while it boots.
-            file = world.hosts.laptop.parent / host / f"upper{marker}"
-            times = file.read_text().split() if file.exists() else []
-            if len(times) == 2:
-                period = Period(float(times[0]), float(times[1]))
-                require(not period.overlaps(patches), "two reboots", f"{hosts} were patched together")
-                patches.append(period)
-        succeeded(result)
-        actor.confirm(patches, f"the command has run on neither of {hosts}")
-        if actor.is_undisturbed:
-            has_rebooted = any(actor.look(host, f"cat {_BOOT_ID}") != boot for host, boot in boots.items())
-            actor.confirm(has_rebooted, f"neither of {hosts} has rebooted")
+        result = actor.try_shell(f"({commands[0]} & {commands[1]}; second=$?; wait $! || exit $second)")
+        patches = {host: period for host in hosts if (period := _patch_period(actor, host, marker))}
+        if len(patches) == len(hosts):
+            first, second = patches.values()
+            require(not first.overlaps([second]), "two reboots", f"{hosts} were patched together")
+        output = succeeded(result).stdout
+        for host in [host for host in hosts if f"{host} is done" in output]:
+            actor.confirm(host in patches, f"the command has not run on {host}")
+            if actor.is_checked:
+                actor.confirm(actor.look(host, f"cat {_BOOT_ID}") != boots[host], f"{host} has not rebooted")
+
+
+def _patch_period(actor: Actor, host: str, marker: str) -> Period | None:
+    # Unlike a command on the host, this also works while it boots.
+    file = actor.world.hosts.laptop.parent / host / f"upper{marker}"
+    times = file.read_text().split() if file.exists() else []
+    return Period(float(times[0]), float(times[1])) if len(times) == 2 else None
 
 
 def corrected_reboot(actor: Actor) -> None:
@@ -67,7 +71,9 @@ def corrected_reboot(actor: Actor) -> None:
     host = actor.dice.choice(actor.world.members)
     with _maintenance(actor):
         actor.world.disturb()
-        actor.attempt(_command(f"test $(hostname) != {host}", "--all"))
+        result = actor.attempt(_command(f"test $(hostname) != {host}", "--all"))
+        if actor.is_checked:
+            actor.confirm(result.code != 0, f"the reboot has succeeded, although its command fails on {host}")
         _patch_and_confirm(actor, "--all")
 
 

@@ -28,7 +28,6 @@ def broken_release(actor: Actor) -> None:
     world = actor.world
     shop = world.shop
     with shop.release_lock:
-        was_undisturbed = actor.is_undisturbed
         world.disturb()
         version = shop.settings["version"]
         shop.settings["version"] = "broken"
@@ -36,13 +35,13 @@ def broken_release(actor: Actor) -> None:
         shop.settings["version"] = version
         before = shop.expected
         shop.forget_expectations()
-        image = _web_image(actor) if was_undisturbed else None
+        image = _web_image(actor) if actor.is_checked else None
         start = time.time()
         result = actor.attempt("up --monitor 15s web", shop)
         actor.confirm(result.code != 0, "the release of a program that cannot start has succeeded")
         if result.was_killed or "reverted" not in result.output:
             succeeded(result)
-        if was_undisturbed:
+        if actor.is_checked:
             actor.confirm(_web_image(actor) == image, "the release says that it was reverted, but its image remains")
             shop.expected = before
 
