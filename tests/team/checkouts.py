@@ -8,7 +8,7 @@ from . import checks, messages
 from .actor import Actor, succeeded
 from .hosts import HERE, Result
 from .model import Period
-from .projects import ABSENT, Project
+from .projects import ABSENT, REPLICAS, Project
 
 
 def pull(actor: Actor, project: Project) -> None:
@@ -65,7 +65,7 @@ def release(actor: Actor, project: Project, flags: str = "") -> None:
 
 def expect_settings(actor: Actor, project: Project, sent_at: float) -> None:
     project.expected = dict(project.settings)
-    project.replicas = project.declared_replicas
+    project.replicas = REPLICAS
     if Period(sent_at).overlaps(project.data.announced_losses):
         # A restore also takes ./conf back.
         project.expected.pop("setting", None)
@@ -76,9 +76,13 @@ def stop(actor: Actor, project: Project, command: str) -> None:
     """Runs a command that stops or removes all of the project's services."""
     mark_stopped(project)
     actor.shoal(command, project)
-    if actor.is_undisturbed:
-        for service in {project.service, project.site_service}:
-            actor.confirm(not checks.running_on(actor, service), f"{service} still runs after `{command}`")
+    if not actor.is_undisturbed:
+        return
+    listed = [row["Name"] for row in actor.rows("service ls")]
+    for service in map(project.service_of, project.sites):
+        actor.confirm(not checks.running_on(actor, service), f"{service} still runs after `{command}`")
+        if "down" in command:
+            actor.confirm(service not in listed, f"{service} still exists after `{command}`")
 
 
 def mark_stopped(project: Project) -> None:

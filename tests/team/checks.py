@@ -58,12 +58,13 @@ def _compare_settings(project: Project, site: Site, body: str) -> None:
             require(reported[key] == value, f"wrong {key}", details)
 
 
-def _check_replicas(actor: Actor, project: Project) -> None:
+def _check_replicas(actor: Actor, project: Project, site: Site) -> None:
     """Counts the site's containers, and asks each for its settings. A request may always reach the same one."""
-    service = project.site_service
-    if project.replicas is not None:
-        is_complete = actor.wait_until(lambda: len(running_on(actor, service)) == project.replicas)
-        require(is_complete, "wrong replicas", f"{service} does not have {project.replicas} containers")
+    service = project.service_of(site)
+    replicas = 1 if site.has_data else project.replicas
+    if replicas is not None:
+        is_complete = actor.wait_until(lambda: len(running_on(actor, service)) == replicas)
+        require(is_complete, "wrong replicas", f"{service} does not have {replicas} containers")
     bodies: list[str] = []
 
     def have_all_answered() -> bool:
@@ -72,7 +73,7 @@ def _check_replicas(actor: Actor, project: Project) -> None:
 
     require(actor.wait_until(have_all_answered), "wrong replicas", f"a container of {service} does not answer")
     for body in bodies:
-        _compare_settings(project, project.sites[0], body)
+        _compare_settings(project, site, body)
 
 
 def _ask_containers(actor: Actor, service: str) -> list[str]:
@@ -108,7 +109,13 @@ def check_invariants(actor: Actor) -> None:
         check_data(actor, project.data)
         check_settings(actor, project)
         if world.is_calm and not project.stop:
-            _check_replicas(actor, project)
+            for site in project.sites:
+                _check_replicas(actor, project, site)
+    check_alerts(actor)
+
+
+def check_alerts(actor: Actor) -> None:
+    world = actor.world
     alerts = world.observer.alerts()
     for site in world.sites:
         model.check_outages(site, alerts)

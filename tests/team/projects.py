@@ -10,6 +10,8 @@ from .model import Period, Site
 
 # What the application reports for a missing file.
 ABSENT = "none"
+# Of a stateless site, as its Compose file says.
+REPLICAS = 2
 
 
 @dataclass(frozen=True)
@@ -25,18 +27,17 @@ class Backup:
 
 
 class Project(ABC):
-    def __init__(self, name: str, up: str, sites: list[Site], declared_replicas: int) -> None:
+    def __init__(self, name: str, up: str, sites: list[Site]) -> None:
         self.name = name
         self.up = up
         # The first reports the settings, and the last has the data.
         self.sites = sites
         self.data = sites[-1]
-        self.declared_replicas = declared_replicas
         self.database = "db"
         self.settings = {"version": "0", "variable": "0", "secret": "0", "page": "0"}
         # What the site must report. It is empty while the outcome of a command is unknown.
         self.expected: dict[str, str] = {}
-        # The site's number of containers, which is `None` in the same case.
+        # The number of containers of its stateless site, which is `None` in the same case.
         self.replicas: int | None = None
         self.revisions: dict[str, dict[str, str]] = {}
         self.backups: list[Backup] = []
@@ -55,10 +56,8 @@ class Project(ABC):
     def service(self) -> str:
         return f"{self.name}_{self.database}"
 
-    @property
-    def site_service(self) -> str:
-        """The service that reports the settings."""
-        return self.service if self.sites[0] is self.data else f"{self.name}_web"
+    def service_of(self, site: Site) -> str:
+        return self.service if site.has_data else f"{self.name}_web"
 
     def forget_expectations(self) -> None:
         self.expected = {}
@@ -97,14 +96,14 @@ class Shop(Project):
 
     def __init__(self) -> None:
         sites = [Site("web.shop.test", "shop", has_data=False), Site("db.shop.test", "shop", has_data=True)]
-        super().__init__("shop", "up --monitor 2s", sites, declared_replicas=2)
+        super().__init__("shop", "up --monitor 2s", sites)
         self.fails_over_automatically = False
 
     def compose(self) -> dict[str, object]:
         labels = {"shoal.standby": f"{limits.STANDBY_INTERVAL}s"}
         if self.fails_over_automatically:
             labels["shoal.standby.failover-after"] = f"{limits.FAILOVER_DELAY}s"
-        web = {**_service(self.sites[0], ["./site:/site:ro"], {}, self.declared_replicas), **_SETTINGS}
+        web = {**_service(self.sites[0], ["./site:/site:ro"], {}, REPLICAS), **_SETTINGS}
         return {"services": {"web": web, "db": _service(self.data, ["data:/data"], labels)}, "volumes": {"data": {}}}
 
 
@@ -113,7 +112,7 @@ class Notes(Project):
 
     def __init__(self) -> None:
         sites = [Site("notes.test", "notes", has_data=True)]
-        super().__init__("notes", "compose up -d --remove-orphans", sites, declared_replicas=1)
+        super().__init__("notes", "compose up -d --remove-orphans", sites)
         self.settings.update(setting="0", conf="rw", cache=ABSENT)
         self.data_mount: object = "./data:/data"
         self.has_inactive_writer = False

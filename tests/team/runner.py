@@ -108,6 +108,7 @@ class Runner:
             if is_late:
                 break
         self._phase("removal", leftovers.remove_everything)
+        self._phase("removal", checks.check_alerts)
 
     def _phase(self, name: str, action: Action) -> None:
         """Runs something that must succeed."""

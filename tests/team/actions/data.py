@@ -6,7 +6,7 @@ from shlex import quote
 
 from .. import checks, damage, limits, messages
 from ..actor import Actor, succeeded
-from ..errors import Refused, Skipped
+from ..errors import Refused, Skipped, require
 from ..hosts import LAPTOP_ADDRESS
 from ..model import Period, Restore, parse_time
 from ..projects import Backup, Project
@@ -155,7 +155,8 @@ def await_standby(actor: Actor) -> str:
         hosts.extend(row["Standby"] for row in rows if row["StandbyAge"] != "none")
         return bool(hosts)
 
-    if not actor.wait_until(has_copy, 2 * limits.STANDBY_INTERVAL):
+    if not actor.wait_until(has_copy, limits.EFFECT if actor.is_undisturbed else 2 * limits.STANDBY_INTERVAL):
+        require(not actor.is_undisturbed, "wrong replicas", "a healthy swarm has no standby copy")
         raise Skipped("there is no standby copy")
     return hosts[0]
 

@@ -5,7 +5,7 @@ import time
 from .. import checkouts, checks
 from ..actor import Actor, succeeded
 from ..errors import Skipped, require
-from ..projects import Project
+from ..projects import REPLICAS, Project
 
 
 def _change(actor: Actor, key: str) -> None:
@@ -79,6 +79,7 @@ def rollback(actor: Actor) -> None:
         shop.forget_expectations()
         actor.shoal(f"stack rollback {flags} shop {revision}")
         shop.expected = expected
+        shop.replicas = REPLICAS
         checks.check_settings(actor, shop)
 
 
@@ -90,7 +91,7 @@ def scale(actor: Actor) -> None:
         shop.replicas = None
         actor.shoal(f"service scale shop_web={replicas}")
         # An interrupted release may still go on, or be reverted.
-        if shop.expected:
+        if shop.expected or actor.world.is_calm:
             shop.replicas = replicas
 
 
