@@ -18,6 +18,7 @@ def pull(actor: Actor, project: Project) -> None:
     if not directory.exists():
         actor.shell(f"mkdir -p $L/{checkout}/{{conf,data,image,site}}")
         actor.shell(f'cp {quote(str(HERE))}/image/* "$(command -v busybox)" $L/{checkout}/image')
+    project.written.update(project.settings.items())
     writes_in_place = actor.step.seed % 2 == 0
     for name, content in project.files().items():
         file = directory / name

@@ -52,13 +52,15 @@ def check_settings(actor: Actor, project: Project) -> None:
 
 def _compare_settings(project: Project, site: Site, body: str) -> None:
     reported = parse_settings(body)
-    for key, value in list(project.expected.items()):
-        if site is project.sites[0] or key == "version":
-            details = f"{site.name} has the {key} {reported[key]} instead of {value}"
-            require(reported[key] == value, f"wrong {key}", details)
+    expected = dict(project.expected)
+    for key in project.settings if site is project.sites[0] else ["version"]:
+        found = f"{site.name} has the {key} {reported[key]}"
+        require((key, reported[key]) in project.written, f"wrong {key}", f"{found}, which nobody has written")
+        if key in expected:
+            require(reported[key] == expected[key], f"wrong {key}", f"{found} instead of {expected[key]}")
 
 
-def _check_replicas(actor: Actor, project: Project, site: Site) -> None:
+def check_replicas(actor: Actor, project: Project, site: Site) -> None:
     """Counts the site's containers, and asks each for its settings. A request may always reach the same one."""
     service = project.service_of(site)
     replicas = 1 if site.has_data else project.replicas
@@ -110,7 +112,7 @@ def check_invariants(actor: Actor) -> None:
         check_settings(actor, project)
         if world.is_calm and not project.stop:
             for site in project.sites:
-                _check_replicas(actor, project, site)
+                check_replicas(actor, project, site)
     check_alerts(actor)
 
 

@@ -37,6 +37,8 @@ class Project(ABC):
         self.settings = {"version": "0", "variable": "0", "secret": "0", "page": "0"}
         # What the site must report. It is empty while the outcome of a command is unknown.
         self.expected: dict[str, str] = {}
+        # Each key and value that has been in a checkout.
+        self.written: set[tuple[str, str]] = set()
         # The number of containers of its stateless site, which is `None` in the same case.
         self.replicas: int | None = None
         self.revisions: dict[str, dict[str, str]] = {}

@@ -33,7 +33,8 @@ def broken_release(actor: Actor) -> None:
         shop.settings["version"] = "broken"
         checkouts.pull(actor, shop)
         shop.settings["version"] = version
-        before = shop.expected
+        settings = shop.expected
+        replicas = shop.replicas
         shop.forget_expectations()
         image = _web_image(actor) if actor.is_checked else None
         start = time.time()
@@ -43,7 +44,9 @@ def broken_release(actor: Actor) -> None:
             succeeded(result)
         if actor.is_checked:
             actor.confirm(_web_image(actor) == image, "the release says that it was reverted, but its image remains")
-            shop.expected = before
+            shop.expected = settings
+            shop.replicas = replicas
+            checks.check_replicas(actor, shop, shop.sites[0])
 
             def is_announced() -> bool:
                 return any(alert.period.start > start and shop.name in alert.text for alert in world.observer.alerts())
