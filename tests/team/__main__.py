@@ -18,6 +18,7 @@ from pathlib import Path
 
 from . import limits, plan
 from .actions import ACTIONS, FAULTS
+from .hosts import HERE
 from .plan import KILL_CLIENT, UPGRADE, Step
 from .runner import OUTCOMES, Report, Runner
 from .setup import has_packages, is_same_release
@@ -149,7 +150,7 @@ def shorten(options: Options, failed: Report, check: str, seconds: float) -> Rep
 
 
 def print_failure(options: Options, title: str, report: Report) -> None:
-    replay = ["tests/team/run.sh", "--release", str(options.release), "--hosts", str(options.host_count)]
+    replay = [str(HERE / "run.sh"), "--release", str(options.release), "--hosts", str(options.host_count)]
     if options.old:
         replay += ["--old", str(options.old)]
     text = (

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from shlex import quote
 from typing import Any
 
-from . import limits
+from . import limits, messages
 from .errors import Killed, Refused, require
 from .hosts import Result
 from .plan import Step
@@ -101,7 +101,7 @@ class Actor:
         seconds = time.monotonic() - start
         world.log(f"$ {line}  # exit {result.code} after {seconds:.1f} s\n{result.output}")
         require("panicked at" not in result.stderr, "panic", f"{line}: {result.stderr}")
-        require("--help` shows the usage" not in result.stderr, "invalid command", f"{line}: {result.stderr}")
+        require(not messages.is_usage_error(result.stderr), "invalid command", f"{line}: {result.stderr}")
         if result.was_killed:
             require(seconds < limits.COMMAND, "hung command", f"{line}: {result.output}")
             world.disturb()

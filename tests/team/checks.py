@@ -2,10 +2,11 @@
 
 import re
 import time
+from contextlib import suppress
 
 from . import model
 from .actor import Actor
-from .errors import Skipped, require
+from .errors import Refused, Skipped, require
 from .model import Site
 from .projects import Project
 
@@ -114,6 +115,16 @@ def check_invariants(actor: Actor) -> None:
             for site in project.sites:
                 check_replicas(actor, project, site)
     check_alerts(actor)
+    for host in [host for host in world.members if host not in world.damage]:
+        # The host may still be booting.
+        with suppress(Refused):
+            check_logs(actor, host)
+
+
+def check_logs(actor: Actor, host: str) -> None:
+    logs = "/var/log/shoald.log $(find /var/lib/shoal /run/shoal -name keeper.log -o -name output.log)"
+    panics = actor.look(host, f"grep -A 2 'panicked at' {logs} || true")
+    require(not panics, "panic", f"on {host}: {panics}")
 
 
 def check_alerts(actor: Actor) -> None:

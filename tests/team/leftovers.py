@@ -1,6 +1,6 @@
 """Removes the projects, and requires that nothing of them stays on any host."""
 
-from . import checkouts
+from . import checkouts, checks
 from .actor import Actor
 from .errors import require
 
@@ -48,6 +48,4 @@ def _inspect(actor: Actor, host: str) -> None:
 
     if not actor.wait_until(is_clean):
         require(False, "leftovers", f"on {host}:\n{actor.look(host, _INSPECT)}")
-    logs = "/var/log/shoald.log $(find /var/lib/shoal /run/shoal -name keeper.log -o -name output.log)"
-    panics = actor.look(host, f"grep -A 2 'panicked at' {logs} || true")
-    require(not panics, "panic", f"on {host}: {panics}")
+    checks.check_logs(actor, host)

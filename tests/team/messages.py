@@ -14,6 +14,10 @@ _RECOVERIES = ("shoal service failover ", "shoal backup restore ")
 _LAST_RESORTS = ("shoal node rm ", "shoal node demote ", "shoal volume forget ", "shoal swarm recover", *_RECOVERIES)
 
 
+def is_usage_error(text: str) -> bool:
+    return re.search(r"error: unknown (command|flag|shorthand flag)|--help` shows the usage", text) is not None
+
+
 def loss_since(text: str) -> float | None:
     times = [parse_time(time) for pattern in _LOSSES for time in re.findall(pattern, text)]
     return min(times, default=None)

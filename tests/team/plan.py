@@ -36,8 +36,8 @@ class Step:
         for seconds in (self.joins_after, self.kill_after):
             if not isinstance(seconds, int | float | None):
                 raise TypeError(f"'{seconds}' is not a number of seconds")
-        if self.joins_after is not None and self.action == SETTLE:
-            raise ValueError(f"{SETTLE} runs alone; remove its joins_after")
+        if self.action == SETTLE and (self.joins_after is not None or self.kill_after is not None):
+            raise ValueError(f"{SETTLE} runs alone and to its end; remove its joins_after and kill_after")
         if self.joins_after is not None and not 0 <= self.joins_after < math.inf:
             raise ValueError(f"joins_after is {self.joins_after}; give 0 or more seconds")
         if self.kill_after is not None and not 0 < self.kill_after < math.inf:

@@ -159,7 +159,7 @@ class Runner:
             if step.kill_after:
                 self.report.counts.update([(KILL_CLIENT, "succeeded"), (KILL_CLIENT, "checked")])
             else:
-                reason = "the user gave up waiting"
+                reason = "the run is ending" if self.world.is_ending else "the user gave up waiting"
         except Refused as refusal:
             outcome = "refused"
             reason = str(refusal)

@@ -55,11 +55,14 @@ def _lose_home(actor: Actor, project: Project, *, is_clean: bool) -> None:
         host = checks.home(actor, project)
         # An automatic failover can come before the user's.
         must_succeed = world.is_calm and not world.shop.fails_over_automatically
+        needs_advice = must_succeed and project is world.shop
+        if needs_advice:
+            data.await_standby(actor)
         world.disturb()
         if is_clean:
             actor.on(host, "systemctl stop shoal-containers shoald")
         damage.inflict(actor, host, Damage.POWER)
-        _recover(actor, project, must_succeed=must_succeed)
+        _recover(actor, project, must_succeed=must_succeed, needs_advice=needs_advice)
 
 
 def lose_both_copies(actor: Actor) -> None:
@@ -100,7 +103,7 @@ def _check_can_spare_host(actor: Actor, project: Project) -> None:
         raise Skipped("the swarm cannot spare a host")
 
 
-def _recover(actor: Actor, project: Project, *, must_succeed: bool, needs_advice: bool = False) -> None:
+def _recover(actor: Actor, project: Project, *, must_succeed: bool, needs_advice: bool) -> None:
     """Waits for the alert, and runs the first recovery that `shoal status` advises.
 
     There is rightly none if the project has no copy, or has failed over by itself.
