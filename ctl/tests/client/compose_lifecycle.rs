@@ -368,6 +368,16 @@ fn restart_is_a_stop_and_a_start() {
 }
 
 #[test]
+fn an_unfinished_restart_says_how_to_start_the_stopped_services() {
+    let unhealthy = json!({"State": "starting", "Err": "unhealthy: no answer"});
+    let project = Project::with(|swarm| swarm.next_status = json!({"db": unhealthy}));
+    project.fails("restart db", "`shoal compose start` starts them");
+    project.swarm.lock().unwrap().tasks.last_mut().unwrap()["Status"] =
+        json!({"State": "running", "ContainerStatus": {"ContainerID": "c-db", "PID": 7}});
+    assert_eq!(project.run("start web").changes, "start web");
+}
+
+#[test]
 fn start_runs_an_exited_container_again_and_waits_only_for_conditions() {
     let unhealthy = json!({"State": "starting", "Err": "unhealthy: no answer"});
     let project = Project::with(|swarm| swarm.end("web", &exited(3)));

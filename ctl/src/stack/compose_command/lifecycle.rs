@@ -132,13 +132,21 @@ pub(super) async fn restart(args: RestartArgs, project: &ProjectFlags, client: &
     // The local edits of mounted files are checked first, so that a conflict leaves the services running. They are sent
     // while the services are stopped.
     edits::check(client, project, &names).await?;
-    end_services(client, &deployed.stack, services, Ending::Stop, timeout).await?;
-    edits::send(client, project, &names).await?;
     let awaits = |dependent: &str, dependency: &str| match &deployed.outline {
         Some(outline) => restarts_with(outline, dependent, dependency),
         None => false,
     };
-    start_in_order(client, &deployed.stack, &names, &awaits).await?;
+    let stop_and_start = async {
+        end_services(client, &deployed.stack, services, Ending::Stop, timeout).await?;
+        edits::send(client, project, &names).await?;
+        start_in_order(client, &deployed.stack, &names, &awaits).await
+    };
+    if let Err(error) = stop_and_start.await {
+        note(
+            "WARNING: the restart has not finished; if it has left services stopped, `shoal compose start` starts them",
+        );
+        return Err(error);
+    }
     // The jobs run last, so that they have their edits and find the restarted services running.
     for job in &cron_jobs {
         change(client, job, &start_with_new_tasks).await?;
