@@ -152,7 +152,7 @@ fn describe(probe: &RouteProbe, finding: &ProbeFinding, node: &str) -> String {
         ProbeFault::Timeout => format!("gets no answer from task {task} in {:?}", probe.timeout()),
         ProbeFault::Status(300..=399) => format!("is redirected to the same URL by task {task}"),
         ProbeFault::Status(status) => format!("gets status {status} from task {task}"),
-        ProbeFault::Connection => format!("cannot connect to task {task}, or loses the connection"),
+        ProbeFault::Connection => format!("cannot connect to task {task}, loses the connection, or gets invalid HTTP"),
         ProbeFault::NoSignInService if !task.is_empty() => {
             "gets 404, a 5xx status or no answer from the sign-in service, so nobody is admitted".to_owned()
         }

@@ -585,8 +585,8 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
         }
         // A restart would close the connections over which visitors may still be served.
         ProbeFault::Connection if has_task_tls(tables, service, url) => Some(format!(
-            "If the task's certificate has expired, lacks the name in shoal.route.task-tls or is not from \
-             shoal.route.task-ca, release {name} with a new one. Otherwise, read {}.",
+            "If the task's certificate has expired or lacks the name in shoal.route.task-tls, release {name} with a new \
+             one. If it is from a new CA, give shoal.route.task-ca that CA's certificate. Otherwise, read {}.",
             logs_command(name)
         )),
         ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => None,

@@ -141,7 +141,10 @@ fn for_failed_start(tables: &Tables, task: &Task) -> String {
         );
     }
     if steps.is_empty() {
-        return format!("Correct that error on {node}, or in the service's settings.");
+        return format!(
+            "Correct that error on {node}, or in the service's settings. If Shoal's own files in /run have been deleted, \
+             `systemctl restart shoald` on {node} creates them again."
+        );
     }
     steps.join(" ")
 }
