@@ -216,17 +216,20 @@ fn is_left_over(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate
     was_down && is_minor && check.now.since(changed_at) < ERROR_RATE_LINGERS
 }
 
-/// Returns whether the rate may only count the errors of the service's outage, whose end has been announced. With a short
-/// alert delay, that end comes before the errors have left the rate.
+/// Returns whether the rate may only count the errors of an outage whose end has been announced. With a short alert
+/// delay, that end comes before the errors have left the rate.
 fn follows_ended_outage(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate) -> bool {
     let tables = check.tables;
     let own = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
     if rate.is_down || own.is_some_and(|record| record.end.is_none()) {
         return false;
     }
-    let outage = tables.newest_problem_record(&format!("{}:{}", Rule::NoRunningTask, service.id));
-    let end = outage.and_then(|record| record.end);
-    end.is_some_and(|end| check.now.since(end.at) < ERROR_RATE_LINGERS)
+    let of_service = tables.newest_problem_record(&format!("{}:{}", Rule::NoRunningTask, service.id));
+    own.into_iter()
+        .chain(of_service)
+        .filter(|record| record.problem.severity == Severity::Critical)
+        .filter_map(|record| record.end)
+        .any(|end| check.now.since(end.at) < ERROR_RATE_LINGERS)
 }
 
 fn with_details(advice: &str, service: &Service, url: &str) -> String {

@@ -535,6 +535,18 @@ fn a_site_that_fails_on_a_disconnected_node_names_it() {
     assert!(problem.fix.starts_with("If the host is up"), "{problem:?}");
 }
 
+fn error_rate(error_percent: u8, is_down: bool) -> HealthReport {
+    HealthReport {
+        failing_routes: vec![FailingRoute {
+            service: "web".to_owned(),
+            url: SITE.to_owned(),
+            error_percent,
+            is_down,
+        }],
+        ..HealthReport::default()
+    }
+}
+
 #[test]
 fn the_errors_of_an_ended_outage_start_no_new_problem() {
     for is_down in [false, true] {
@@ -546,16 +558,26 @@ fn the_errors_of_an_ended_outage_start_no_new_problem() {
         swarm.revive_worker();
         swarm.wait(70);
         assert_eq!(swarm.announced(), []);
-        swarm.report(HealthReport {
-            failing_routes: vec![FailingRoute {
-                service: "web".to_owned(),
-                url: SITE.to_owned(),
-                error_percent: 83,
-                is_down,
-            }],
-            ..HealthReport::default()
-        });
+        swarm.report(error_rate(83, is_down));
         swarm.wait(100);
         assert_eq!(swarm.announced().len(), usize::from(is_down));
     }
+}
+
+#[test]
+fn errors_that_outlast_a_site_s_outage_are_announced_once_the_rate_is_current() {
+    let mut swarm = Swarm::new();
+    swarm.set_label("shoal.alert-delay", "20s").unwrap();
+    swarm.create(with_routes(&[SITE], service("web", 1)));
+    swarm.wait(300);
+    swarm.fail_routes(&[]);
+    swarm.report(error_rate(100, true));
+    swarm.wait(60);
+    swarm.report(HealthReport::default());
+    swarm.wait(40);
+    swarm.report(error_rate(14, false));
+    swarm.wait(150);
+    assert_eq!(swarm.announced(), []);
+    swarm.wait(200);
+    assert_eq!(swarm.announced().len(), 1);
 }
