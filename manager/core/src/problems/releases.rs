@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    ReleaseFailure, RevisionOrigin, RevisionState, Rule, Service, StackRevision, Timestamp, UpdateReason,
+    ProblemRecord, ReleaseFailure, RevisionOrigin, RevisionState, Rule, Service, StackRevision, Timestamp, UpdateReason,
 };
 
 use super::check::{Check, stack_subject};
@@ -12,7 +12,7 @@ use super::events::changes;
 use super::rollbacks::{MIGRATION_STAYS, has_left_migration, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use crate::explain::remedies::up_command;
-use crate::limits::RELEASE_FAILURE_SHOWN;
+use crate::limits::{RELEASE_FAILURE_SHOWN, SLOW_START};
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
 use crate::store::Tables;
@@ -22,7 +22,8 @@ const SINCE_ANY_TIME: Timestamp = Timestamp(0);
 
 /// Reports the service's last release if it has failed: as part of a stack, or else as an update that was rolled back.
 pub(super) fn check_service(check: &mut Check<'_>, service: &Service) {
-    if let Some(revision) = last_revision(check.tables, service)
+    if let Some(stack) = service.spec.stack()
+        && let Some(revision) = revision_to_report(check, stack)
         && let Some(failure) = &revision.failure
         && failure.service == service.spec.name
     {
@@ -79,16 +80,35 @@ fn is_blamed_by_route(tables: &Tables, revision: &StackRevision) -> bool {
 
 /// Returns whether the revision's problem has ended, as it does after a deploy that changes nothing.
 fn is_acknowledged(check: &Check<'_>, revision: &StackRevision) -> bool {
-    let Some(subject) = &check.subject else { return false };
-    let record = check
-        .tables
-        .newest_problem_record(&format!("{}:{}", Rule::ReleaseFailed, subject.id));
-    record.is_some_and(|record| record.end.is_some() && record.problem.since >= revision.meta.created_at)
+    newest_failure(check).is_some_and(|record| record.end.is_some() && record.problem.since >= revision.meta.created_at)
 }
 
 /// Returns the last revision of the service's stack.
 fn last_revision(tables: &Tables, service: &Service) -> Option<Arc<StackRevision>> {
     tables.stack_revisions(service.spec.stack()?).pop()
+}
+
+/// Returns the revision whose failure, if it has one, is a problem. That is normally the last. A script may change a
+/// service right after a revert, so such changes do not count until the failure has a record.
+fn revision_to_report(check: &Check<'_>, stack: &str) -> Option<Arc<StackRevision>> {
+    let mut revisions = check.tables.stack_revisions(stack);
+    let last_release = revisions
+        .iter()
+        .rfind(|revision| revision.state != RevisionState::Recorded);
+    if let Some(release) = last_release
+        && release.state == RevisionState::Reverted
+        && check.now.since(release.meta.updated_at) < SLOW_START
+        && newest_failure(check).is_none_or(|record| record.meta.created_at < release.meta.created_at)
+    {
+        return Some(Arc::clone(release));
+    }
+    revisions.pop()
+}
+
+/// Returns the newest record of a failed release of the check's subject.
+fn newest_failure<'a>(check: &Check<'a>) -> Option<&'a Arc<ProblemRecord>> {
+    let key = format!("{}:{}", Rule::ReleaseFailed, check.subject.as_ref()?.id);
+    check.tables.newest_problem_record(&key)
 }
 
 /// Reports an update or a canary that failed recently and was rolled back automatically.
@@ -231,10 +251,13 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
 
 /// Reports a failed release whose service has been removed by the revert.
 pub(super) fn check_stack(check: &mut Check<'_>, stack: &str) {
-    let Some(revision) = check.tables.stack_revisions(stack).pop() else {
+    if check.tables.stack_revisions(stack).is_empty() {
+        return;
+    }
+    check.subject = Some(stack_subject(stack));
+    let Some(revision) = revision_to_report(check, stack) else {
         return;
     };
-    check.subject = Some(stack_subject(stack));
     let exists_in_stack = |name: &str| {
         check
             .tables
