@@ -17,6 +17,7 @@ pub(crate) mod direct;
 pub(crate) mod history;
 mod homes;
 mod image_choice;
+mod internal_networks;
 mod newer_data;
 pub(crate) mod one_off;
 mod progress;

@@ -16,6 +16,7 @@ use shoal_proto::model::{
 
 use super::apply::{self, Direction};
 use super::canary::UpdateKind;
+use super::internal_networks::egress_warning;
 use super::replaced_volumes::replaced_volume_warnings;
 use super::second_writers::{self, RestoredSpecs, second_writer};
 use super::services::{create_service, update_service};
@@ -223,6 +224,7 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
         warnings.extend(changes().filter_map(|(before, after)| canary_warning(tables, before?, after)));
         for (before, after) in changes() {
             warnings.extend(before.iter().flat_map(|before| replaced_volume_warnings(before, after)));
+            warnings.extend(egress_warning(tables, after));
         }
         warnings.extend(route_guards::lost_host_warnings(tables, &changes().collect::<Vec<_>>()));
         if revision.policy.is_atomic

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use shoal_manager_core::second_writer_warning;
+use shoal_manager_core::{Input, second_writer_warning};
 use shoal_proto::model::{
-    ActorKind, ControlReply, ControlRequest, HealthReport, Id, Mount, MountKind, OneOff, ProbeFault, ProbeFinding,
-    Release, ReleasePolicy, ReleaseTarget, RevisionId, Rule, ServiceSpec, StackSpecs,
+    ActorKind, ControlReply, ControlRequest, HealthReport, Id, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec,
+    OneOff, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rollback, Rule,
+    ServiceSpec, StackSpecs,
 };
 
 use super::advice::{edit_web, probed};
 use super::causes::{expect, labelled};
 use super::incidents::with_volume;
-use super::{SITE, Swarm, in_stack, service, with_routes};
-use crate::host::web;
+use super::{SITE, Swarm, WORKER_SESSION, in_stack, service, with_routes, worker};
+use crate::host::{SESSION, node, web};
 
 fn site(image: &str) -> ServiceSpec {
     with_routes(&[SITE], in_stack("shop", "web", service(image, 1)))
@@ -511,4 +512,68 @@ fn a_release_warns_if_it_mounts_a_volume_elsewhere() {
     spec.task.container.mounts[0].target = "/var/data".to_owned();
     let warning = release_all(&mut swarm, vec![spec]);
     assert!(warning.contains("data at /var/data in place of /data"), "{warning}");
+}
+
+#[test]
+fn a_release_warns_if_a_route_leads_out_of_an_internal_network() {
+    for (internal, has_route) in [(true, true), (true, false), (false, true)] {
+        let mut swarm = Swarm::new();
+        let spec = Box::new(NetworkSpec {
+            name: "back".to_owned(),
+            internal,
+            ..NetworkSpec::default()
+        });
+        swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
+        let mut web = site("web:1");
+        web.labels.retain(|key, _| has_route || key != "shoal.route");
+        web.task.networks = vec![NetworkAttachmentSpec {
+            target: "back".to_owned(),
+            aliases: Vec::new(),
+            driver_options: Default::default(),
+        }];
+        let warnings = release_all(&mut swarm, vec![web]);
+        assert_eq!(
+            warnings.contains("only internal networks"),
+            internal && has_route,
+            "{warnings}"
+        );
+    }
+}
+
+#[test]
+fn a_change_right_after_a_revert_does_not_hide_the_failed_release() {
+    let mut swarm = Swarm::new();
+    swarm.release(site("web:1"), true);
+    swarm.wait(300);
+    swarm.release(site("crash"), true);
+    let is_reverted =
+        |swarm: &Swarm| swarm.host.plane.tables().stack_revisions("shop")[1].state == RevisionState::Reverted;
+    // The reports cause an evaluation each second, and the revert takes a few of these steps between two of them.
+    for _ in 0..10_000 {
+        if is_reverted(&swarm) {
+            break;
+        }
+        swarm.host.now = swarm.host.now + Duration::from_millis(13);
+        swarm.report(HealthReport::default());
+        swarm.work(node(), SESSION);
+        swarm.work(worker(), WORKER_SESSION);
+        swarm.host.input(Input::Tick);
+    }
+    assert!(is_reverted(&swarm));
+    assert_eq!(swarm.recorded(), []);
+    let stored = swarm.host.plane.tables().service_named("shop_web").unwrap();
+    let spec = ServiceSpec {
+        mode: web(3).mode,
+        ..stored.spec.clone()
+    };
+    swarm.send(ControlRequest::UpdateService {
+        service: stored.id,
+        version: stored.meta.version,
+        spec: Box::new(spec),
+        rollback: Rollback::No,
+    });
+    swarm.wait(30);
+    assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, true)]);
+    swarm.wait(600);
+    assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, false)]);
 }
