@@ -115,7 +115,7 @@ def restore(actor: Actor) -> None:
         try:
             output = switch(actor, project, command, parse_time(chosen.time))
         except Refused as refusal:
-            if messages.volume_to_forget(str(refusal)):
+            if ("cache", "rw") in project.written and messages.volume_to_forget(str(refusal)):
                 raise Skipped("the backup is older than the cache") from refusal
             raise
         actor.confirm(chosen.time in output, f"it did not restore the backup of {chosen.time}: {output}")
