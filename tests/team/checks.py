@@ -7,7 +7,7 @@ from contextlib import suppress
 from . import model
 from .actor import Actor
 from .errors import Refused, Skipped, require
-from .model import Site
+from .model import Period, Record, Site
 from .projects import Project
 
 # Drills and test runs append this to what must be a scratch copy.
@@ -86,8 +86,8 @@ def _ask_containers(actor: Actor, service: str) -> list[str]:
     return re.findall(r"^writer .*?^end$", output, re.MULTILINE | re.DOTALL)
 
 
-def parse_records(text: str) -> set[int]:
-    return {int(number) for number in re.findall(r"^(\d+) \w{8}$", text, re.MULTILINE)}
+def parse_records(text: str) -> set[Record]:
+    return {(int(number), writer) for number, writer in re.findall(r"^(\d+) (\w{8})$", text, re.MULTILINE)}
 
 
 def check_data(actor: Actor, site: Site) -> None:

@@ -11,6 +11,9 @@ from .errors import require
 # These rules describe the test's machine, which is overloaded and gives each host a tiny disk.
 RULES_OF_THE_MACHINE = ("node_pressure", "disk_filling_up")
 
+# A request's number, and the container that wrote it. The number alone is the same in every database.
+Record = tuple[int, str | None]
+
 
 def clock(time: float) -> str:
     return datetime.fromtimestamp(time, UTC).strftime("%H:%M:%S")
@@ -37,6 +40,10 @@ class Visit:
     writer: str | None
     was_connected: bool = True
 
+    @property
+    def record(self) -> Record:
+        return self.number, self.writer
+
 
 @dataclass
 class Alert:
@@ -54,7 +61,7 @@ class Alert:
 class Restore:
     loss: Period
     # The records that were acknowledged between its backup and its start.
-    later_records: set[int]
+    later_records: set[Record]
 
 
 @dataclass
@@ -75,14 +82,14 @@ class Site:
         return [visit for visit in self.visits if visit.writer and visit.period.end < before]
 
 
-def check_records(site: Site, records: set[int], read_at: float) -> None:
-    missing = [visit for visit in site.acknowledged(read_at) if visit.number not in records]
+def check_records(site: Site, records: set[Record], read_at: float) -> None:
+    missing = [visit for visit in site.acknowledged(read_at) if visit.record not in records]
     lost = [visit for visit in missing if not visit.period.overlaps(site.announced_losses)]
     examples = [f"{visit.number} by {visit.writer} at {clock(visit.period.end)}" for visit in lost[:3] + lost[3:][-1:]]
     require(not lost, "lost write", f"{site.name} lacks {len(lost)} acknowledged records: {', '.join(examples)}")
 
 
-def check_restore(site: Site, records: set[int]) -> None:
+def check_restore(site: Site, records: set[Record]) -> None:
     """The writes that a restore has undone stay away, until another restore or a failover chooses other data."""
     restore = site.last_restore
     if restore and restore.loss is site.announced_losses[-1]:

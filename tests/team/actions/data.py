@@ -8,7 +8,7 @@ from .. import checks, damage, limits, messages
 from ..actor import Actor, succeeded
 from ..errors import Refused, Skipped, require
 from ..hosts import LAPTOP_ADDRESS
-from ..model import Period, Restore, parse_time
+from ..model import Period, Record, Restore, parse_time
 from ..projects import Backup, Project
 
 STORAGE = f"{LAPTOP_ADDRESS}:8000"
@@ -95,9 +95,9 @@ def switch(actor: Actor, project: Project, command: str, requested: float | None
     return succeeded(result).output
 
 
-def _writes_after(actor: Actor, project: Project, chosen: Backup, until: float) -> set[int]:
+def _writes_after(actor: Actor, project: Project, chosen: Backup, until: float) -> set[Record]:
     actor.world.observer.catch_up()
-    return {visit.number for visit in project.data.acknowledged(until) if visit.period.start > chosen.finished}
+    return {visit.record for visit in project.data.acknowledged(until) if visit.period.start > chosen.finished}
 
 
 def restore(actor: Actor) -> None:

@@ -4,7 +4,7 @@ import unittest
 
 from .. import messages, model
 from ..errors import Failure
-from ..model import Alert, Period, Restore, Site, Visit
+from ..model import Alert, Period, Record, Restore, Site, Visit
 
 
 def site_with(writers: list[str | None]) -> Site:
@@ -13,27 +13,34 @@ def site_with(writers: list[str | None]) -> Site:
     return Site("db.shop.test", "shop", has_data=True, visits=visits)
 
 
+def records(*numbers: int) -> set[Record]:
+    return {(number, "a") for number in numbers}
+
+
 class Writes(unittest.TestCase):
     def test_only_writes_acknowledged_before_the_read_must_exist(self) -> None:
         site = site_with(["a", None, "a"])
-        model.check_records(site, {0}, read_at=2)
-        self.assertRaisesRegex(Failure, "lost write", model.check_records, site, {0}, read_at=3)
+        model.check_records(site, records(0), read_at=2)
+        self.assertRaisesRegex(Failure, "lost write", model.check_records, site, records(0), read_at=3)
+
+    def test_another_writer_s_record_is_no_substitute(self) -> None:
+        self.assertRaisesRegex(Failure, "lost write", model.check_records, site_with(["b"]), records(0), read_at=9)
 
     def test_an_announcement_covers_only_its_period(self) -> None:
         site = site_with(["a"] * 4)
         site.announced_losses.append(Period(1, 2.7))
-        model.check_records(site, {0, 3}, read_at=9)
-        for records in ({0}, {3}):
-            self.assertRaises(Failure, model.check_records, site, records, read_at=9)
+        model.check_records(site, records(0, 3), read_at=9)
+        for kept in (records(0), records(3)):
+            self.assertRaises(Failure, model.check_records, site, kept, read_at=9)
 
     def test_restored_data_lacks_the_later_writes_until_the_next_switch(self) -> None:
         site = site_with(["a"] * 4)
         site.announced_losses.append(Period(1, 3))
-        site.last_restore = Restore(site.announced_losses[0], {2})
-        model.check_restore(site, {0, 3})
-        self.assertRaisesRegex(Failure, "false success", model.check_restore, site, {0, 2, 3})
+        site.last_restore = Restore(site.announced_losses[0], records(2))
+        model.check_restore(site, records(0, 3))
+        self.assertRaisesRegex(Failure, "false success", model.check_restore, site, records(0, 2, 3))
         site.announced_losses.append(Period(3, 4))
-        model.check_restore(site, {0, 2})
+        model.check_restore(site, records(0, 2))
 
     def test_a_failover_excuses_only_writes_from_shortly_before_a_fault(self) -> None:
         site = site_with([])
