@@ -9,6 +9,7 @@ from .actor import Actor
 from .errors import Refused, Skipped, require
 from .model import Period, Record, Site
 from .projects import Project
+from .world import Daemon
 
 # Drills and test runs append this to what must be a scratch copy.
 SCRATCH_MARK = "scratch-mark"
@@ -119,11 +120,23 @@ def check_invariants(actor: Actor) -> None:
         # The host may still be booting.
         with suppress(Refused):
             check_logs(actor, host)
+            _check_daemon(actor, host)
+
+
+def _check_daemon(actor: Actor, host: str) -> None:
+    """A daemon that dies is restarted at once, and may leave no message."""
+    world = actor.world
+    now = time.time()
+    boot, pid = actor.look(host, "cat /proc/sys/kernel/random/boot_id; pgrep -ox shoald").split()
+    last = world.daemons.get(host)
+    if last and last.boot == boot and not Period(last.seen_at, now).overlaps(world.disturbances):
+        require(last.pid == pid, "restarted daemon", f"the daemon of {host} has restarted in a healthy swarm")
+    world.daemons[host] = Daemon(boot, pid, now)
 
 
 def check_logs(actor: Actor, host: str) -> None:
     logs = "/var/log/shoald.log $(find /var/lib/shoal /run/shoal -name keeper.log -o -name output.log)"
-    panics = actor.look(host, f"grep -A 2 'panicked at' {logs} || true")
+    panics = actor.look(host, f"grep --text -A 2 'panicked at' {logs} || true")
     require(not panics, "panic", f"on {host}: {panics}")
 
 

@@ -21,6 +21,13 @@ class Options:
     host_count: int
 
 
+@dataclass(frozen=True)
+class Daemon:
+    boot: str
+    pid: str
+    seen_at: float
+
+
 class Damage(Enum):
     POWER = auto()
     PARTITION = auto()
@@ -41,6 +48,7 @@ class World:
         self.managers: list[str] = []
         self.has_backups = False
         self.damage: dict[str, Damage] = {}
+        self.daemons: dict[str, Daemon] = {}
         self.disturbances: list[Period] = []
         # The disturbances that can make a host unreachable.
         self.host_faults: list[Period] = []

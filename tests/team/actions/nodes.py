@@ -2,7 +2,7 @@
 
 from .. import checks
 from ..actor import Actor, succeeded
-from ..errors import Refused, Skipped, require
+from ..errors import Killed, Refused, Skipped, require
 from ..leftovers import REMOVE_KEPT_COPIES
 from ..plan import USERS
 from ..setup import package_flag
@@ -49,6 +49,7 @@ def upgrade(actor: Actor) -> None:
         return [checks.read(actor, project.data, "writers") for project in world.projects]
 
     before = writers()
+    world.daemons.clear()
     _run_to_the_end(actor, f"swarm upgrade --yes --monitor 2s {package_flag(world.options.release)}")
     expected = actor.look("laptop", f"cksum <{world.hosts.laptop}/bin/shoald")
     for host in world.members:
@@ -64,6 +65,7 @@ def add_host(actor: Actor) -> None:
         if not spare or world.to_repeat:
             raise Skipped("no host is known to be spare")
         host = actor.dice.choice(spare)
+        world.daemons.pop(host, None)
         _run_to_the_end(actor, f"node add --yes {package_flag(world.options.release)} admin@{host}")
         world.members = sorted([*world.members, host])
         if actor.is_undisturbed:
@@ -75,7 +77,11 @@ def add_host(actor: Actor) -> None:
 def retire_host(actor: Actor) -> None:
     world = actor.world
     if len(world.members) < len(world.hosts.names):
-        add_host(actor)
+        try:
+            add_host(actor)
+        except Refused as refusal:
+            require(isinstance(refusal, Killed) or not actor.is_checked, "refused add-host", str(refusal))
+            raise
     with world.members_lock:
         if len(world.members) < 4 or world.to_repeat:
             raise Skipped("three hosts must remain")
