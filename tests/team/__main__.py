@@ -61,7 +61,7 @@ def name_list(text: str) -> list[str]:
 def plan_file(text: str) -> list[Step]:
     try:
         steps = plan.decode(Path(text).read_text())
-    except (OSError, TypeError, ValueError) as error:
+    except (OSError, ValueError) as error:
         raise argparse.ArgumentTypeError(f"{text} is not a plan: {error}") from error
     if not plan.names_in(steps):
         raise argparse.ArgumentTypeError(f"{text} has no action")

@@ -147,4 +147,15 @@ def encode(steps: list[Step]) -> str:
 
 
 def decode(text: str) -> list[Step]:
-    return [Step(**json.loads(line)) for line in text.splitlines() if line.strip()]
+    steps = []
+    for number, line in enumerate(text.splitlines(), start=1):
+        if not line.strip():
+            continue
+        try:
+            fields = json.loads(line)
+            if not isinstance(fields, dict) or not isinstance(fields.get("action"), str):
+                raise TypeError('write an object such as {"action": "release"}')
+            steps.append(Step(**fields))
+        except (TypeError, ValueError) as error:
+            raise ValueError(f"line {number}: {error}") from error
+    return steps

@@ -121,4 +121,8 @@ def _recreate(actor: Actor, project: Project) -> None:
         project.revisions.clear()
         project.released_from = None
         checkouts.stop(actor, project, command)
+        if actor.is_checked and "--volumes" in command:
+            for host in actor.world.members:
+                volumes = actor.look(host, "ls /var/lib/shoal/volumes").split()
+                actor.confirm("notes_cache" not in volumes, f"{host} has kept the volume notes_cache")
         checkouts.release(actor, project)
