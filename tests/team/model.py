@@ -60,6 +60,8 @@ class Alert:
 @dataclass(frozen=True)
 class Restore:
     loss: Period
+    # The records that the data had at the time of its backup.
+    earlier_records: set[Record]
     # The records that were acknowledged between its backup and its start.
     later_records: set[Record]
 
@@ -90,9 +92,11 @@ def check_records(site: Site, records: set[Record], read_at: float) -> None:
 
 
 def check_restore(site: Site, records: set[Record]) -> None:
-    """The writes that a restore has undone stay away, until another restore or a failover chooses other data."""
+    """The data has the backup's records and lacks the later ones, until another restore or a failover chooses other data."""
     restore = site.last_restore
     if restore and restore.loss is site.announced_losses[-1]:
+        missing = sorted(restore.earlier_records - records)
+        require(not missing, "false success of restore", f"{site.name} lacks records of the backup: {missing}")
         remaining = sorted(records & restore.later_records)
         details = f"{site.name} has records from after the backup: {remaining}"
         require(not remaining, "false success of restore", details)

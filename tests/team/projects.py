@@ -20,6 +20,8 @@ class Backup:
     # As `backup ls` prints it.
     time: str
     finished: float
+    # The losses that had been announced by then.
+    losses: list[Period]
 
     @property
     def time_file(self) -> str:

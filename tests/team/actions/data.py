@@ -49,7 +49,7 @@ def back_up(actor: Actor, project: Project) -> Backup:
     times = [row["Time"] for row in actor.rows(f"backup ls {project.service}") if row["ID"] in output]
     actor.confirm(times, f"the backup is not listed: {output}")
     actor.confirm(parse_time(times[0]) >= int(start), f"the backup is from {times[0]}, before the command")
-    project.backups.append(Backup(project.service, times[0], finished))
+    project.backups.append(Backup(project.service, times[0], finished, list(project.data.announced_losses)))
     # Pasted commands make their backups at other times, so a restore reads the time from a file.
     time_file = project.backups[-1].time_file
     (actor.world.hosts.laptop / time_file).write_text(times[0])
@@ -100,6 +100,13 @@ def _writes_after(actor: Actor, project: Project, chosen: Backup, until: float) 
     return {visit.record for visit in project.data.acknowledged(until) if visit.period.start > chosen.finished}
 
 
+def _writes_before(project: Project, chosen: Backup) -> set[Record]:
+    # The message of an automatic failover can arrive after the backup.
+    losses = chosen.losses + project.data.failovers
+    visits = project.data.acknowledged(parse_time(chosen.time))
+    return {visit.record for visit in visits if not visit.period.overlaps(losses)}
+
+
 def restore(actor: Actor) -> None:
     project = actor.dice.choice(actor.world.projects)
     target = actor.dice.choice([None, actor.dice.choice(actor.world.members)])
@@ -120,7 +127,8 @@ def restore(actor: Actor) -> None:
             raise
         actor.confirm(chosen.time in output, f"it did not restore the backup of {chosen.time}: {output}")
         loss = project.data.announced_losses[loss_number]
-        project.data.last_restore = Restore(loss, _writes_after(actor, project, chosen, start))
+        later = _writes_after(actor, project, chosen, start)
+        project.data.last_restore = Restore(loss, _writes_before(project, chosen), later)
         if target:
             _confirm_home(actor, project, target)
 

@@ -33,12 +33,13 @@ class Writes(unittest.TestCase):
         for kept in (records(0), records(3)):
             self.assertRaises(Failure, model.check_records, site, kept, read_at=9)
 
-    def test_restored_data_lacks_the_later_writes_until_the_next_switch(self) -> None:
+    def test_restored_data_is_that_of_the_backup_until_the_next_switch(self) -> None:
         site = site_with(["a"] * 4)
         site.announced_losses.append(Period(1, 3))
-        site.last_restore = Restore(site.announced_losses[0], records(2))
+        site.last_restore = Restore(site.announced_losses[0], records(0), records(2))
         model.check_restore(site, records(0, 3))
-        self.assertRaisesRegex(Failure, "false success", model.check_restore, site, records(0, 2, 3))
+        for kept in (records(0, 2, 3), records(3)):
+            self.assertRaisesRegex(Failure, "false success", model.check_restore, site, kept)
         site.announced_losses.append(Period(3, 4))
         model.check_restore(site, records(0, 2))
 
