@@ -116,6 +116,11 @@ def check_invariants(actor: Actor) -> None:
             for site in project.sites:
                 check_replicas(actor, project, site)
     check_alerts(actor)
+    check_hosts(actor)
+
+
+def check_hosts(actor: Actor) -> None:
+    world = actor.world
     for host in [host for host in world.members if host not in world.damage]:
         # The host may still be booting.
         with suppress(Refused):

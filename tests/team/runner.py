@@ -80,6 +80,7 @@ class Runner:
         started = self.world.hosts.run(self.report.start)
         require(started.code == 0, "harness", f"{self.report.start}: {started.output}")
         self._phase("setup", lambda actor: setup.create_swarm(actor, release))
+        self._phase("setup", checks.check_hosts)
         self._phase(SETTLE, settle)
         self.report.steps = []
         self.report.is_set_up = True
@@ -109,6 +110,7 @@ class Runner:
                 break
         self._phase("removal", leftovers.remove_everything)
         self._phase("removal", checks.check_alerts)
+        self._phase("removal", checks.check_hosts)
 
     def _phase(self, name: str, action: Action) -> None:
         """Runs something that must succeed."""

@@ -87,7 +87,10 @@ class _Recovery:
     def _finish_own_work(self) -> None:
         """Ends what the users have begun on purpose, which Shoal has no reason to report."""
         nodes = self.actor.nodes()
-        self.world.members = sorted(nodes)
+        if self.world.may_members_differ:
+            self.world.members = sorted(nodes)
+        details = f"the swarm has the nodes {sorted(nodes)} instead of {self.world.members}"
+        require(sorted(nodes) == self.world.members, "wrong nodes", details)
         self.world.managers = [host for host, node in nodes.items() if node["ManagerStatus"]]
         if self.world.to_repeat:
             if self._is_due("repeat"):
@@ -95,7 +98,8 @@ class _Recovery:
                     self.actor.attempt(self.world.to_repeat.pop(0))
             raise Refused("an interrupted command must be repeated")
         for host, node in nodes.items():
-            if node["Availability"] == "Drain":
+            if node["Availability"] != "Active":
+                require(not self.world.is_calm, "wrong nodes", f"{host} has the availability {node['Availability']}")
                 self.actor.shoal(f"node update --availability active {host}")
         away = [host for host, node in nodes.items() if node["Status"] != "Ready"]
         if away:

@@ -45,6 +45,8 @@ class World:
         self.sites = self.shop.sites + self.notes.sites
         self.observer = Observer(self.hosts.laptop / "events.jsonl", self.sites)
         self.members = self.hosts.names[:3]
+        # Set while an addition or a retirement has failed, and may or may not take effect.
+        self.may_members_differ = False
         self.managers: list[str] = []
         self.has_backups = False
         self.damage: dict[str, Damage] = {}
@@ -94,6 +96,7 @@ class World:
         for period in self._open_periods:
             period.end = min(period.end, time.time())
         self._open_periods.clear()
+        self.may_members_differ = False
 
     def log(self, text: str) -> None:
         with (self.logs / "commands.log").open("a") as file:

@@ -12,6 +12,7 @@ def _run_to_the_end(actor: Actor, command: str) -> None:
     """Runs a command that the user repeats after the faults if it was interrupted."""
     result = actor.attempt(command)
     if result.code != 0 and not actor.is_undisturbed:
+        actor.world.may_members_differ |= command.startswith("node ")
         actor.world.disturb()
         actor.world.to_repeat.append(command)
     succeeded(result)
