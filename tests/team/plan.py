@@ -155,6 +155,9 @@ def decode(text: str) -> list[Step]:
             fields = json.loads(line)
             if not isinstance(fields, dict) or not isinstance(fields.get("action"), str):
                 raise TypeError('write an object such as {"action": "release"}')
+            known = asdict(Step(SETTLE))
+            if unknown := [key for key in fields if key not in known]:
+                raise ValueError(f"unknown key '{unknown[0]}'; choose from {', '.join(known)}")
             steps.append(Step(**fields))
         except (TypeError, ValueError) as error:
             raise ValueError(f"line {number}: {error}") from error

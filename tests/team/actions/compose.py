@@ -53,6 +53,8 @@ def edit_mounts(actor: Actor) -> None:
         # The mounts may be the same as before, so this shows that the release has happened.
         notes.settings["variable"] = str(actor.step.seed)
         checkouts.release(actor, notes)
+        if actor.is_checked:
+            actor.confirm(not checks.running_on(actor, "notes_tool"), "the service of an inactive profile runs")
 
 
 def rename_service(actor: Actor) -> None:

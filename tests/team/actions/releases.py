@@ -5,7 +5,7 @@ import time
 from .. import checkouts, checks
 from ..actor import Actor, succeeded
 from ..errors import Skipped, require
-from ..projects import REPLICAS, Project
+from ..projects import ABSENT, REPLICAS, Project
 
 
 def _change(actor: Actor, key: str) -> None:
@@ -117,6 +117,10 @@ def _recreate(actor: Actor, project: Project) -> None:
     # `--volumes` must keep a project's directories.
     command = "down" if project is actor.world.shop else "compose down --remove-orphans --volumes"
     with project.release_lock:
+        if actor.is_checked and project.settings.get("cache") == ABSENT:
+            # Otherwise there is no volume to remove.
+            project.settings["cache"] = "rw"
+            checkouts.release(actor, project)
         checkouts.pull(actor, project)
         project.revisions.clear()
         project.released_from = None
