@@ -18,12 +18,13 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 use shoal_proto::model::{BackupRecord, DataJobId, DataJobSuccess, DataWork, Repository, Timestamp, Tree};
 use shoal_transfer::{Receiver, Replica, Sink, Size, Snapshotter, check_space, measure};
 use time::OffsetDateTime;
 use tokio::process::Command;
 
-use super::copies::{LockedDirectory, Manifest};
+use super::copies::{Copies, LockedDirectory, Manifest};
 use super::history::{self, BackupEntry, DIRECTORY, KEPT, MANUAL, Part, PartKind, SCHEDULED, SERIES, TAG};
 use super::job::{ExportedState, Job};
 use super::publish;
@@ -32,7 +33,7 @@ use super::snapshot::{CommandsRun, Destination, Source, run_commands};
 use super::state_files::{STATE, StateFiles};
 use super::tree_names::{self, Matching};
 use crate::connection::StepError;
-use crate::limits::{MANIFEST_BYTES_MAX, RESTIC_STALL};
+use crate::limits::{MANIFEST_BYTES_MAX, RESTIC_OPEN_STALL, RESTIC_STALL};
 
 fn restic(job: &Job) -> Result<Restic, StepError> {
     let repository = job
@@ -57,8 +58,7 @@ fn list(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
     job.wait(restic.list(std::slice::from_ref(&job.assignment.subject)))?
 }
 
-/// Lists the subject's backups, and creates the repository if it is missing and never had any. That is safe, because
-/// restic refuses to create a repository over another.
+/// Lists the subject's backups, and creates the repository if it is missing and never had any.
 fn list_or_init(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepError> {
     match list(job, restic) {
         Err(StepError(reason)) if says_repository_is_missing(&reason) && restic.repository.has_backups => {
@@ -69,7 +69,26 @@ fn list_or_init(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepErro
             )))
         }
         Err(StepError(reason)) if says_repository_is_missing(&reason) => {
-            job.wait(restic.query(&["init"]))??;
+            let repository = shoal_syntax::hex::encode(Sha256::digest(&restic.repository.location));
+            let name = format!("{}init-{repository}", Copies::WORKSPACE);
+            let directory = job.resources.copies.lock(&name, &job.cancel)?;
+            let listed = init_unless_created(job, restic, &directory);
+            directory.remove()?;
+            listed
+        }
+        listed => listed,
+    }
+}
+
+/// Creates the repository, unless the lock's last holder has. restic refuses to create a repository over another, but
+/// checks that seconds before it writes, so two at once leave one that nobody can open. The process inherits the lock,
+/// because it outlives a daemon that is killed.
+fn init_unless_created(job: &Job, restic: &Restic, directory: &LockedDirectory) -> Result<Vec<BackupEntry>, StepError> {
+    match list(job, restic) {
+        Err(StepError(reason)) if says_repository_is_missing(&reason) => {
+            let mut init = restic.command(&["init"]);
+            init.stdin(directory.lock.try_clone()?);
+            job.wait(restic.run(init, RESTIC_OPEN_STALL, drop))??;
             Ok(Vec::new())
         }
         listed => listed,

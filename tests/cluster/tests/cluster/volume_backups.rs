@@ -446,3 +446,33 @@ fn a_state_that_shrinks_keeps_its_earlier_backup_and_raises_no_alert() {
     let state = manager.wait_backup_status("swarm", |state| state["Running"]["backup"].is_null());
     assert!(!state["Problems"].to_string().contains("shrunk"), "{state}");
 }
+
+#[test]
+fn a_daemon_that_is_killed_while_it_creates_a_repository_does_not_create_it_twice() {
+    let mut swarm = Swarm::new(Client::Docker, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    swarm.hosts[0].create_secret("keys", "RESTIC_PASSWORD=password");
+    swarm.cli_ok(&format!(
+        "service create -d --name app --init --mount src=data,dst=/data {image} sleep 1000"
+    ));
+    swarm.wait_running(0, "app", 1, &[]);
+    let repository = swarm.directory().join("repository");
+    let labels = format!(
+        "--label-add shoal.backup.to={} --label-add shoal.backup.secret=keys",
+        repository.display()
+    );
+    swarm.cli_ok(&format!("service update -d {labels} app"));
+
+    // restic first sees that the repository is missing, and then spends at least half a second on its key.
+    let pause = "until pid=$(pgrep -P $0 -f 'restic init'); do sleep 0.02; done; sleep 0.2; kill -STOP $pid; echo $pid";
+    let restic = run_ok("sh", &["-ec", pause, &swarm.hosts[0].pid().unwrap().to_string()]);
+    swarm.hosts[0].kill();
+    swarm.hosts[0].start_daemon();
+    // The new daemon gets the time for a second `restic init`.
+    std::thread::sleep(Duration::from_secs(6));
+    run_ok("sh", &["-c", "kill -CONT $0", &restic]);
+
+    assert_has(swarm.hosts[0].shoal_line("backup create app").ok(), "created backup");
+    assert_eq!(fs::read_dir(repository.join("keys")).unwrap().count(), 1);
+}
