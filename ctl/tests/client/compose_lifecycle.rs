@@ -30,6 +30,8 @@ struct Swarm {
     lists_with_web: u8,
     /// A release keeps the task of `web`, which meanwhile exits with this code.
     exit_during_release: Option<u8>,
+    /// Someone else removes `web` when `db` is stopped.
+    loses_web: bool,
     changes: Vec<String>,
     release: Value,
 }
@@ -114,6 +116,9 @@ impl Swarm {
                 "start"
             }
         ));
+        if self.loses_web && key == "db" {
+            self.services.retain(|service| service["ID"] != "web");
+        }
         if is_stopped {
             self.end(key, &json!({"State": "shutdown", "ExitCode": 143}))
         } else {
@@ -365,6 +370,11 @@ fn restart_is_a_stop_and_a_start() {
         "stop web, stop db, start db, start web"
     );
     assert_eq!(project.run("restart --no-deps db").changes, "stop db, start db");
+}
+
+#[test]
+fn restart_fails_if_a_service_is_removed_meanwhile() {
+    Project::with(|swarm| swarm.loses_web = true).fails("restart db", "service web is not deployed");
 }
 
 #[test]

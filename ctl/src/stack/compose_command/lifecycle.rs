@@ -92,7 +92,8 @@ pub(super) async fn start(args: StartArgs, project: &ProjectFlags, client: &Clie
     let start = async {
         edits::send(client, project, names).await?;
         let awaits_selected = |_dependent: &str, dependency: &str| names.contains(dependency);
-        start_in_order(client, stack, names, &awaits_selected).await?;
+        let existing = names.iter().filter(|name| has_service(&deployed.all, name));
+        start_in_order(client, stack, &existing.cloned().collect(), &awaits_selected).await?;
         if args.wait {
             // A program that exits right after its start must not count as running.
             Follow::new(Operation::Project, Screen::Quiet)?.pause().await?;
@@ -185,6 +186,10 @@ fn report_missing(deployed: &Deployed) {
 /// Starts those of the named services that are stopped or have exited, each once its dependencies' conditions hold.
 async fn start_in_order(client: &Client, stack: &str, names: &Names, awaits: Awaits<'_>) -> Result<(), Error> {
     let deployed = stack_services(client, stack).await?;
+    // Someone else may have removed a service since the command began.
+    if let Some(name) = names.iter().find(|name| !has_service(&deployed, name)) {
+        return Err(not_deployed(&format!("service {}", select::key(stack, name))));
+    }
     let selected = deployed
         .iter()
         .filter(|service| names.contains(&service.spec.name))
@@ -342,9 +347,13 @@ fn start_with_new_tasks(spec: &mut ServiceSpec) {
     spec.task_template.force_update += 1;
 }
 
+fn has_service(deployed: &[Service], name: &str) -> bool {
+    deployed.iter().any(|service| service.spec.name == name)
+}
+
 /// Fails if the service `name`, on which `dependent` depends, is not deployed.
 fn require_dependency(stack: &str, deployed: &[Service], dependent: &Service, name: &str) -> Result<(), Error> {
-    if deployed.iter().any(|service| service.spec.name == name) {
+    if has_service(deployed, name) {
         return Ok(());
     }
     let dependent = select::key(stack, &dependent.spec.name);
