@@ -33,9 +33,14 @@ impl Leaf {
     /// Parses a chain, and checks that the key in the same PEM belongs to its first certificate.
     ///
     /// # Errors
-    /// Fails with a message for the user unless the PEM has a chain and its key.
+    /// Fails with a message for the user unless the PEM has a server's chain and its key.
     pub fn parse(pem: &[u8]) -> Result<Self, String> {
         let leaf = Self::without_key(pem)?;
+        if !is_for_servers(&leaf.der) {
+            return Err(
+                "its extended key usage lacks serverAuth, so clients refuse it: get a server certificate".to_owned(),
+            );
+        }
         let key = PrivateKeyDer::from_pem_slice(text::pem(pem).as_bytes()).map_err(|_| "it has no valid key in PEM")?;
         match CertifiedKey::from_der(vec![leaf.der.clone()], key, &rustls::crypto::ring::default_provider()) {
             Ok(_) => Ok(leaf),
@@ -45,7 +50,7 @@ impl Leaf {
         }
     }
 
-    /// Like [`Self::parse`], but skips the check of the key, which is slow.
+    /// Like [`Self::parse`], but checks neither the purpose nor the key, which is slow.
     pub(crate) fn without_key(pem: &[u8]) -> Result<Self, String> {
         // Drop the parser's error, because it can quote the file, which holds a private key.
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::pem(pem).as_bytes()).collect();
@@ -125,6 +130,17 @@ impl Leaf {
     }
 }
 
+/// A certificate without an extended key usage is for any purpose.
+fn is_for_servers(der: &CertificateDer<'_>) -> bool {
+    let Ok((_, certificate)) = parse_x509_certificate(der) else {
+        return false;
+    };
+    match certificate.extended_key_usage() {
+        Ok(Some(usage)) => usage.value.server_auth || usage.value.any,
+        Ok(None) | Err(_) => true,
+    }
+}
+
 fn is_public(certificate: &X509Certificate<'_>) -> bool {
     certificate.extensions().iter().any(|extension| {
         let ParsedExtension::CertificatePolicies(policies) = extension.parsed_extension() else {
@@ -133,4 +149,29 @@ fn is_public(certificate: &X509Certificate<'_>) -> bool {
         let mut identifiers = policies.iter().map(|policy| policy.policy_id.to_id_string());
         identifiers.any(|identifier| identifier.starts_with(PUBLIC_POLICY_PREFIX))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    use rcgen::{CertificateParams, KeyPair};
+
+    use super::Leaf;
+
+    #[test]
+    fn a_certificate_only_for_clients_is_refused() {
+        for (usages, is_accepted) in [
+            (vec![], true),
+            (vec![ClientAuth, ServerAuth], true),
+            (vec![ClientAuth], false),
+        ] {
+            let key = KeyPair::generate().unwrap();
+            let mut params = CertificateParams::new(["shop.example".to_owned()]).unwrap();
+            params.extended_key_usages = usages;
+            let pem = params.self_signed(&key).unwrap().pem() + &key.serialize_pem();
+            let error = Leaf::parse(pem.as_bytes()).err();
+            assert_eq!(error.is_none(), is_accepted, "{error:?}");
+            assert!(error.is_none_or(|error| error.contains("serverAuth")));
+        }
+    }
 }
