@@ -126,6 +126,7 @@ def check_hosts(actor: Actor) -> None:
         with suppress(Refused):
             check_logs(actor, host)
             _check_daemon(actor, host)
+            world.reboot_targets.discard(host)
 
 
 def _check_daemon(actor: Actor, host: str) -> None:
@@ -134,8 +135,11 @@ def _check_daemon(actor: Actor, host: str) -> None:
     now = time.time()
     boot, pid = actor.look(host, "cat /proc/sys/kernel/random/boot_id; pgrep -ox shoald").split()
     last = world.daemons.get(host)
-    if last and last.boot == boot and not Period(last.seen_at, now).overlaps(world.disturbances):
-        require(last.pid == pid, "restarted daemon", f"the daemon of {host} has restarted in a healthy swarm")
+    if last and not Period(last.seen_at, now).overlaps(world.disturbances):
+        if last.boot != boot:
+            require(host in world.reboot_targets, "two reboots", f"{host} has rebooted, although no command named it")
+        else:
+            require(last.pid == pid, "restarted daemon", f"the daemon of {host} has restarted in a healthy swarm")
     world.daemons[host] = Daemon(boot, pid, now)
 
 

@@ -55,6 +55,8 @@ class World:
         # The disturbances that can make a host unreachable.
         self.host_faults: list[Period] = []
         self.reboots: list[Period] = []
+        # The hosts that a reboot has named since they were last inspected.
+        self.reboot_targets: set[str] = set()
         # When each rebooted host was away.
         self.absences: list[Period] = []
         # Interrupted commands that the manual says to run again.

@@ -44,6 +44,7 @@ def rival_reboots(actor: Actor) -> None:
         f"(at {user} shoal {_command(patch, host)} && echo {host} is done)"
         for user, host in zip(USERS, hosts, strict=True)
     ]
+    actor.world.reboot_targets.update(hosts)
     boots = {host: actor.look(host, f"cat {_BOOT_ID}") for host in hosts if actor.is_checked}
     with _maintenance(actor):
         # This succeeds if either command does.
@@ -81,6 +82,8 @@ def _patch_and_confirm(actor: Actor, target: str) -> None:
     world = actor.world
     members = list(world.members)
     marker = f"/root/patched-{actor.step.seed}"
+    # A colleague may add a host just before the command.
+    world.reboot_targets.update(world.hosts.names if target == "--all" else [target])
     actor.shoal(_command(f"cat {_BOOT_ID} >{marker}", target))
     for host in members if target == "--all" else [target]:
         if host in world.members and host not in world.damage:
