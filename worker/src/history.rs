@@ -422,12 +422,13 @@ fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
         // The last status class is 5xx.
         responses: [.., server_errors],
         abandoned,
+        truncated,
         latencies,
         total_micros: latency_micros,
         ..
     } = traffic;
     let totals = Sample {
-        errors: server_errors + abandoned,
+        errors: server_errors + abandoned + truncated,
         latency_micros,
         latencies,
         ..Sample::default()

@@ -30,7 +30,7 @@ use crate::canary::{Observation, requested_side};
 use crate::gauge::Measured;
 use crate::headers;
 use crate::limits::{ATTEMPTS_MAX, CONNECT_TIME, FRESH_TIME, WAKE_TIME};
-use crate::stats::Record;
+use crate::stats::{Counters, Record};
 use crate::table::Rule;
 use crate::upstream::{Backend, Lease, Upstream};
 
@@ -42,6 +42,8 @@ pub(crate) struct Guards {
     /// Counts the request as open, for autoscaling.
     measured: Option<Measured>,
     pub(crate) request: Option<OpenRequest>,
+    /// The counters of the route, if a body that is cut short counts as a failure.
+    pub(crate) route: Option<Arc<Counters>>,
 }
 
 impl Guard for Guards {
@@ -60,6 +62,12 @@ impl Guard for Guards {
     fn on_broken(&mut self) {
         let is_fault_of_task = true;
         Observation::abort(&mut self.observation, is_fault_of_task);
+        if let Some(route) = self.route.take()
+            && let Some(lease) = &self.lease
+        {
+            route.add_truncated();
+            lease.backend.counters.add_truncated();
+        }
     }
 }
 

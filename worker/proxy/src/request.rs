@@ -122,6 +122,11 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
     if is_http2 && is_head && reply.body().is_text() {
         *reply.body_mut() = Body::default();
     }
+    // A client that breaks off its upload breaks the response too, and servers often end an event stream abruptly.
+    let must_be_complete = !has_body && record.patience != Patience::Unlimited;
+    if must_be_complete && !reply.status().is_server_error() {
+        reply.body_mut().guard.route.clone_from(&record.route);
+    }
     logged.status = Some(reply.status());
     reply.body_mut().guard.request = Some(open);
     Ok(reply)

@@ -31,12 +31,15 @@ pub struct Traffic {
     /// and one more bucket counts the slower responses.
     pub latencies: [u64; LATENCY_BOUNDS_MS.len() + 1],
     pub total_micros: u64,
-    /// The latest requests that were meant for a task, and those of them that got a 5xx response or were abandoned.
+    /// The latest requests that were meant for a task, and those of them that failed.
     pub recent_requests: u64,
     pub recent_errors: u64,
     /// The requests whose clients gave up after a long wait. They are among the 4xx responses.
     #[serde(default)]
     pub abandoned: u64,
+    /// The responses that their task cut short. They are counted under their status too, which is below 500.
+    #[serde(default)]
+    pub truncated: u64,
 }
 
 /// The counters of one route or task. [`Traffic`] describes the fields.
@@ -48,6 +51,7 @@ pub(crate) struct Counters {
     latencies: [AtomicU64; LATENCY_BOUNDS_MS.len() + 1],
     total_micros: AtomicU64,
     abandoned: AtomicU64,
+    truncated: AtomicU64,
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
 }
@@ -78,6 +82,14 @@ impl Counters {
         latest.push_back((at, has_failed));
     }
 
+    /// Turns a success into a failure, because its body was cut short after its headers had been counted.
+    pub(crate) fn add_truncated(&self) {
+        self.truncated.fetch_add(1, Relaxed);
+        if let Some((_, has_failed)) = lock(&self.latest).iter_mut().rfind(|(_, has_failed)| !has_failed) {
+            *has_failed = true;
+        }
+    }
+
     /// Returns whether a request was answered after `start`, or shortly before it.
     fn has_answered_around(&self, start: Instant) -> bool {
         lock(&self.latest)
@@ -104,6 +116,7 @@ impl Counters {
             latencies: self.latencies.each_ref().map(|count| count.load(Relaxed)),
             total_micros: self.total_micros.load(Relaxed),
             abandoned: self.abandoned.load(Relaxed),
+            truncated: self.truncated.load(Relaxed),
             recent_requests: latest.len() as u64,
             recent_errors: latest.iter().filter(|(_, has_failed)| *has_failed).count() as u64,
         })

@@ -161,7 +161,8 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
 
 fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
     format!(
-        "At the proxy on {}, {}% of them get a 5xx status, or no answer before the visitor gives up.",
+        "At the proxy on {}, {}% of them get a 5xx status, an incomplete response, or no answer before the visitor \
+         gives up.",
         node_name(tables, rate.node),
         rate.percent
     )

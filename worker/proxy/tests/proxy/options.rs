@@ -293,6 +293,26 @@ async fn recent_requests_show_that_a_route_which_has_worked_now_fails() {
 }
 
 #[tokio::test]
+async fn a_response_that_is_cut_short_has_failed_unless_it_is_an_event_stream() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    for (accept, status) in [("text/event-stream", 200), ("*/*", 200), ("*/*", 500)] {
+        let mut client = proxy.send(&get("/", &format!("Accept: {accept}\n"))).await;
+        let (_, mut task) = proxy.accept().await;
+        task.head().await;
+        task.write(&format!("HTTP/1.1 {status} OK\nContent-Length: 100\n\nstart"))
+            .await;
+        client.response(status).await;
+        drop(task);
+        assert_eq!(client.rest().await, "start");
+    }
+    let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
+    for traffic in [&stats.routes[0], &stats.tasks[0]] {
+        assert_eq!(traffic.truncated, 1);
+        assert_eq!((traffic.recent_errors, traffic.recent_requests), (2, 3));
+    }
+}
+
+#[tokio::test]
 async fn a_path_can_match_inside_a_segment_or_only_with_a_slash() {
     let routes = "http://shop.test,http://shop.test/a";
     let mut proxy = Proxy::start(&format!("{routes} match@/a=prefix allow@/a=10.0.0.0/8")).await;
