@@ -11,4 +11,5 @@ mod task;
 
 pub use service::service;
 pub(crate) use service::status;
+pub(crate) use task::slow_stop;
 pub use task::task;

@@ -240,6 +240,10 @@ pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// The stop grace period if the task sets none. It is swarm mode's default.
 pub const STOP_GRACE: Duration = Duration::from_secs(10);
 
+/// After a task has waited this long for its predecessor to stop, its explanation says how to end that one. It exceeds
+/// the two default grace periods of a routed task.
+pub(crate) const SLOW_STOP: Duration = Duration::from_secs(30);
+
 /// The restart delays of a task that keeps exiting. At the longest, a thousand tasks that never start cost a few log
 /// entries per second, and an external fix is noticed within minutes.
 pub const RESTART_BACKOFF: Backoff = Backoff {

@@ -10,10 +10,10 @@ use shoal_proto::model::{
 use shoal_syntax::human::counted;
 
 use super::{rejoined, remedies};
-use crate::limits::BACKOFF_RESET_AFTER;
+use crate::limits::{BACKOFF_RESET_AFTER, SLOW_STOP};
 use crate::names::{node_name, task_name};
 use crate::predicates::{
-    ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost,
+    ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost, is_stopping,
 };
 use crate::reconcile::isolation::{self, ISOLATION_VERSION};
 use crate::reconcile::liveness::grace_period;
@@ -253,6 +253,8 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     let hold = start_hold(tables, service, task, now)?;
     let mut diagnosis = if hold.stopping.is_empty() {
         awaiting_restart_delay(tables, service, task)
+    } else if let Some((reason, remedy)) = slow_stop(tables, task, now) {
+        Diagnosis::new(Stage::Held, reason).with_remedy(remedy)
     } else {
         let names: Vec<String> = hold.stopping.iter().map(|id| format!("task {id}")).collect();
         let reason = format!("waiting for earlier tasks in its slot to stop: {}", names.join(", "));
@@ -268,6 +270,30 @@ fn held(tables: &Tables, task: &Task, now: Timestamp) -> Option<Diagnosis> {
     }
     diagnosis.until = Some(hold.until);
     Some(diagnosis)
+}
+
+/// Returns the reason and the remedy if the task has waited long for an earlier one that is still stopping.
+pub(crate) fn slow_stop(tables: &Tables, task: &Task, now: Timestamp) -> Option<(String, String)> {
+    if task.desired != TaskState::Ready || now.since(task.meta.created_at) < SLOW_STOP {
+        return None;
+    }
+    let slot = tables.slot_tasks((task.service, Slot::of(task)));
+    let earlier = slot.into_iter().find(|other| is_stopping(tables, other))?;
+    let node = tables.node(earlier.node?)?;
+    if node.status.state != NodeState::Ready {
+        return None;
+    }
+    let node = node_name(tables, node.id);
+    let container = earlier.status.container_id.as_ref()?.get(..12)?;
+    let state = if earlier.status.draining {
+        "still has open requests"
+    } else {
+        "has not exited after its stop signal"
+    };
+    Some((
+        format!("waiting for the earlier task on {node}, which {state} and is killed only after its stop grace period"),
+        format!("if its work may be cut short, end its container on {node}: kill {container}"),
+    ))
 }
 
 /// Explains a task that waits for its restart delay, or for the backoff that applies if its spec sets no delay.

@@ -23,7 +23,7 @@ use super::rollbacks::{
 };
 use super::server_changes::{ambiguous_server, competing_client, recreated_server};
 use super::slots::Slots;
-use super::task_fixes::{is_safe_to_paste, logs_command};
+use super::task_fixes::{for_slow_stop, is_safe_to_paste, logs_command};
 use super::undo::service_rollback;
 use super::workloads::has_raised_limit;
 use crate::alerts::causes;
@@ -58,6 +58,10 @@ pub(super) fn likely_cause(
     if label_advice.is_none()
         && let Some(found) = removed_dependency(tables, service).or_else(|| declared.find_map(without_tasks))
     {
+        return found;
+    }
+    // A rollback would wait for the same task.
+    if let Some(found) = awaited_stop(check, service) {
         return found;
     }
     let since = failing_since(check, url, fault);
@@ -131,6 +135,18 @@ pub(super) fn likely_cause(
     let (mut causes, fixes): (Vec<String>, Vec<String>) = leads.into_iter().unzip();
     causes.retain(|cause| !cause.is_empty());
     (causes.join(" "), fixes.join(" "))
+}
+
+/// Returns the cause and the fix if the site's only running tasks are stopping, and their replacements wait for that.
+fn awaited_stop(check: &Check<'_>, service: &Service) -> Option<(String, String)> {
+    let tables = check.tables;
+    let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
+    if live.any(|task| task.status.state == TaskState::Running) {
+        return None;
+    }
+    tables
+        .service_tasks(service.id)
+        .find_map(|task| for_slow_stop(tables, &service.spec, task, check.now))
 }
 
 /// Returns whether the site, or a service that it may need, got a release after its errors were recorded, so recently

@@ -823,6 +823,9 @@ impl AvailabilityRules<'_> {
         {
             return (describe_failure(tables, task), format!("{restart} Otherwise {remedy}."));
         }
+        if let Some(found) = task_fixes::for_slow_stop(tables, &self.service.spec, task, check.now) {
+            return found;
+        }
         if task.status.state == TaskState::Pending {
             check.work += tables.nodes().count();
         }

@@ -9,6 +9,7 @@ use super::error_remedies::remedy_in;
 use super::slots::{lacks_command, may_quote_environment, node_of, was_stopped_by_worker};
 use crate::constraint::Constraint;
 use crate::explain::remedies::{for_health_check, in_compose_file, send_edits};
+use crate::explain::slow_stop;
 use crate::limits::DEPENDENCIES_NAMED_MAX;
 use crate::names::node_name;
 use crate::plan::tasks::new_task;
@@ -343,10 +344,21 @@ fn keep_flag(spec: &ServiceSpec, command: &str) -> String {
 fn split_command(remedy: &str) -> Option<(&str, &str)> {
     let (step, command) = remedy.rsplit_once(": ")?;
     let command = command.strip_prefix("shoal ").unwrap_or(command);
-    let is_command = ["node update ", "node rm ", "service update ", "service move "]
+    let is_command = ["kill ", "node update ", "node rm ", "service update ", "service move "]
         .into_iter()
         .any(|start| command.starts_with(start));
     (is_command && !command.contains(", ") && is_safe_command(command)).then_some((step, command))
+}
+
+/// Returns the cause and the fix for a task that has waited long for its predecessor to stop.
+pub(super) fn for_slow_stop(
+    tables: &Tables,
+    spec: &ServiceSpec,
+    task: &Task,
+    now: Timestamp,
+) -> Option<(String, String)> {
+    let (reason, remedy) = slow_stop(tables, task, now)?;
+    Some((format!("A new task is {reason}."), for_waiting(spec, &remedy)))
 }
 
 /// Returns the fix for a service that has more replicas than there are nodes with its host port free.

@@ -282,6 +282,12 @@ fn next_status(task: &Task, image: &str, now: Timestamp) -> Option<TaskStatus> {
     let state = match task.status.state {
         state if state < TaskState::Assigned || state.is_terminal() => return None,
         _ if task.desired == TaskState::Ready => return None,
+        _ if task.desired > TaskState::Complete && image == "never-stops" => {
+            return Some(TaskStatus {
+                container_id: Some("0123456789abcdef".to_owned()),
+                ..TaskStatus::new(TaskState::Running, "", now)
+            });
+        }
         _ if task.desired > TaskState::Complete => TaskState::Shutdown,
         _ if image.contains("gone") => {
             return Some(TaskStatus {

@@ -1,10 +1,12 @@
 //! Incidents whose cause lies outside the failing service.
 
+use std::time::Duration;
+
 use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, Availability, ControlRequest, DiskFault, FailingRoute, HealthReport, IpamConfig, Mount, MountKind,
-    NetworkAttachmentSpec, NetworkSpec, PathFaults, Rollback, Rule, ServiceMode, ServiceSpec,
+    NetworkAttachmentSpec, NetworkSpec, PathFaults, Rollback, Rule, ServiceMode, ServiceSpec, UpdateOrder,
 };
 
 use super::causes::{expect, labelled};
@@ -580,4 +582,25 @@ fn errors_that_outlast_a_site_s_outage_are_announced_once_the_rate_is_current() 
     assert_eq!(swarm.announced(), []);
     swarm.wait(200);
     assert_eq!(swarm.announced().len(), 1);
+}
+
+#[test]
+fn an_outage_during_a_slow_stop_names_the_earlier_task_instead_of_the_release() {
+    let site = |image: &str| {
+        let mut spec = in_stack("shop", "web", with_routes(&[SITE], service(image, 1)));
+        spec.task.container.stop_grace_period = Some(Duration::from_hours(1));
+        spec.update.order = UpdateOrder::StopFirst;
+        spec
+    };
+    let mut swarm = Swarm::new();
+    swarm.release(site("never-stops"), false);
+    swarm.wait(600);
+    swarm.release(site("web"), false);
+    swarm.wait(10);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(200);
+    swarm.assert_outage("has not exited after its stop signal");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("`shoal kill 0123456789ab`"), "{fix}");
+    assert!(!fix.contains("rollback"), "{fix}");
 }
