@@ -563,6 +563,7 @@ impl AvailabilityRules<'_> {
         let servers = self.dependencies.servers_of(service);
         let mut advice = task_fixes::for_failed(tables, &service.spec, task, &servers);
         let further = [
+            task_fixes::for_overlap(tables, &service.spec, task),
             remedies::more_processes(&service.spec),
             for_damaged_files(tables, &task.service_name, task.slot),
         ];

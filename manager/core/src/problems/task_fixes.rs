@@ -13,9 +13,10 @@ use crate::explain::slow_stop;
 use crate::limits::DEPENDENCIES_NAMED_MAX;
 use crate::names::node_name;
 use crate::plan::tasks::new_task;
+use crate::predicates::is_live;
 use crate::reconcile::compose::HOST_WENT_DOWN;
 use crate::reconcile::scheduler::evaluate_filters;
-use crate::store::mounts::data_paths;
+use crate::store::mounts::{data_paths, writes_local_data};
 use crate::store::{Slot, Tables};
 
 /// Returns the fix for a task that its node's state keeps from starting.
@@ -186,6 +187,23 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         Some(remedy) => format!("{remedy} {logs}"),
         None => logs,
     }
+}
+
+/// Returns a remedy if the task has failed beside the one that it should replace, and both write to the node's data.
+pub(super) fn for_overlap(tables: &Tables, spec: &ServiceSpec, task: &Task) -> Option<String> {
+    let slot = tables.slot_tasks((task.service, Slot::of(task)));
+    let has_predecessor = slot.iter().any(|other| {
+        let is_running = is_live(other) && other.status.state == TaskState::Running;
+        is_running && other.node == task.node && other.meta.created_at < task.meta.created_at
+    });
+    if !has_predecessor || !writes_local_data(&task.spec) {
+        return None;
+    }
+    let command = format!("shoal service update --update-order stop-first {}", spec.name);
+    Some(format!(
+        "the earlier task still uses the same data; if the new one cannot get its lock, run `{command}`{}",
+        keep_flag(spec, &command)
+    ))
 }
 
 /// Completes the fix for a task that its restart policy does not replace.

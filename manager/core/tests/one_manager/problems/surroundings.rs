@@ -604,3 +604,20 @@ fn an_outage_during_a_slow_stop_names_the_earlier_task_instead_of_the_release() 
     assert!(fix.contains("`shoal kill 0123456789ab`"), "{fix}");
     assert!(!fix.contains("rollback"), "{fix}");
 }
+
+#[test]
+fn a_task_that_fails_beside_its_predecessor_on_one_volume_may_lack_a_lock() {
+    for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
+        let mut spec = on_worker(with_volume(service("web", 1)));
+        spec.update.order = order;
+        let mut swarm = Swarm::new();
+        swarm.release(in_stack("shop", "web", spec.clone()), false);
+        swarm.wait(600);
+        "crash".clone_into(&mut spec.task.container.image);
+        swarm.release(in_stack("shop", "web", spec), false);
+        swarm.wait(200);
+        let fix = &swarm.announced()[0].problem.fix;
+        let has_advice = fix.contains("`shoal service update --update-order stop-first shop_web`");
+        assert_eq!(has_advice, order == UpdateOrder::StartFirst, "{fix}");
+    }
+}
