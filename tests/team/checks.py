@@ -171,4 +171,6 @@ def home(actor: Actor, project: Project) -> str:
     for task in actor.rows(f"service ps {project.service}"):
         if task["Node"] in actor.world.members:
             return str(task["Node"])
-    raise Skipped(f"{project.service} has no task on a node")
+    details = f"{project.service} has no task on a node"
+    require(project.stop or not actor.is_undisturbed, "wrong replicas", details)
+    raise Skipped(details)

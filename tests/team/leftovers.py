@@ -14,7 +14,7 @@ _REMOVE_UNUSED = "shoal volume rm --force unused; shoal network ls -q --filter n
 # network with the ID 0x1000.
 _INSPECT = r"""
 set +e
-shoal ps --all --format 'container {{.Names}}'
+shoal ps --all --format 'container {{.Names}}' || echo 'the containers cannot be listed'
 shoal network ls --format 'network {{.Name}}' | grep -E 'shop|notes'
 for program in serve httpd restic; do pgrep --list-full --exact $program; done
 findmnt --list --noheadings --output TARGET | grep -E '^/(var/lib|run)/shoal/' | grep -v '/bpf$'
