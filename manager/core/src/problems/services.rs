@@ -531,11 +531,14 @@ impl AvailabilityRules<'_> {
         let Some(task) = self.slots.last_failed() else {
             return logs_advice(self.name);
         };
-        let advice = remedies::for_task(spec, task)
+        let mut advice = remedies::for_task(spec, task)
             .map(|remedy| sentence(&remedy))
             .or_else(|| task_fixes::on_node(tables, task))
             .or_else(|| task_fixes::for_rejected(tables, spec, task))
             .unwrap_or_else(|| self.exit_advice(tables, task));
+        if let Some(overlap) = task_fixes::for_overlap(tables, spec, task) {
+            advice = format!("{advice} {overlap}");
+        }
         if self.is_final(tables, task) {
             return task_fixes::with_restart(spec, task, &advice);
         }
@@ -563,7 +566,6 @@ impl AvailabilityRules<'_> {
         let servers = self.dependencies.servers_of(service);
         let mut advice = task_fixes::for_failed(tables, &service.spec, task, &servers);
         let further = [
-            task_fixes::for_overlap(tables, &service.spec, task),
             remedies::more_processes(&service.spec),
             for_damaged_files(tables, &task.service_name, task.slot),
         ];

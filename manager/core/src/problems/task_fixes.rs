@@ -189,19 +189,19 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
     }
 }
 
-/// Returns a remedy if the task has failed beside the one that it should replace, and both write to the node's data.
+/// Returns the fix if the task has failed beside the one that it should replace, and both write to the node's data.
 pub(super) fn for_overlap(tables: &Tables, spec: &ServiceSpec, task: &Task) -> Option<String> {
     let slot = tables.slot_tasks((task.service, Slot::of(task)));
     let has_predecessor = slot.iter().any(|other| {
         let is_running = is_live(other) && other.status.state == TaskState::Running;
         is_running && other.node == task.node && other.meta.created_at < task.meta.created_at
     });
-    if !has_predecessor || !writes_local_data(&task.spec) {
+    if task.status.state == TaskState::Rejected || !has_predecessor || !writes_local_data(&task.spec) {
         return None;
     }
     let command = format!("shoal service update --update-order stop-first {}", spec.name);
     Some(format!(
-        "the earlier task still uses the same data; if the new one cannot get its lock, run `{command}`{}",
+        "The earlier task still uses the same data. If the new one cannot get its lock, run `{command}`{}.",
         keep_flag(spec, &command)
     ))
 }

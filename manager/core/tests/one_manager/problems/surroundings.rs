@@ -613,7 +613,7 @@ fn a_task_that_fails_beside_its_predecessor_on_one_volume_may_lack_a_lock() {
         let mut swarm = Swarm::new();
         swarm.release(in_stack("shop", "web", spec.clone()), false);
         swarm.wait(600);
-        "crash".clone_into(&mut spec.task.container.image);
+        "error-migration".clone_into(&mut spec.task.container.image);
         swarm.release(in_stack("shop", "web", spec), false);
         swarm.wait(200);
         let fix = &swarm.announced()[0].problem.fix;
