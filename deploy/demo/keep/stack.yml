@@ -77,7 +77,16 @@ services:
 
   report:
     <<: *service
-    command: sh -c 'orders=$$(timeout 5 wget -q -O - http://db/orders) && echo "$$orders orders so far"'
+    # The first run can be due before the database has started.
+    command:
+      - sh
+      - -c
+      - |
+        for attempt in $$(seq 10); do
+          orders=$$(timeout 5 wget -q -O - http://db/orders) && exec echo "$$orders orders so far"
+          sleep 3
+        done
+        exit 1
     networks: [back]
     deploy:
       mode: replicated-job
