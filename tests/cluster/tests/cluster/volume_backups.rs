@@ -469,8 +469,11 @@ fn a_daemon_that_is_killed_while_it_creates_a_repository_does_not_create_it_twic
     let restic = run_ok("sh", &["-ec", pause, &swarm.hosts[0].pid().unwrap().to_string()]);
     swarm.hosts[0].kill();
     swarm.hosts[0].start_daemon();
-    // The new daemon gets the time for a second `restic init`.
-    std::thread::sleep(Duration::from_secs(6));
+    // Both the removal of leftovers and the new backup keep the directory open while they wait for its lock.
+    let count_waiters = "ls -l /proc/$0/fd | grep -c work-init- || true";
+    let daemon = swarm.hosts[0].pid().unwrap().to_string();
+    let waiters = || run_ok("sh", &["-c", count_waiters, &daemon]).trim().to_owned();
+    wait_until_eq("the number of waiters for the lock", TIMEOUT, &"2", waiters);
     run_ok("sh", &["-c", "kill -CONT $0", &restic]);
 
     assert_has(swarm.hosts[0].shoal_line("backup create app").ok(), "created backup");
