@@ -307,8 +307,10 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
             Rule::RouteCertificateExpiring,
             format!("is valid only until {}", utc(at)),
         ),
-        Some(_) if status.is_incomplete => (Rule::RouteCertificateProblem, "has an incomplete chain".to_owned()),
-        Some(_) => (Rule::RouteCertificateProblem, "is not being renewed".to_owned()),
+        Some(_) => {
+            let state = status.defect.unwrap_or("is not being renewed");
+            (Rule::RouteCertificateProblem, state.to_owned())
+        }
         None => (Rule::RouteCertificateProblem, "cannot be obtained".to_owned()),
     };
     // The host may have no route for its root.
@@ -356,7 +358,7 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
     if let Some((cause, fix)) = removed_certificate(service, host) {
         finding.add_likely_cause(&cause, &fix);
     }
-    if has_expired || status.is_incomplete {
+    if has_expired || status.defect.is_some() {
         finding.problem.severity = Severity::Critical;
         finding.delay = ROUTE_DOWN_DELAY;
     } else if status.not_after.is_none() {

@@ -27,20 +27,16 @@ pub struct Leaf {
     /// A public CA issued it, and the chain lacks the issuer's certificate. Public CAs never sign with a root, so
     /// clients need that certificate. A private CA may do so, and its chains are not judged.
     pub(crate) lacks_intermediate: bool,
+    pub(crate) is_for_servers: bool,
 }
 
 impl Leaf {
     /// Parses a chain, and checks that the key in the same PEM belongs to its first certificate.
     ///
     /// # Errors
-    /// Fails with a message for the user unless the PEM has a server's chain and its key.
+    /// Fails with a message for the user unless the PEM has a chain and its key.
     pub fn parse(pem: &[u8]) -> Result<Self, String> {
         let leaf = Self::without_key(pem)?;
-        if !is_for_servers(&leaf.der) {
-            return Err(
-                "its extended key usage lacks serverAuth, so clients refuse it: get a server certificate".to_owned(),
-            );
-        }
         let key = PrivateKeyDer::from_pem_slice(text::pem(pem).as_bytes()).map_err(|_| "it has no valid key in PEM")?;
         match CertifiedKey::from_der(vec![leaf.der.clone()], key, &rustls::crypto::ring::default_provider()) {
             Ok(_) => Ok(leaf),
@@ -50,7 +46,7 @@ impl Leaf {
         }
     }
 
-    /// Like [`Self::parse`], but checks neither the purpose nor the key, which is slow.
+    /// Like [`Self::parse`], but skips the check of the key, which is slow.
     pub(crate) fn without_key(pem: &[u8]) -> Result<Self, String> {
         // Drop the parser's error, because it can quote the file, which holds a private key.
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::pem(pem).as_bytes()).collect();
@@ -86,7 +82,19 @@ impl Leaf {
             not_after,
             issuer_not_after,
             lacks_intermediate,
+            is_for_servers: is_for_servers(&parsed),
         })
+    }
+
+    /// Returns why clients that verify the certificate reject it, to follow "the certificate".
+    pub(crate) fn defect(&self) -> Option<&'static str> {
+        if !self.is_for_servers {
+            Some("is not for servers")
+        } else if self.lacks_intermediate {
+            Some("has an incomplete chain")
+        } else {
+            None
+        }
     }
 
     /// Returns whether a client would accept the certificate for the host, which may be a wildcard. Any certificate
@@ -131,10 +139,7 @@ impl Leaf {
 }
 
 /// A certificate without an extended key usage is for any purpose.
-fn is_for_servers(der: &CertificateDer<'_>) -> bool {
-    let Ok((_, certificate)) = parse_x509_certificate(der) else {
-        return false;
-    };
+fn is_for_servers(certificate: &X509Certificate<'_>) -> bool {
     match certificate.extended_key_usage() {
         Ok(Some(usage)) => usage.value.server_auth || usage.value.any,
         Ok(None) | Err(_) => true,
@@ -159,19 +164,17 @@ mod tests {
     use super::Leaf;
 
     #[test]
-    fn a_certificate_only_for_clients_is_refused() {
-        for (usages, is_accepted) in [
-            (vec![], true),
-            (vec![ClientAuth, ServerAuth], true),
-            (vec![ClientAuth], false),
+    fn a_certificate_only_for_clients_has_a_defect() {
+        for (usages, defect) in [
+            (vec![], None),
+            (vec![ClientAuth, ServerAuth], None),
+            (vec![ClientAuth], Some("is not for servers")),
         ] {
             let key = KeyPair::generate().unwrap();
             let mut params = CertificateParams::new(["shop.example".to_owned()]).unwrap();
             params.extended_key_usages = usages;
             let pem = params.self_signed(&key).unwrap().pem() + &key.serialize_pem();
-            let error = Leaf::parse(pem.as_bytes()).err();
-            assert_eq!(error.is_none(), is_accepted, "{error:?}");
-            assert!(error.is_none_or(|error| error.contains("serverAuth")));
+            assert_eq!(Leaf::parse(pem.as_bytes()).unwrap().defect(), defect);
         }
     }
 }

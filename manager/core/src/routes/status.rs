@@ -20,8 +20,8 @@ pub struct CertificateStatus {
     pub problem: String,
     /// The same problem in two parts, if a command repairs it.
     pub(crate) repair: Option<Repair>,
-    /// The chain lacks an intermediate certificate, so many clients reject it.
-    pub(crate) is_incomplete: bool,
+    /// See [`Leaf::defect`].
+    pub(crate) defect: Option<&'static str>,
 }
 
 /// Two clauses: what is wrong, and what to run.
@@ -68,7 +68,7 @@ pub fn certificate_status(
         CertificateSource::Secret(_) => "secret",
     };
     let mut repair = None;
-    let mut is_incomplete = false;
+    let mut defect = None;
     // What is known about the source overrides the state of the stored certificate.
     match source {
         CertificateSource::SwarmCa => {}
@@ -98,7 +98,7 @@ pub fn certificate_status(
         CertificateSource::Secret(secret) => {
             let secret = secret?;
             let leaf = parse(secret);
-            is_incomplete = leaf.as_ref().is_ok_and(|leaf| leaf.lacks_intermediate);
+            defect = leaf.as_ref().ok().and_then(Leaf::defect);
             repair = repair_of_supplied(&secret.spec.name, &leaf, host, now);
             problem.clear();
             not_after = leaf.and_then(|leaf| leaf.expiry_for(host)).ok();
@@ -122,7 +122,7 @@ pub fn certificate_status(
         next_attempt,
         problem,
         repair,
-        is_incomplete,
+        defect,
     })
 }
 
@@ -138,7 +138,9 @@ fn repair_of_supplied(name: &str, leaf: &Result<Leaf, String>, host: &str, now: 
         Ok(at) => at < now + CERTIFICATE_EXPIRY_NOTICE,
         Err(error) => return invalid(&error),
     };
-    if expires_soon && leaf.outlives_issuer() {
+    if !leaf.is_for_servers {
+        invalid("its extended key usage lacks serverAuth, so clients reject it")
+    } else if expires_soon && leaf.outlives_issuer() {
         let cause = "that is the expiry of its issuer's certificate in the chain, which Shoal does not renew";
         Some(Repair::new(cause, &remedy))
     } else if expires_soon {
