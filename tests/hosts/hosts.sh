@@ -5,6 +5,8 @@ set -euo pipefail
 
 name=${SHOAL_HOSTS:-shoal-hosts}
 state=/tmp/$name
+# `down` deletes the directory only if it has this file.
+marker=$state/created-by-hosts.sh
 self=$(readlink -f "$0")
 here=$(dirname "$self")
 subnet=10.97.0
@@ -263,6 +265,7 @@ up() {
     mapfile -t hosts < <(seq -f host%g "$1")
     if [ $create = create_vm ] && ! command -v qemu-system-x86_64 >/dev/null; then fail "install qemu-system-x86"; fi
     mkdir -m 700 "$state" 2>/dev/null || fail "$state exists; remove it with: SHOAL_HOSTS=$name $0 down"
+    : >"$marker"
     trap down EXIT
     umask 022
     debian=$("$here/../scripts/debian-root.sh" "${root_options[@]}")
@@ -296,6 +299,7 @@ run_on() {
 
 down() {
     is_up || return 0
+    [ -e "$marker" ] || fail "$state holds no test hosts; give SHOAL_HOSTS another name"
     # Remove whatever exists, also after a partial start.
     set +e
     local spaces space pids
