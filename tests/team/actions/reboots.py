@@ -58,6 +58,7 @@ def rival_reboots(actor: Actor) -> None:
             actor.confirm(host in patches, f"the command has not run on {host}")
             if actor.is_checked:
                 actor.confirm(actor.look(host, f"cat {_BOOT_ID}") != boots[host], f"{host} has not rebooted")
+                _check_absence(actor, host, marker)
 
 
 def _patch_period(actor: Actor, host: str, marker: str) -> Period | None:
@@ -91,12 +92,18 @@ def _patch_and_confirm(actor: Actor, target: str) -> None:
 
 
 def _confirm_reboot(actor: Actor, host: str, marker: str) -> None:
-    world = actor.world
     boots = actor.look(host, f"cat {_BOOT_ID} {marker} || true").split()
     actor.confirm(len(boots) == 2, f"the command has not run on {host}")
     actor.confirm(boots[0] != boots[1], f"{host} has not rebooted")
-    if not world.has_host_fault:
-        patched, booted = actor.look(host, f"stat -c %.3Y {marker} /run/sshd.pid").split()
-        absence = Period(float(patched), float(booted))
-        require(not absence.overlaps(world.absences), "two reboots", f"{host} rebooted together with another host")
-        world.absences.append(absence)
+    _check_absence(actor, host, marker)
+
+
+def _check_absence(actor: Actor, host: str, marker: str) -> None:
+    """The host was away from its patch's last write to the marker until its boot. No other host may have been."""
+    world = actor.world
+    if world.has_host_fault:
+        return
+    patched, booted = actor.look(host, f"stat -c %.3Y {marker} /run/sshd.pid").split()
+    absence = Period(float(patched), float(booted))
+    require(not absence.overlaps(world.absences), "two reboots", f"{host} rebooted together with another host")
+    world.absences.append(absence)
