@@ -144,7 +144,9 @@ def _check_daemon(actor: Actor, host: str) -> None:
 
 
 def check_logs(actor: Actor, host: str) -> None:
-    logs = "/var/log/shoald.log $(find /var/lib/shoal /run/shoal -name keeper.log -o -name output.log)"
+    # The proxy's standard error goes to its access log, and that of the other helpers to output.log.
+    names = "-name keeper.log -o -name 'output.log*' -o -name 'access.log*'"
+    logs = f"/var/log/shoald.log $(find /var/lib/shoal /run/shoal {names})"
     panics = actor.look(host, f"grep --text -A 2 'panicked at' {logs} || true")
     require(not panics, "panic", f"on {host}: {panics}")
 
