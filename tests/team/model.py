@@ -66,6 +66,13 @@ class Restore:
     later_records: set[Record]
 
 
+@dataclass(frozen=True)
+class Failover:
+    loss: Period
+    # When it can have happened.
+    period: Period
+
+
 @dataclass
 class Site:
     name: str
@@ -74,8 +81,8 @@ class Site:
     # In order, and never two at once.
     visits: list[Visit] = field(default_factory=list)
     announced_losses: list[Period] = field(default_factory=list)
-    # Those of them that a failover has announced.
-    failovers: list[Period] = field(default_factory=list)
+    # Their losses are among the announced ones.
+    failovers: list[Failover] = field(default_factory=list)
     last_restore: Restore | None = None
     # When it may be down without an alert, as after `compose stop`.
     excuses: list[Period] = field(default_factory=list)
@@ -104,9 +111,9 @@ def check_restore(site: Site, records: set[Record]) -> None:
 
 def check_failovers(site: Site, absences: list[Period]) -> None:
     """A failover may lose writes only while a host may be away. Until then, the standby copy was current."""
-    for loss in site.failovers:
-        recent = Period(loss.end - limits.EVENT_DELAY, loss.end)
-        began = min((period.start for period in absences if period.overlaps([recent])), default=math.inf)
+    for failover in site.failovers:
+        loss = failover.loss
+        began = min((period.start for period in absences if period.overlaps([failover.period])), default=math.inf)
         details = f"a failover of {site.name} at {clock(loss.end)} gave up the writes since {clock(loss.start)}"
         require(loss.start > began - limits.STANDBY_AGE, "lost write", details)
 

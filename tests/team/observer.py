@@ -5,8 +5,8 @@ import threading
 from pathlib import Path
 from typing import Any
 
-from . import messages
-from .model import Alert, Period, Site, Visit, parse_time
+from . import limits, messages
+from .model import Alert, Failover, Period, Site, Visit, parse_time
 
 
 class Observer:
@@ -52,4 +52,4 @@ class Observer:
             for site in self._sites.values():
                 if site.stack == data["subject"]["stack"]:
                     site.announced_losses.append(Period(since, time))
-                    site.failovers.append(Period(since, time))
+                    site.failovers.append(Failover(Period(since, time), Period(time - limits.EVENT_DELAY, time)))

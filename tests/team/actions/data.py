@@ -8,7 +8,7 @@ from .. import checks, damage, limits, messages
 from ..actor import Actor, succeeded
 from ..errors import Refused, Skipped, require
 from ..hosts import LAPTOP_ADDRESS
-from ..model import Period, Record, Restore, parse_time
+from ..model import Failover, Period, Record, Restore, parse_time
 from ..projects import Backup, Project
 
 STORAGE = f"{LAPTOP_ADDRESS}:8000"
@@ -80,6 +80,7 @@ def switch(actor: Actor, project: Project, command: str, requested: float | None
     loss = world.until_settled(float("inf"))
     project.data.announced_losses.append(loss)
     project.expected.pop("setting", None)
+    start = time.time()
     result = actor.attempt(command)
     since = messages.loss_since(result.output)
     may_continue = result.code != 0 and not actor.is_undisturbed
@@ -91,7 +92,8 @@ def switch(actor: Actor, project: Project, command: str, requested: float | None
     if since and (may_continue or result.code == 0):
         loss.start = since
         if command.startswith("service failover"):
-            project.data.failovers.append(Period(since, time.time()))
+            end = time.time()
+            project.data.failovers.append(Failover(Period(since, end), Period(start, end)))
     return succeeded(result).output
 
 
@@ -102,7 +104,7 @@ def _writes_after(actor: Actor, project: Project, chosen: Backup, until: float) 
 
 def _writes_before(project: Project, chosen: Backup) -> set[Record]:
     # The message of an automatic failover can arrive after the backup.
-    losses = chosen.losses + project.data.failovers
+    losses = chosen.losses + [failover.loss for failover in project.data.failovers]
     visits = project.data.acknowledged(parse_time(chosen.time))
     return {visit.record for visit in visits if not visit.period.overlaps(losses)}
 

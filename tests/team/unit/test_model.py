@@ -45,9 +45,9 @@ class Writes(unittest.TestCase):
 
     def test_a_failover_excuses_only_writes_from_shortly_before_a_fault(self) -> None:
         site = site_with([])
-        site.failovers.append(Period(1000, 2000))
+        site.failovers.append(model.Failover(Period(1000, 2000), Period(1995, 2000)))
         model.check_failovers(site, [Period(1010)])
-        for absences in ([], [Period(0, 900)], [Period(0, 900), Period(1900)]):
+        for absences in ([], [Period(0, 900)], [Period(1010, 1990)], [Period(0, 900), Period(1900)]):
             self.assertRaisesRegex(Failure, "lost write", model.check_failovers, site, absences)
 
     def test_a_writer_never_returns(self) -> None:
