@@ -240,8 +240,8 @@ pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// The stop grace period if the task sets none. It is swarm mode's default.
 pub const STOP_GRACE: Duration = Duration::from_secs(10);
 
-/// After a task has waited this long for its predecessor to stop, its explanation says how to end that one. It exceeds
-/// the two default grace periods of a routed task.
+/// After a task has waited this long for its predecessor to stop, its explanation says how to kill the predecessor. This
+/// is longer than the two default grace periods of a routed task.
 pub(crate) const SLOW_STOP: Duration = Duration::from_secs(30);
 
 /// The restart delays of a task that keeps exiting. At the longest, a thousand tasks that never start cost a few log

@@ -80,9 +80,9 @@ fn list_or_init(job: &Job, restic: &Restic) -> Result<Vec<BackupEntry>, StepErro
     }
 }
 
-/// Creates the repository, unless the lock's last holder has. restic refuses to create a repository over another, but
-/// checks that seconds before it writes, so two at once leave one that nobody can open. The process inherits the lock,
-/// because it outlives a daemon that is killed.
+/// Creates the repository, unless the previous holder of the lock has created it. `restic init` checks for an existing
+/// repository several seconds before it writes, so two concurrent runs can corrupt the repository. The restic process
+/// inherits the lock, because it outlives a daemon that is killed.
 fn init_unless_created(job: &Job, restic: &Restic, directory: &LockedDirectory) -> Result<Vec<BackupEntry>, StepError> {
     match list(job, restic) {
         Err(StepError(reason)) if says_repository_is_missing(&reason) => {

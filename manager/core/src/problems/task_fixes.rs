@@ -189,7 +189,7 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
     }
 }
 
-/// Returns the fix if the task has failed beside the one that it should replace, and both write to the node's data.
+/// Returns the fix if the task has failed while its predecessor still runs on the same node and the same data.
 pub(super) fn for_overlap(tables: &Tables, spec: &ServiceSpec, task: &Task) -> Option<String> {
     let slot = tables.slot_tasks((task.service, Slot::of(task)));
     let has_predecessor = slot.iter().any(|other| {

@@ -86,7 +86,7 @@ impl Leaf {
         })
     }
 
-    /// Returns why clients that verify the certificate reject it, to follow "the certificate".
+    /// Returns why clients reject the certificate, as the end of a sentence that begins with "The certificate".
     pub(crate) fn defect(&self) -> Option<&'static str> {
         if !self.is_for_servers {
             Some("is not for servers")
