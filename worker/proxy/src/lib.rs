@@ -32,6 +32,7 @@ mod page;
 mod path;
 mod pause;
 mod probe;
+mod probe_url;
 mod prober;
 mod proxy_protocol;
 mod rate_limit;

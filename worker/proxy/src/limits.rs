@@ -182,5 +182,8 @@ pub(crate) const ROUTE_PROBES_PER_SERVICE: usize = 4;
 /// A probe stops reading the answer's body after this much.
 pub(crate) const ROUTE_PROBE_BODY_BYTES: usize = 64 << 10;
 
+/// A probe that is redirected more often is in a loop. Browsers have the same limit.
+pub(crate) const ROUTE_PROBE_REDIRECTS_MAX: usize = 20;
+
 /// The failing and slow routes that a node reports. The leader accepts no more.
 pub(crate) const ROUTE_PROBE_FINDINGS_MAX: usize = 1000;

@@ -43,6 +43,11 @@ impl Matched<'_> {
         if self.is_handed_over {
             return Ok(());
         }
+        self.require_main_site()
+    }
+
+    /// Redirects to HTTPS and to the main host.
+    pub(crate) fn require_main_site(&self) -> Result<(), Answer> {
         match self.other_site() {
             Some(site) => Err(page::redirect(
                 StatusCode::PERMANENT_REDIRECT,

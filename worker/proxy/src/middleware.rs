@@ -187,7 +187,7 @@ fn admit(
 
 /// Answers a request to a route with `redirect-to`. The request's query is kept, and so is the rest of its path if the
 /// route asks for that.
-fn redirect(matched: &Matched<'_>, target: &Redirect, method: &Method) -> Answer {
+pub(crate) fn redirect(matched: &Matched<'_>, target: &Redirect, method: &Method) -> Answer {
     let fragment_start = target.location.find('#').unwrap_or(target.location.len());
     let (address, fragment) = target.location.split_at(fragment_start);
     let mut location = address.to_owned();

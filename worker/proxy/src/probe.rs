@@ -3,24 +3,30 @@
 //! No client's request comes here, so no header or address can make one a probe. A probe skips the route's guards, and
 //! only its outcome leaves the proxy. It uses copies of the stable version's backends, so the counters, the load
 //! balancer, canaries and autoscaling never see it.
+//!
+//! It follows redirects through the proxy's own table, and so never resolves a name. It asks only its own service's
+//! tasks.
 
 use std::future::poll_fn;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use hyper::body::Body as _;
-use hyper::header::{ACCEPT, HeaderValue, LOCATION, SET_COOKIE, USER_AGENT};
-use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
-use shoal_proto::model::{ProbeFault, ProbeFinding, Route, RouteProbe};
+use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
+use hyper::{HeaderMap, Method, Request, StatusCode};
+use shoal_proto::model::{ProbeFault, ProbeFinding, Route, RouteProbe, normalize_path};
 use tokio::time::timeout;
 
 use crate::body::Body;
 use crate::forward::Forward;
 use crate::forward_auth::AuthRequest;
-use crate::limits::{ATTEMPTS_MAX, AUTH_TIME, ROUTE_PROBE_BODY_BYTES};
+use crate::limits::{ATTEMPTS_MAX, AUTH_TIME, ROUTE_PROBE_BODY_BYTES, ROUTE_PROBE_REDIRECTS_MAX};
 use crate::matched::Matched;
+use crate::middleware;
+use crate::page::Answer;
+use crate::probe_url::{Redirect, Url};
 use crate::state::Origin;
 use crate::stats::{Counters, Patience, Record};
 use crate::table::{Rule, Table};
@@ -40,12 +46,17 @@ pub(crate) async fn run(table: Arc<Table>, rule: Arc<Rule>, turn: usize) -> Opti
             fault: ProbeFault::NoSignInService,
         });
     }
-    let Requests { request, url, sign_in } = build_requests(&table, &rule, probe)?;
+    let url = first_url(&rule, probe)?;
+    let Requests { request, sign_in } = with_match(&table, &rule, &url, build_requests)??;
+    // A sign-in service may answer 404 for a made-up host.
+    let has_real_host = !rule.route.host.starts_with('*') || probe.host.is_some();
     // A probe that hangs must not keep a replaced table in memory.
+    let weak_table = Arc::downgrade(&table);
     drop(table);
     let upstream = copy_upstream(&rule.upstream, turn)?;
-    if let Some((auth_rule, request)) = sign_in
-        && let Some(task) = failing_sign_in_task(&auth_rule, request, turn).await
+    if has_real_host
+        && let Some((auth_rule, request)) = sign_in
+        && let Some(task) = failing_sign_in_task(&auth_rule, request, &url, turn).await
     {
         return Some(ProbeFinding {
             url: rule.route.to_string(),
@@ -54,11 +65,11 @@ pub(crate) async fn run(table: Arc<Table>, rule: Arc<Rule>, turn: usize) -> Opti
         });
     }
     let mut record = new_record();
-    let outcome = timeout(
-        probe.timeout(),
-        exchange(&rule, &upstream, request, url.as_ref(), &mut record),
-    )
-    .await;
+    let visit = async {
+        let redirect = exchange(&rule, &upstream, request, &url, &mut record).await?;
+        follow(&weak_table, &rule, url, redirect, turn, &mut record).await
+    };
+    let outcome = timeout(probe.timeout(), visit).await;
     let fault = match outcome.unwrap_or(Err(ProbeFault::Timeout)) {
         Err(fault) => fault,
         Ok(()) if record.start.elapsed() > probe.slow => ProbeFault::Slow,
@@ -86,44 +97,80 @@ fn new_record() -> Record {
 
 /// Returns the name of the sign-in service's task if it neither admits nor refuses the request. A service without
 /// tasks is not woken, and is left to the leader.
-async fn failing_sign_in_task(rule: &Rule, request: Request<Body>, turn: usize) -> Option<String> {
+async fn failing_sign_in_task(rule: &Rule, request: Request<Body>, url: &Url, turn: usize) -> Option<String> {
     let upstream = copy_upstream(&rule.upstream, turn)?;
     let mut record = new_record();
-    let outcome = timeout(AUTH_TIME, exchange(rule, &upstream, request, None, &mut record)).await;
+    let outcome = timeout(AUTH_TIME, exchange(rule, &upstream, request, url, &mut record)).await;
     match outcome {
-        Ok(Ok(()) | Err(ProbeFault::Status(400..=403 | 405..=499))) => None,
+        Ok(Ok(_) | Err(ProbeFault::Status(400..=403 | 405..=499))) => None,
         Ok(Err(_)) | Err(_) => Some(record.task.map(|task| task.name.clone()).unwrap_or_default()),
+    }
+}
+
+/// Follows redirects for as long as the proxy or the service of `rule` answers them. A loop fails with its last status.
+async fn follow(
+    table: &Weak<Table>,
+    rule: &Rule,
+    start: Url,
+    mut redirect: Option<Redirect>,
+    turn: usize,
+    record: &mut Record,
+) -> Result<(), ProbeFault> {
+    let mut visited = vec![start];
+    while let Some(Redirect { status, url }) = redirect {
+        if visited.contains(&url) || visited.len() > ROUTE_PROBE_REDIRECTS_MAX {
+            return Err(ProbeFault::Status(status.as_u16()));
+        }
+        let step = table.upgrade().and_then(|table| next_step(&table, rule, &url, turn));
+        redirect = match step {
+            Some(Step::Redirect(next)) => Some(next),
+            Some(Step::Request(next_rule, upstream, request)) => {
+                exchange(&next_rule, &upstream, *request, &url, record).await?
+            }
+            None => None,
+        };
+        visited.push(url);
+    }
+    Ok(())
+}
+
+/// What the proxy does with a request to which a probe was redirected.
+enum Step {
+    Redirect(Redirect),
+    Request(Arc<Rule>, Arc<Upstream>, Box<Request<Body>>),
+}
+
+/// Returns `None` if the probe of the route `probed` ends before `url`.
+fn next_step(table: &Table, probed: &Rule, url: &Url, turn: usize) -> Option<Step> {
+    let host = table.host(&url.host).filter(|host| host.pause.is_none())?;
+    let rule = host.rule(&normalize_path(url.target.path()))?;
+    match with_match(table, rule, url, apply_redirects)? {
+        Ok(()) => {}
+        Err(Answer::Reply(reply)) => return url.redirect(reply.status(), reply.headers()).map(Step::Redirect),
+        Err(Answer::Error(_)) => return None,
+    }
+    if rule.service.name != probed.service.name || sign_in_service(rule).is_some() {
+        return None;
+    }
+    let request = with_match(table, rule, url, build_requests)??.request;
+    let upstream = copy_upstream(&rule.upstream, turn)?;
+    Some(Step::Request(Arc::clone(rule), upstream, Box::new(request)))
+}
+
+/// Fails with the redirect that the proxy sends by itself, if the route has one.
+fn apply_redirects(matched: &Matched<'_>) -> Result<(), Answer> {
+    matched.require_main_site()?;
+    let chain = matched.rule.chain.as_ref();
+    match chain.and_then(|chain| chain.options.redirect_to.as_ref()) {
+        Some(target) => Err(middleware::redirect(matched, target, &Method::GET)),
+        None => Ok(()),
     }
 }
 
 struct Requests {
     request: Request<Body>,
-    /// The URL as a visitor would request it. `None` behind a sign-in service, where a task may send a visitor without an
-    /// identity back to the same page.
-    url: Option<Url>,
     /// The route of the sign-in service, and the request for it.
     sign_in: Option<(Arc<Rule>, Request<Body>)>,
-}
-
-struct Url {
-    /// The scheme and the host.
-    origin: String,
-    path: String,
-}
-
-impl Url {
-    /// Returns whether a browser would ask for this URL again, and in the same way. A cookie may end such a loop.
-    fn is_target_of(&self, status: StatusCode, headers: &HeaderMap) -> bool {
-        let Some(location) = headers.get(LOCATION).and_then(|value| value.to_str().ok()) else {
-            return false;
-        };
-        let path = match location.strip_prefix(&self.origin) {
-            Some("") => "/",
-            Some(path) => path,
-            None => location,
-        };
-        status.is_redirection() && path == self.path && !headers.contains_key(SET_COOKIE)
-    }
 }
 
 fn sign_in_service(rule: &Rule) -> Option<&str> {
@@ -147,51 +194,48 @@ fn host_name(rule: &Rule, probe: &RouteProbe) -> String {
     }
 }
 
-/// Returns the request as the task gets it. The leader has refused the paths and hosts for which this would fail.
-fn build_requests(table: &Table, rule: &Rule, probe: &RouteProbe) -> Option<Requests> {
-    let name = host_name(rule, probe);
-    let authority = HeaderValue::from_str(&name).ok()?;
-    let uri: Uri = format!("{}{}", rule.route.path, probe.target).parse().ok()?;
-    let origin = Origin::new(CLIENT.into(), rule.route.is_tls);
-    let matched = Matched {
+/// The leader has refused the paths for which this would fail.
+fn first_url(rule: &Rule, probe: &RouteProbe) -> Option<Url> {
+    Some(Url {
+        is_tls: rule.route.is_tls,
+        host: host_name(rule, probe),
+        target: format!("{}{}", rule.route.path, probe.target).parse().ok()?,
+    })
+}
+
+/// Calls `step` with a visitor's request for `url` that has matched `rule`.
+fn with_match<T>(table: &Table, rule: &Rule, url: &Url, step: fn(&Matched<'_>) -> T) -> Option<T> {
+    Some(step(&Matched {
         table,
         host: table.host(&rule.route.host)?,
         rule,
-        origin: &origin,
+        origin: &Origin::new(CLIENT.into(), url.is_tls),
         is_trusted: false,
-        authority: &authority,
-        name: &name,
-        uri: &uri,
-        normal: uri.path(),
+        authority: &HeaderValue::from_str(&url.host).ok()?,
+        name: &url.host,
+        uri: &url.target,
+        normal: &normalize_path(url.target.path()),
         is_handed_over: false,
-    };
+    }))
+}
+
+/// Returns the request as the task gets it.
+fn build_requests(matched: &Matched<'_>) -> Option<Requests> {
     let (mut head, body) = Request::<Body>::default().into_parts();
     head.headers.insert(USER_AGENT, HeaderValue::from_static("shoal-probe"));
     head.headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
     matched.rewrite(&mut head).ok()?;
     let mut sign_in = None;
-    if let Some(chain) = &rule.chain {
-        // A sign-in service may answer 404 for a made-up host.
-        let has_real_host = !rule.route.host.starts_with('*') || probe.host.is_some();
-        if has_real_host
-            && let Some(auth) = &chain.options.forward_auth
-            && let Ok(request) = AuthRequest::new(&matched, auth, &head)
+    if let Some(chain) = &matched.rule.chain {
+        if let Some(auth) = &chain.options.forward_auth
+            && let Ok(request) = AuthRequest::new(matched, auth, &head)
         {
             sign_in = Some(request.into_probe(chain, head.headers.clone()));
         }
         chain.headers.edit_request(&mut head.headers, HeaderMap::new());
     }
-    let mut url = None;
-    if sign_in_service(rule).is_none() {
-        let scheme = if rule.route.is_tls { "https" } else { "http" };
-        url = Some(Url {
-            origin: format!("{scheme}://{name}"),
-            path: uri.to_string(),
-        });
-    }
     Some(Requests {
         request: Request::from_parts(head, body),
-        url,
         sign_in,
     })
 }
@@ -212,13 +256,14 @@ fn copy_upstream(upstream: &Upstream, turn: usize) -> Option<Arc<Upstream>> {
 }
 
 /// Sends the request, and reads the start of the answer's body, because a task can also hang after its headers.
+/// Returns the redirect to follow, if the answer is one.
 async fn exchange(
     rule: &Rule,
     upstream: &Upstream,
     request: Request<Body>,
-    url: Option<&Url>,
+    url: &Url,
     record: &mut Record,
-) -> Result<(), ProbeFault> {
+) -> Result<Option<Redirect>, ProbeFault> {
     let forward = Forward {
         rule,
         thread: 0,
@@ -227,9 +272,13 @@ async fn exchange(
     };
     let sent = forward.run_unmeasured(request, upstream).await;
     let (response, _lease) = sent.map_err(|_| ProbeFault::Connection)?;
-    let is_loop = url.is_some_and(|url| url.is_target_of(response.status(), response.headers()));
-    if is_loop || !is_expected(rule, response.status()) {
+    if !is_expected(rule, response.status()) {
         return Err(ProbeFault::Status(response.status().as_u16()));
+    }
+    // Behind a sign-in service, a task may send a visitor without an identity back to the same page.
+    let mut redirect = None;
+    if sign_in_service(rule).is_none() {
+        redirect = url.redirect(response.status(), response.headers());
     }
     let mut body = response.into_body();
     let mut bytes = 0;
@@ -240,7 +289,7 @@ async fn exchange(
         let frame = frame.map_err(|_| ProbeFault::Connection)?;
         bytes += frame.into_data().unwrap_or_default().len();
     }
-    Ok(())
+    Ok(redirect)
 }
 
 fn is_expected(rule: &Rule, status: StatusCode) -> bool {
@@ -251,33 +300,5 @@ fn is_expected(rule: &Rule, status: StatusCode) -> bool {
         // This is how gRPC servers answer a plain GET.
         405 | 415 => rule.options.h2c,
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_redirect_to_the_same_url_without_a_cookie_is_a_loop() {
-        let url = Url {
-            origin: "https://a.com".to_owned(),
-            path: "/".to_owned(),
-        };
-        for (location, is_loop) in [
-            ("https://a.com/", true),
-            ("https://a.com", true),
-            ("/", true),
-            ("/login", false),
-            ("https://a.com.example/", false),
-            ("https://www.a.com/", false),
-        ] {
-            let mut headers = HeaderMap::new();
-            headers.insert(LOCATION, HeaderValue::from_static(location));
-            assert_eq!(url.is_target_of(StatusCode::FOUND, &headers), is_loop, "{location}");
-            assert!(!url.is_target_of(StatusCode::CREATED, &headers));
-            headers.insert(SET_COOKIE, HeaderValue::from_static("seen=1"));
-            assert!(!url.is_target_of(StatusCode::FOUND, &headers));
-        }
     }
 }

@@ -137,3 +137,54 @@ async fn a_sign_in_service_may_refuse_a_probe_but_must_know_its_path() {
     }
     assert_eq!(next_fault(&mut proxy).await, ProbeFault::NoSignInService);
 }
+
+/// Answers the next request of a probe with a redirect, and returns the request's head.
+async fn redirect_probe(proxy: &mut Proxy, location: &str) -> String {
+    let (_, mut task) = next_probe(proxy).await;
+    let head = task.head().await;
+    task.write(&format!("HTTP/1.0 302 Found\nLocation: {location}\n\n"))
+        .await;
+    head
+}
+
+#[tokio::test]
+async fn a_loop_fails_even_if_the_proxy_sends_one_of_its_redirects() {
+    for (spec, location) in [
+        ("shop.test", "/"),
+        ("shop.test", "http://shop.test/"),
+        ("shop.test,www.shop.test redirect=www.shop.test", "https://shop.test"),
+    ] {
+        let mut proxy = start(&format!("{spec} probe=/ probe-slow=30s"), &[1]).await;
+        for _ in 0..2 {
+            assert_has(&redirect_probe(&mut proxy, location).await, "GET / HTTP/1.1\n");
+        }
+        let fault = next_fault(&mut proxy).await;
+        assert!(matches!(fault, ProbeFault::Status(302 | 308)), "{spec}: {fault:?}");
+    }
+}
+
+#[tokio::test]
+async fn redirects_that_never_repeat_a_url_are_a_loop_too() {
+    let mut proxy = start("shop.test probe=/ probe-slow=30s", &[1]).await;
+    // Each of the two probes sends its first request, and follows 20 redirects.
+    for number in 0..42 {
+        redirect_probe(&mut proxy, &format!("/login?next={number}")).await;
+    }
+    assert_eq!(next_fault(&mut proxy).await, ProbeFault::Status(302));
+}
+
+#[tokio::test]
+async fn a_probe_follows_redirects_only_to_its_own_service() {
+    let mut proxy = start("shop.test probe=/ probe-slow=30s", &[1]).await;
+    proxy.set_service(2, "other.test", &[2]).await;
+    for location in ["https://other.test/away", "https://unknown.test/away"] {
+        assert_has(&redirect_probe(&mut proxy, location).await, "GET / HTTP/1.1\n");
+    }
+    for _ in 0..2 {
+        assert_has(&redirect_probe(&mut proxy, "/login").await, "GET / HTTP/1.1\n");
+        let (_, mut task) = next_probe(&mut proxy).await;
+        assert_has(&task.head().await, "GET /login HTTP/1.1\n");
+        task.write("HTTP/1.0 500 Error\n\n").await;
+    }
+    assert_eq!(next_fault(&mut proxy).await, ProbeFault::Status(500));
+}
