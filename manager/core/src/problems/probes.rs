@@ -150,7 +150,7 @@ fn describe(probe: &RouteProbe, finding: &ProbeFinding, node: &str) -> String {
     let outcome = match finding.fault {
         ProbeFault::Slow => format!("waits more than {:?} for task {task}", probe.slow),
         ProbeFault::Timeout => format!("gets no answer from task {task} in {:?}", probe.timeout()),
-        ProbeFault::Status(300..=399) => format!("is redirected to the same URL by task {task}"),
+        ProbeFault::Status(300..=399) => format!("is redirected in a loop by task {task}"),
         ProbeFault::Status(status) => format!("gets status {status} from task {task}"),
         ProbeFault::Connection => format!("cannot connect to task {task}, loses the connection, or gets invalid HTTP"),
         ProbeFault::NoSignInService if !task.is_empty() => {

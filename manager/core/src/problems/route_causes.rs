@@ -8,8 +8,8 @@ use shoal_proto::model::{
     Condition, ForwardAuth, NodeId, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload,
 };
 use shoal_syntax::label::{
-    ROUTE, ROUTE_CERTIFICATE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_SIGN_IN_PATH,
-    ROUTE_TIMEOUT,
+    ROUTE, ROUTE_CERTIFICATE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_REDIRECT,
+    ROUTE_SIGN_IN_PATH, ROUTE_TIMEOUT,
 };
 
 use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence};
@@ -576,10 +576,7 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
                 "If that time is normal, raise the label {ROUTE_PROBE_SLOW} {how}."
             ))
         }
-        ProbeFault::Status(300..=399) => Some(format!(
-            "If {name} redirects to HTTPS, turn that off, or make it trust the header X-Forwarded-Proto. The proxy \
-             reaches it over HTTP."
-        )),
+        ProbeFault::Status(300..=399) => Some(loop_advice(service)),
         ProbeFault::Status(400..=499) if probe.target == "/" => Some(format!(
             "{} may show why the program refuses it, as for a host name that it does not allow. {restart} If the site \
              has no page at /, set the label {ROUTE_PROBE} to a path that it serves.",
@@ -607,6 +604,18 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
         )),
         ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => None,
     }
+}
+
+fn loop_advice(service: &Service) -> String {
+    let name = &service.spec.name;
+    let mut advice = format!(
+        "If {name} redirects to HTTPS, turn that off, or make it trust the header X-Forwarded-Proto. The proxy reaches \
+         it over HTTP. If it has a setting for its own URL, give that the route's scheme and host."
+    );
+    if let Some(key) = service.spec.labels.keys().find(|key| key.starts_with(ROUTE_REDIRECT)) {
+        advice = format!("If {name} undoes the redirect of its label {key}, remove one of the two. {advice}");
+    }
+    advice
 }
 
 /// Returns the cause and the fix if the service's last update has removed the label with its own certificate.

@@ -99,9 +99,12 @@ fn earlier_slowness_does_not_clear_a_release() {
 }
 
 #[test]
-fn a_redirect_to_the_same_url_names_the_forwarded_header() {
+fn a_redirect_loop_names_the_route_s_own_redirect_and_the_forwarded_header() {
     let mut swarm = Swarm::new();
-    swarm.create(probed(service("web", 1)));
+    let mut spec = probed(service("web", 1));
+    let (_, host) = SITE.split_once("://").unwrap();
+    spec.labels.insert("shoal.route.redirect".to_owned(), host.to_owned());
+    swarm.create(spec);
     swarm.wait(30);
     for _ in 0..3 {
         swarm.report(HealthReport {
@@ -115,7 +118,8 @@ fn a_redirect_to_the_same_url_names_the_forwarded_header() {
         swarm.wait(40);
     }
     let problem = &swarm.announced()[0].problem;
-    assert!(problem.cause.contains("redirected to the same URL"), "{problem:?}");
+    assert!(problem.cause.contains("redirected in a loop"), "{problem:?}");
+    assert!(problem.fix.contains("label shoal.route.redirect"), "{problem:?}");
     assert!(problem.fix.contains("X-Forwarded-Proto"), "{problem:?}");
 }
 
