@@ -298,7 +298,10 @@ impl<'a> Forward<'a> {
                 let is_last_chance = stable_fallback.is_none()
                     && failed_tasks.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
                 let limit = if is_last_chance { 5 * CONNECT_TIME } else { CONNECT_TIME };
-                match Box::pin(lease.connect(upstream.trust.as_deref(), is_http2, limit)).await {
+                let outcome = Box::pin(lease.connect(upstream.trust.as_deref(), is_http2, limit)).await;
+                let is_refused = matches!(&outcome, Err(error) if error.kind() == ErrorKind::ConnectionRefused);
+                self.rule.counters.is_refused.store(is_refused, Relaxed);
+                match outcome {
                     Ok(connected) => connection = Some(connected),
                     Err(error) => Observation::abort(observation, is_fault_of_task(error.kind())),
                 }

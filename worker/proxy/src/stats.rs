@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,9 @@ pub struct Traffic {
     /// The responses that their task cut short. They are counted under their status too, which is below 500.
     #[serde(default)]
     pub truncated: u64,
+    /// Whether the latest attempt to connect to one of the route's tasks was refused. It is false in a task's counters.
+    #[serde(default)]
+    pub is_refused: bool,
 }
 
 /// The counters of one route or task. [`Traffic`] describes the fields.
@@ -52,6 +55,7 @@ pub(crate) struct Counters {
     total_micros: AtomicU64,
     abandoned: AtomicU64,
     truncated: AtomicU64,
+    pub(crate) is_refused: AtomicBool,
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
 }
@@ -117,6 +121,7 @@ impl Counters {
             total_micros: self.total_micros.load(Relaxed),
             abandoned: self.abandoned.load(Relaxed),
             truncated: self.truncated.load(Relaxed),
+            is_refused: self.is_refused.load(Relaxed),
             recent_requests: latest.len() as u64,
             recent_errors: latest.iter().filter(|(_, has_failed)| *has_failed).count() as u64,
         })

@@ -286,3 +286,17 @@ async fn a_session_keeps_its_version_and_does_not_begin_with_an_error() {
     task.write("HTTP/1.1 500 Failed\nContent-Length: 0\n\n").await;
     assert_eq!((number, client.response(500).await.contains("Set-Cookie")), (2, false));
 }
+
+#[tokio::test]
+async fn a_route_reports_refused_connections_until_one_is_accepted() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    proxy.set_service(1, "http://shop.test", &[3]).await;
+    proxy.answered(&get("/", ""), 502).await;
+    let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
+    assert!(stats.routes[0].is_refused);
+
+    proxy.set_service(1, "http://shop.test", &[1]).await;
+    proxy.relayed(&get("/", ""), 500, "").await;
+    let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
+    assert!(!stats.routes[0].is_refused);
+}
