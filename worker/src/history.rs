@@ -437,6 +437,7 @@ fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
         service,
         service_name: traffic.service,
         url: traffic.name,
+        is_refused: traffic.is_refused,
         totals,
     }
 }

@@ -107,4 +107,7 @@ pub struct FailingRoute {
     /// Most requests have failed for a minute and still do, so this is no single burst. An older node never sets it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_down: bool,
+    /// The proxy's latest attempt to connect to a task was refused. An older node never sets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_refused: bool,
 }

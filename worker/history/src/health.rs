@@ -7,7 +7,7 @@
 mod disks;
 mod ratios;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::model::{FailingRoute, HealthReport, MemoryKills, Timestamp, Workload};
 
@@ -118,21 +118,27 @@ impl Health {
 
     fn observe_routes(&mut self, routes: &[RouteSample<'_>]) {
         let mut errors = Vec::new();
+        let mut refused = BTreeSet::new();
         for RouteSample { route, sample } in routes {
             let key = RouteKey {
                 service: route.service_name.clone(),
                 url: route.url.clone(),
             };
+            if route.is_refused {
+                refused.insert(key.clone());
+            }
             errors.push((key, Ratio::new(sample.errors, sample.requests())));
         }
         self.report.failing_routes.clear();
         for (key, error_percent) in self.route_errors.observe(errors) {
             let is_down = self.route_errors.has_outage(&key);
+            let is_refused = refused.contains(&key);
             self.report.failing_routes.push(FailingRoute {
                 service: key.service,
                 url: key.url,
                 error_percent,
                 is_down,
+                is_refused,
             });
         }
     }

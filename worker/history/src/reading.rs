@@ -52,5 +52,7 @@ pub struct RouteReading {
     pub service: ServiceId,
     pub service_name: String,
     pub url: String,
+    /// Whether the latest attempt to connect to a task was refused.
+    pub is_refused: bool,
     pub totals: Sample,
 }

@@ -466,7 +466,10 @@ fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) ->
     let mut logs = vec![logs_command(name)];
     logs.extend(needed.iter().copied().map(logs_command));
     let read = format!("To see why, run {}, and repair what the logs show.", logs.join(" and "));
-    let restart = format!("If the program hangs, {} restarts it.", restart_command(name));
+    let restart = format!(
+        "If the program hangs or has exited, {} restarts it.",
+        restart_command(name)
+    );
     let mut causes = Vec::new();
     let mut fixes = match fault {
         Some(ProbeFault::Status(_)) => {

@@ -160,11 +160,22 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
 }
 
 fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
+    let node = node_name(tables, rate.node);
+    // The percentage includes the requests from before an outage.
+    let share = if rate.is_down && rate.percent < 100 {
+        "most or all".to_owned()
+    } else {
+        format!("{}%", rate.percent)
+    };
+    if rate.is_refused {
+        return format!(
+            "At the proxy on {node}, {share} of them fail. A running task refuses connections on the route's port, as \
+             when its server has exited and the script that started it has not."
+        );
+    }
     format!(
-        "At the proxy on {}, {}% of them get a 5xx status, an incomplete response, or no answer before the visitor \
-         gives up.",
-        node_name(tables, rate.node),
-        rate.percent
+        "At the proxy on {node}, {share} of them get a 5xx status, an incomplete response, or no answer before the \
+         visitor gives up."
     )
 }
 
@@ -253,6 +264,7 @@ fn explain_command(url: &str) -> String {
 struct ErrorRate {
     is_down: bool,
     percent: u8,
+    is_refused: bool,
     node: NodeId,
 }
 
@@ -268,6 +280,7 @@ fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<ErrorRate> {
             highest = highest.max(Some(ErrorRate {
                 is_down: route.is_down,
                 percent: route.error_percent,
+                is_refused: route.is_refused,
                 node: node.id,
             }));
         }

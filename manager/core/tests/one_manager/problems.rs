@@ -169,6 +169,7 @@ impl Swarm {
                 url: (*url).to_owned(),
                 error_percent: 100,
                 is_down: true,
+                is_refused: false,
             });
         }
         self.host.input(Input::Health {
@@ -805,6 +806,7 @@ fn a_missing_report_resolves_nothing() {
             url: "http://a.example".to_owned(),
             error_percent: 50,
             is_down: false,
+            is_refused: false,
         }],
         ..HealthReport::default()
     });

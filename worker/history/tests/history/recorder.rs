@@ -54,6 +54,7 @@ impl TestHost {
                 service: service(1),
                 service_name: "web".into(),
                 url: "http://a".into(),
+                is_refused: false,
                 totals: Sample::default(),
             },
         };
@@ -183,6 +184,16 @@ fn memory_and_throttling_have_hysteresis_and_steady_figures() {
         !report.throttled.is_empty()
     };
     assert_eq!([25, 30, 21, 19].map(&mut throttled), [false, true, true, false]);
+}
+
+#[test]
+fn a_failing_route_says_whether_its_task_refuses_connections() {
+    let mut host = TestHost::new();
+    for is_refused in [true, false] {
+        host.route.is_refused = is_refused;
+        let report = host.run(3, |host| host.serve(1, 1));
+        assert_eq!(report.failing_routes[0].is_refused, is_refused);
+    }
 }
 
 #[test]

@@ -158,6 +158,7 @@ fn a_warning_about_errors_waits_despite_a_short_alert_delay() {
             url: SITE.to_owned(),
             error_percent: 9,
             is_down: false,
+            is_refused: false,
         }],
         ..HealthReport::default()
     });
@@ -544,9 +545,24 @@ fn error_rate(error_percent: u8, is_down: bool) -> HealthReport {
             url: SITE.to_owned(),
             error_percent,
             is_down,
+            is_refused: false,
         }],
         ..HealthReport::default()
     }
+}
+
+#[test]
+fn an_outage_without_a_probe_names_refused_connections_and_no_outdated_rate() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_routes(&[SITE], service("web", 1)));
+    swarm.wait(1000);
+    let mut report = error_rate(40, true);
+    report.failing_routes[0].is_refused = true;
+    swarm.report(report);
+    swarm.wait(100);
+    swarm.assert_outage("most or all of them fail. A running task refuses connections");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("has exited, `shoal service update --force web`"), "{fix}");
 }
 
 #[test]
