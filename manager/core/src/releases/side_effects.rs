@@ -29,6 +29,11 @@ pub(crate) fn side_effects(
     for route in missing_routes(earlier, current) {
         clauses.push(format!("gives {name} the route {route} again"));
     }
+    if let Some(current) = current {
+        for route in missing_routes(current, Some(earlier)) {
+            clauses.push(format!("removes the route {route} from {name}"));
+        }
+    }
     clauses.dedup();
     clauses
 }

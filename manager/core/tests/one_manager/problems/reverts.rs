@@ -301,6 +301,23 @@ fn a_rollback_and_its_advice_name_an_old_volume_a_closed_port_and_a_closed_route
 }
 
 #[test]
+fn the_advice_says_that_a_rollback_removes_a_route() {
+    let mut swarm = Swarm::new();
+    swarm.release(site("web:1"), false);
+    swarm.wait(200);
+    let mut spec = site("web:2");
+    let routes = format!("{SITE}:80,http://new.example:80");
+    spec.labels.insert("shoal.route".to_owned(), routes);
+    swarm.release(spec, false);
+    swarm.wait(20);
+    let fix = fix_for_failing_site(&mut swarm);
+    assert!(
+        fix.contains("removes the route http://new.example from shop_web"),
+        "{fix}"
+    );
+}
+
+#[test]
 fn a_site_goes_back_alone_if_a_rollback_would_downgrade_its_database() {
     let mut swarm = Swarm::new();
     for spec in [database("db", "db:1", 1), site("web:1")] {
