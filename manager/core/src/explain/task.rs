@@ -22,6 +22,7 @@ use crate::reconcile::restart::start_hold;
 use crate::reconcile::restart_policy::is_finished;
 use crate::reconcile::scheduler::{capacity_conflict, evaluate_filters};
 use crate::reconcile::volumes;
+use crate::store::mounts::writes_local_data;
 use crate::store::{Slot, Tables, required};
 use crate::volumes::{advice, records};
 
@@ -290,9 +291,14 @@ pub(crate) fn slow_stop(tables: &Tables, task: &Task, now: Timestamp) -> Option<
     } else {
         "has not exited after its stop signal"
     };
+    let condition = if writes_local_data(&earlier.spec) {
+        "it may still be writing its data, so read its logs first; only if they show no such work"
+    } else {
+        "if its work may be cut short"
+    };
     Some((
         format!("waiting for the earlier task on {node}, which {state} and is killed only after its stop grace period"),
-        format!("if its work may be cut short, end its container on {node}: kill {container}"),
+        format!("{condition}, end its container on {node}: shoal kill {container}"),
     ))
 }
 

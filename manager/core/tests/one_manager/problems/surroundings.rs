@@ -602,23 +602,29 @@ fn errors_that_outlast_a_site_s_outage_are_announced_once_the_rate_is_current() 
 
 #[test]
 fn an_outage_during_a_slow_stop_names_the_earlier_task_instead_of_the_release() {
-    let site = |image: &str| {
-        let mut spec = in_stack("shop", "web", with_routes(&[SITE], service(image, 1)));
-        spec.task.container.stop_grace_period = Some(Duration::from_hours(1));
-        spec.update.order = UpdateOrder::StopFirst;
-        spec
-    };
-    let mut swarm = Swarm::new();
-    swarm.release(site("never-stops"), false);
-    swarm.wait(600);
-    swarm.release(site("web"), false);
-    swarm.wait(10);
-    swarm.fail_routes(&[SITE]);
-    swarm.wait(200);
-    swarm.assert_outage("has not exited after its stop signal");
-    let fix = &swarm.announced()[0].problem.fix;
-    assert!(fix.contains("`shoal kill 0123456789ab`"), "{fix}");
-    assert!(!fix.contains("rollback"), "{fix}");
+    for has_data in [false, true] {
+        let site = |image: &str| {
+            let mut spec = with_routes(&[SITE], service(image, 1));
+            if has_data {
+                spec = with_volume(spec);
+            }
+            spec.task.container.stop_grace_period = Some(Duration::from_hours(1));
+            spec.update.order = UpdateOrder::StopFirst;
+            in_stack("shop", "web", spec)
+        };
+        let mut swarm = Swarm::new();
+        swarm.release(site("never-stops"), false);
+        swarm.wait(600);
+        swarm.release(site("web"), false);
+        swarm.wait(10);
+        swarm.fail_routes(&[SITE]);
+        swarm.wait(200);
+        swarm.assert_outage("has not exited after its stop signal");
+        let fix = &swarm.announced()[0].problem.fix;
+        assert!(fix.contains("`shoal kill 0123456789ab`"), "{fix}");
+        assert!(!fix.contains("rollback"), "{fix}");
+        assert_eq!(fix.contains("may still be writing its data"), has_data, "{fix}");
+    }
 }
 
 #[test]
