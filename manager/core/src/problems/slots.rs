@@ -225,7 +225,7 @@ pub(super) fn describe_failure(tables: &Tables, task: &Task) -> String {
         (TaskState::Rejected, _) if may_quote_environment(task) => format!("A task could not start on {node}."),
         (TaskState::Rejected, _) => format!("A task could not start on {node}: {}.", task.status.error),
         (_, Some(exit)) if exit.oom_killed => "A task ran out of memory.".to_owned(),
-        _ if task.status.has_failed_health_check() => "A task failed its health check.".to_owned(),
+        _ if task.status.has_failed_health_check() => describe_health_failure(&task.status.error),
         _ if was_stopped_by_worker(task) => format!(
             "A task failed on {node}: {}.",
             task.status.error.trim_start_matches("task: ")
@@ -244,9 +244,25 @@ pub(super) fn describe_quoted_exit(text: &str) -> Option<String> {
         return Some("A task ran out of memory.".to_owned());
     }
     if detail.starts_with(": dockerexec: unhealthy container") {
-        return Some("A task failed its health check.".to_owned());
+        return Some(describe_health_failure(detail));
     }
     Some(describe_exit_code(code.parse().ok()?))
+}
+
+/// Recognizes the errors of the runtime and of common shells in the check's output.
+fn describe_health_failure(error: &str) -> String {
+    let is_error_of_shell = |line: &str| {
+        let is_not_found = line.ends_with(": not found") || line.ends_with(": command not found");
+        line.contains("sh: ") && is_not_found
+    };
+    let detail = if error.contains("executable file not found") || error.lines().any(is_error_of_shell) {
+        " The image lacks a program that the check runs."
+    } else if error.contains("Health check exceeded timeout") {
+        " The check did not end within its timeout."
+    } else {
+        ""
+    };
+    format!("A task failed its health check.{detail}")
 }
 
 fn describe_exit_code(code: i32) -> String {
@@ -302,4 +318,29 @@ pub(super) fn was_stopped_by_worker(task: &Task) -> bool {
     let error = &task.status.error;
     let is_own_exit = error.is_empty() || error.contains("non-zero exit") || error.contains("unknown status");
     task.status.state == TaskState::Failed && !is_own_exit && !may_quote_environment(task)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_health_check_is_classified_without_its_output() {
+        let missing = " The image lacks a program that the check runs.";
+        for (output, detail) in [
+            ("exec: \"curl\": executable file not found in $PATH", missing),
+            ("/bin/sh: 1: curl: not found\n", missing),
+            ("bash: line 1: curl: command not found", missing),
+            (
+                "Health check exceeded timeout (3s)",
+                " The check did not end within its timeout.",
+            ),
+            ("wget: server returned error: HTTP/1.1 404 Not Found", ""),
+            ("table users: not found", ""),
+        ] {
+            let error = format!("task: non-zero exit (137): dockerexec: unhealthy container: {output}");
+            let expected = format!("A task failed its health check.{detail}");
+            assert_eq!(describe_quoted_exit(&error), Some(expected));
+        }
+    }
 }
