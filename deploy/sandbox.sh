@@ -7,6 +7,8 @@ set -euo pipefail
 
 name=${SHOAL_SANDBOX:-shoal-sandbox}
 state=/tmp/$name
+# Tells a sandbox from another directory of that name, which `down` must not delete.
+marker=$state/registry.yml
 demo=$(dirname "$(readlink -f "$0")")/demo
 hosts=(host1 host2 host3)
 subnet=10.98.0
@@ -87,6 +89,7 @@ up() {
     done
     if ldd "$(command -v busybox)" >/dev/null 2>&1; then fail "busybox must be static; install busybox-static"; fi
     mkdir -m 700 "$state" 2>/dev/null || fail "$state exists; remove the sandbox with: ${SHOAL_SANDBOX:+SHOAL_SANDBOX=$name }$0 down"
+    touch "$marker"
     trap down EXIT
 
     ip netns add "$name-switch"
@@ -113,6 +116,7 @@ processes() {
 
 down() {
     is_up || return 0
+    [ -e "$marker" ] || fail "$state holds no sandbox; give SHOAL_SANDBOX another name"
     # Remove whatever exists, also after a partial start.
     set +e
     local pids space
