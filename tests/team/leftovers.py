@@ -10,26 +10,36 @@ REMOVE_KEPT_COPIES = r"shoal volume ls --quiet | grep -E '\.(set-aside|standby)-
 # An interrupted prune leaves these.
 _REMOVE_UNUSED = "shoal volume rm --force unused; shoal network ls -q --filter name=unused- | xargs -r shoal network rm"
 
-# Prints one line for each leftover. The daemon keeps its BPF file system, its default and gateway bridges, and the ingress
-# network with the ID 0x1000.
-_INSPECT = r"""
-set +e
-shoal ps --all --format 'container {{.Names}}' || echo 'the containers cannot be listed'
-shoal network ls --format 'network {{.Name}}' | grep -E 'shop|notes'
-for program in serve httpd restic; do pgrep --list-full --exact $program; done
-findmnt --list --noheadings --output TARGET | grep -E '^/(var/lib|run)/shoal/' | grep -v '/bpf$'
-ip -brief link show type veth | grep -v ^eth0
-ip -brief link show type vxlan | grep -v -e '-1000 '
-ip -brief link show type bridge | grep -Ev -e '-1000 |^sb'
-find /var/lib/shoal/containers /run/shoal/netns /run/shoal/endpoints -mindepth 1 -maxdepth 1
-find /var/lib/shoal/volumes -mindepth 1 -maxdepth 1 ! -name '.*'
-find /var/lib/shoal -type f -name records
-true
-"""
+# Each script prints one line for each thing of its kind. The daemon keeps its BPF file system, its default and gateway
+# bridges, and the ingress network with the ID 0x1000.
+_SEARCHES = {
+    "container": "shoal ps --all --format '{{.Names}}' || echo 'the containers cannot be listed'",
+    "network": "shoal network ls --format '{{.Name}}' | grep -E 'shop|notes'",
+    "process": "for program in serve httpd restic; do pgrep --list-full --exact $program; done",
+    "mount": "findmnt --list --noheadings --output TARGET | grep -E '^/(var/lib|run)/shoal/' | grep -v '/bpf$'",
+    "veth": "ip -brief link show type veth | grep -v ^eth0",
+    "vxlan": "ip -brief link show type vxlan | grep -v -e '-1000 '",
+    "bridge": "ip -brief link show type bridge | grep -Ev -e '-1000 |^sb'",
+    "directory": "find /var/lib/shoal/container -mindepth 1 -maxdepth 1",
+    "namespace": "find /run/shoal/netns -mindepth 1 -maxdepth 1",
+    "endpoint": "find /run/shoal/endpoints -mindepth 1 -maxdepth 1",
+    "volume": "find /var/lib/shoal/volumes -mindepth 1 -maxdepth 1 ! -name '.*'",
+    "records": "find /var/lib/shoal -type f -name records",
+}
+_INSPECT = "set +e\n" + "".join(f"({script}) | sed 's/^/{kind} /'\n" for kind, script in _SEARCHES.items())
+
+
+def _check_searches(actor: Actor) -> None:
+    """A search that finds nothing while the projects run would find no leftover either."""
+    lines = [line for host in actor.world.members for line in actor.look(host, _INSPECT).splitlines()]
+    blind = _SEARCHES.keys() - {line.split()[0] for line in lines}
+    require(not blind, "harness", f"these searches for leftovers find nothing of running projects: {sorted(blind)}")
 
 
 def remove_everything(actor: Actor) -> None:
     world = actor.world
+    if world.is_calm:
+        _check_searches(actor)
     for project in world.projects:
         checkouts.mark_stopped(project)
         actor.shoal(f"compose -p {project.name} down --remove-orphans --volumes --project-files")
