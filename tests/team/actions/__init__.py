@@ -54,4 +54,4 @@ FAULTS: dict[str, Action] = {
 
 # A healthy swarm in which nobody else works has no reason to refuse any other action. A host may have the last copy of a
 # scratch volume, and is then rightly not retired.
-MAY_BE_REFUSED = ("retire-host", *FAULTS)
+MAY_BE_REFUSED = {"retire-host", *FAULTS} - {"lose-both-copies"}

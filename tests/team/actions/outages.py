@@ -130,6 +130,25 @@ def _recover(actor: Actor, project: Project, *, must_succeed: bool, needs_advice
         if isinstance(refusal, Killed) or not must_succeed:
             raise
         raise Failure("refused advice", f"{advice[0]}: {refusal}") from refusal
+    if must_succeed and actor.is_alone:
+        _confirm_recovery(actor, project)
+
+
+def _confirm_recovery(actor: Actor, project: Project) -> None:
+    """Reads the data before the lost hosts return, because their return would end the outage too."""
+    site = project.data
+    host = intact_host(actor)
+    start = time.time()
+    records = ""
+
+    def has_answered() -> bool:
+        nonlocal records
+        records = checks.get(actor, site, host, "records") or ""
+        return bool(records)
+
+    actor.confirm(actor.wait_until(has_answered), f"{site.name} is still down after the advised recovery")
+    actor.world.observer.catch_up()
+    model.check_records(site, checks.parse_records(records), start)
 
 
 def _switch_without_cache(actor: Actor, project: Project, command: str, latest: float | None) -> None:
