@@ -102,6 +102,7 @@ class Shop(Project):
         sites = [Site("web.shop.test", "shop", has_data=False), Site("db.shop.test", "shop", has_data=True)]
         super().__init__("shop", "up --monitor 2s", sites)
         self.fails_over_automatically = False
+        self.has_ever_had_failover = False
 
     def compose(self) -> dict[str, object]:
         labels = {"shoal.standby": f"{limits.STANDBY_INTERVAL}s"}

@@ -9,7 +9,7 @@ from ..errors import Failure, Killed, Refused, Skipped, require
 from ..model import Period, Site
 from ..projects import Project
 from ..world import Damage
-from . import data, nodes
+from . import data, nodes, releases
 from .faults import intact_host
 
 
@@ -42,8 +42,15 @@ def lose_home(actor: Actor) -> None:
 def shut_down_home(actor: Actor) -> None:
     world = actor.world
     # An automatic failover would end the outage before it needs an alert.
-    project = world.notes if world.shop.fails_over_automatically else actor.dice.choice(world.projects)
+    project = world.notes if _may_fail_over(actor) else actor.dice.choice(world.projects)
     _lose_home(actor, project, is_clean=True)
+
+
+def _may_fail_over(actor: Actor) -> bool:
+    """After a rollback, the service's label may differ from the checkout's."""
+    if actor.is_undisturbed:
+        return releases.has_failover_label(actor)
+    return actor.world.shop.has_ever_had_failover
 
 
 def _lose_home(actor: Actor, project: Project, *, is_clean: bool) -> None:
@@ -54,7 +61,7 @@ def _lose_home(actor: Actor, project: Project, *, is_clean: bool) -> None:
         _check_can_spare_host(actor, project)
         host = checks.home(actor, project)
         # An automatic failover can come before the user's.
-        must_succeed = world.is_calm and not world.shop.fails_over_automatically
+        must_succeed = world.is_calm and not _may_fail_over(actor)
         needs_advice = must_succeed and project is world.shop
         if needs_advice:
             data.await_standby(actor)

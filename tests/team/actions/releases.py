@@ -102,10 +102,15 @@ def toggle_failover(actor: Actor) -> None:
     shop = actor.world.shop
     with shop.release_lock:
         shop.fails_over_automatically = not shop.fails_over_automatically
+        shop.has_ever_had_failover = True
         checkouts.release(actor, shop)
         if actor.is_undisturbed:
-            labels = succeeded(actor.ask(f"service inspect --format '{{{{json .Spec.Labels}}}}' {shop.service}")).stdout
-            actor.confirm(("failover-after" in labels) == shop.fails_over_automatically, f"the labels are {labels}")
+            actor.confirm(has_failover_label(actor) == shop.fails_over_automatically, "the label has not changed")
+
+
+def has_failover_label(actor: Actor) -> bool:
+    service = actor.world.shop.service
+    return "failover-after" in succeeded(actor.ask(f"service inspect --format '{{{{.Spec.Labels}}}}' {service}")).stdout
 
 
 def down_and_up(actor: Actor) -> None:
