@@ -56,12 +56,16 @@ def release(actor: Actor, project: Project, flags: str = "") -> None:
         project.forget_expectations()
         project.released_from = None
         start = time.time()
+        change = actor.world.until_settled(start)
+        project.volume_changes.append(change)
         output = succeeded(send(actor, project, f"{project.up} {flags}".strip())).output
         project.released_from = project.checkout(actor.user)
         for revision in re.findall(r"revision (\d+): succeeded", output):
             project.revisions[revision] = dict(project.settings)
         mark_started(project)
         expect_settings(actor, project, start)
+        if actor.is_undisturbed:
+            change.end = time.time()
 
 
 def expect_settings(actor: Actor, project: Project, sent_at: float) -> None:

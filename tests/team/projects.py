@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 
 from . import limits
-from .model import Period, Site
+from .model import Period, Site, parse_time
 
 # What the application reports for a missing file.
 ABSENT = "none"
@@ -45,6 +45,8 @@ class Project(ABC):
         self.replicas: int | None = None
         self.revisions: dict[str, dict[str, str]] = {}
         self.backups: list[Backup] = []
+        # When a release or `volume forget` may have given it a new volume.
+        self.volume_changes: list[Period] = []
         # Each user's directory, if it has been moved.
         self.directories: dict[str, str] = {}
         # The checkout of the last `up`, if that succeeded.
@@ -62,6 +64,10 @@ class Project(ABC):
 
     def service_of(self, site: Site) -> str:
         return self.service if site.has_data else f"{self.name}_web"
+
+    def is_current(self, backup: Backup) -> bool:
+        """Returns whether the backup must have all of the present service's volumes."""
+        return backup.service == self.service and not Period(parse_time(backup.time)).overlaps(self.volume_changes)
 
     def forget_expectations(self) -> None:
         self.expected = {}

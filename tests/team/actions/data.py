@@ -43,6 +43,8 @@ def _enable_backups(actor: Actor) -> None:
 
 def back_up(actor: Actor, project: Project) -> Backup:
     _enable_backups(actor)
+    # A backup's time is in whole seconds, and must follow the last release.
+    actor.pause(1)
     start = time.time()
     output = actor.shoal(f"backup create {project.service}")
     finished = time.time()
@@ -124,8 +126,9 @@ def restore(actor: Actor) -> None:
         try:
             output = switch(actor, project, command, parse_time(chosen.time))
         except Refused as refusal:
-            if ("cache", "rw") in project.written and messages.volume_to_forget(str(refusal)):
-                raise Skipped("the backup is older than the cache") from refusal
+            may_lack_cache = ("cache", "rw") in project.written and not project.is_current(chosen)
+            if may_lack_cache and messages.volume_to_forget(str(refusal)):
+                raise Skipped("the backup may be older than the cache") from refusal
             raise
         actor.confirm(chosen.time in output, f"it did not restore the backup of {chosen.time}: {output}")
         loss = project.data.announced_losses[loss_number]

@@ -62,8 +62,8 @@ def _lose_home(actor: Actor, project: Project, *, is_clean: bool) -> None:
         host = checks.home(actor, project)
         # An automatic failover can come before the user's.
         must_succeed = world.is_calm and not _may_fail_over(actor)
-        needs_advice = must_succeed and project is world.shop
-        if needs_advice:
+        needs_advice = must_succeed and (project is world.shop or _has_current_backup(project))
+        if must_succeed and project is world.shop:
             data.await_standby(actor)
         world.disturb()
         if is_clean:
@@ -158,12 +158,17 @@ def _confirm_recovery(actor: Actor, project: Project) -> None:
     model.check_records(site, checks.parse_records(records), start)
 
 
+def _has_current_backup(project: Project) -> bool:
+    return any(project.is_current(backup) for backup in project.backups)
+
+
 def _switch_without_cache(actor: Actor, project: Project, command: str, latest: float | None) -> None:
     try:
         data.switch(actor, project, command, latest)
     except Refused as refusal:
         forget = messages.volume_to_forget(str(refusal))
-        if forget is None:
+        if forget is None or _has_current_backup(project):
             raise
+        project.volume_changes.append(actor.world.until_settled(time.time()))
         actor.shoal(forget)
         data.switch(actor, project, command, latest)
