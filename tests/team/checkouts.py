@@ -18,6 +18,7 @@ def pull(actor: Actor, project: Project) -> None:
     if not directory.exists():
         actor.shell(f"mkdir -p $L/{checkout}/{{conf,data,image,site}}")
         actor.shell(f'cp {quote(str(HERE))}/image/* "$(command -v busybox)" $L/{checkout}/image')
+    project.used_checkouts.add(checkout)
     project.written.update(project.settings.items())
     writes_in_place = actor.step.seed % 2 == 0
     for name, content in project.files().items():
@@ -37,13 +38,15 @@ def pull(actor: Actor, project: Project) -> None:
 def send(actor: Actor, project: Project, arguments: str) -> Result:
     """Runs a command that sends edits, and follows the hints for a second checkout and for conflicts."""
     result = actor.attempt(arguments, project)
-    if arguments.startswith(project.up) and "if this is the same project" in result.stderr:
+    has_other_checkout = len(project.used_checkouts) > 1
+    if has_other_checkout and arguments.startswith(project.up) and "if this is the same project" in result.stderr:
         arguments += " --use-checkout"
         result = actor.attempt(arguments, project)
     # A hint names one path, so ./conf and ./data may each need an attempt.
     for _ in range(2):
         remedy = messages.conflict_remedy(result.stderr)
-        if remedy is None:
+        # Only another checkout, a restore or a failover can have changed the swarm's copy of an edited file.
+        if remedy is None or not (has_other_checkout or project.data.announced_losses):
             break
         actor.shoal(remedy, project)
         result = actor.attempt(arguments, project)

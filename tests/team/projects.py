@@ -49,6 +49,7 @@ class Project(ABC):
         self.volume_changes: list[Period] = []
         # Each user's directory, if it has been moved.
         self.directories: dict[str, str] = {}
+        self.used_checkouts: set[str] = set()
         # The checkout of the last `up`, if that succeeded.
         self.released_from: str | None = None
         # Set from a command that stops the project until one has started it.
