@@ -54,11 +54,18 @@ def rival_reboots(actor: Actor) -> None:
             first, second = patches.values()
             require(not first.overlaps([second]), "two reboots", f"{hosts} were patched together")
         output = succeeded(result).stdout
-        for host in [host for host in hosts if f"{host} is done" in output]:
-            actor.confirm(host in patches, f"the command has not run on {host}")
-            if actor.is_checked:
-                actor.confirm(actor.look(host, f"cat {_BOOT_ID}") != boots[host], f"{host} has not rebooted")
+        for host in hosts:
+            is_done = f"{host} is done" in output
+            actor.confirm(host in patches or not is_done, f"the command has not run on {host}")
+            if not actor.is_checked:
+                continue
+            has_rebooted = actor.look(host, f"cat {_BOOT_ID}") != boots[host]
+            if is_done:
+                actor.confirm(has_rebooted, f"{host} has not rebooted")
                 _check_absence(actor, host, marker)
+            else:
+                was_touched = has_rebooted or host in patches
+                require(not was_touched, "two reboots", f"the refused command has patched or rebooted {host}")
 
 
 def _patch_period(actor: Actor, host: str, marker: str) -> Period | None:
