@@ -125,20 +125,31 @@ def check_hosts(actor: Actor) -> None:
         # The host may still be booting.
         with suppress(Refused):
             check_logs(actor, host)
+            _check_exits(actor, host)
             _check_daemon(actor, host)
-            world.reboot_targets.discard(host)
+            # An interrupted reboot may still follow.
+            if world.is_calm:
+                world.reboot_targets.discard(host)
+
+
+def _check_exits(actor: Actor, host: str) -> None:
+    """A daemon that dies is restarted at once, and may leave no message of its own."""
+    lines = actor.look(host, "grep --text 'stand-in: shoald exited' /var/log/shoald.log || true")
+    for status, at in re.findall(r"exited with ([1-9]\d*) at (\d{10}\.\d+)", lines):
+        has_fault = Period(float(at), float(at)).overlaps(actor.world.host_faults)
+        require(has_fault, "restarted daemon", f"the daemon of {host} died with {status} at {model.clock(float(at))}")
 
 
 def _check_daemon(actor: Actor, host: str) -> None:
-    """A daemon that dies is restarted at once, and may leave no message."""
     world = actor.world
     now = time.time()
     boot, pid = actor.look(host, "cat /proc/sys/kernel/random/boot_id; pgrep -ox shoald").split()
-    last = world.daemons.get(host)
-    if last and not Period(last.seen_at, now).overlaps(world.disturbances):
+    if last := world.daemons.get(host):
+        since = Period(last.seen_at, now)
         if last.boot != boot:
-            require(host in world.reboot_targets, "two reboots", f"{host} has rebooted, although no command named it")
-        else:
+            is_expected = host in world.reboot_targets or since.overlaps(world.host_faults)
+            require(is_expected, "two reboots", f"{host} has rebooted, although no command named it")
+        elif not since.overlaps(world.disturbances):
             require(last.pid == pid, "restarted daemon", f"the daemon of {host} has restarted in a healthy swarm")
     world.daemons[host] = Daemon(boot, pid, now)
 
