@@ -46,17 +46,19 @@ def _set_availability(actor: Actor, host: str, availability: str, *flags: str) -
 def upgrade(actor: Actor) -> None:
     world = actor.world
 
-    def writers() -> list[str | None]:
-        return [checks.read(actor, project.data, "writers") for project in world.projects]
+    def containers() -> list[str]:
+        script = "shoal ps --quiet | sort | xargs -r shoal inspect --format '{{.Id}} {{.State.Pid}}'"
+        return [actor.look(host, script) for host in world.members] if actor.is_undisturbed else []
 
-    before = writers()
+    before = containers()
     world.daemons.clear()
     _run_to_the_end(actor, f"swarm upgrade --yes --monitor 2s {package_flag(world.options.release)}")
     expected = actor.look("laptop", f"cksum <{world.hosts.laptop}/bin/shoald")
     for host in world.members:
         running = actor.look(host, "cksum </proc/$(pgrep -ox shoald)/exe")
         actor.confirm(running == expected, f"{host} runs another daemon")
-    actor.confirm(writers() == before, "a container has restarted")
+    if actor.is_undisturbed:
+        actor.confirm(containers() == before, "a container has restarted")
 
 
 def add_host(actor: Actor) -> None:
