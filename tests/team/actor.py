@@ -69,7 +69,10 @@ class Actor:
         return [json.loads(line) for line in succeeded(self.ask(f"{arguments} --format json")).stdout.splitlines()]
 
     def nodes(self) -> dict[str, dict[str, Any]]:
-        return {node["Hostname"]: node for node in self.rows("node ls")}
+        rows = self.rows("node ls")
+        nodes = {node["Hostname"]: node for node in rows}
+        require(len(nodes) == len(rows) or not self.world.is_calm, "wrong nodes", f"a host is listed twice: {rows}")
+        return nodes
 
     def confirm(self, condition: object, details: str) -> None:
         """Checks a postcondition of a command that has exited with 0."""
