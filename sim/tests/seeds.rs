@@ -50,11 +50,11 @@ fn further_runs_are_deterministic() {
 
 #[test]
 fn no_seed_violates_an_invariant() {
-    check(0..25);
+    check(0..12);
 }
 
 /// Only `tests/run.sh --all` has time for these.
 #[test]
 fn no_further_seed_violates_an_invariant() {
-    check(25..150);
+    check(12..150);
 }
