@@ -41,6 +41,12 @@ const TRUST_CA: &str = "If you expect the storage to use a private CA, trust tha
     its certificate to /usr/local/share/ca-certificates/storage.crt and run `update-ca-certificates`. Otherwise give the \
     storage a public certificate with its full chain.";
 
+/// The words with which restic reports that a password opens none of a repository's keys.
+const WRONG_PASSWORD: &str = "wrong password";
+
+const MATCH_PASSWORD: &str = "If someone has changed the repository's password, you can change it back with restic key \
+    passwd. If the repository is another service's, back up to another location.";
+
 const ERROR_LEFT_OUT: &str =
     "The last attempt failed. Its error is left out here, because it may quote the output of the service's command.";
 
@@ -403,6 +409,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
         (RETENTION_ADVICE.to_owned(), "After removing the rules,")
     } else if cause.contains(UNKNOWN_CA) {
         (TRUST_CA.to_owned(), "Then")
+    } else if cause.contains(WRONG_PASSWORD) {
+        (MATCH_PASSWORD.to_owned(), "Then")
     } else if let Some(remedy) = remedy_in(cause) {
         (remedy, "Then")
     } else if has_succeeded {
@@ -478,7 +486,8 @@ fn name_secret(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
         }
         return;
     }
-    if !has_failed && !is_refused {
+    let has_wrong_password = finding.problem.cause.contains(WRONG_PASSWORD);
+    if !has_failed && !is_refused && !has_wrong_password {
         return;
     }
     let name = &secret.spec.name;
@@ -496,7 +505,11 @@ fn name_secret(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
         "If the password or the storage's keys are wrong, first correct secret {name} with \
          `shoal secret update {name} FILE`. A repository keeps its earlier password when the secret changes."
     );
-    finding.add_texts("", &fix);
+    if has_wrong_password {
+        finding.add_likely_cause("", &fix);
+    } else {
+        finding.add_texts("", &fix);
+    }
 }
 
 /// Returns whether a command runs before the activity's snapshot. It runs in the task, so its output can contain log

@@ -240,6 +240,17 @@ fn a_repository_that_cannot_be_opened_names_its_secret() {
 }
 
 #[test]
+fn a_password_that_stops_working_is_corrected_in_its_secret() {
+    let mut swarm = with_own_repository("* * * * *");
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    end_jobs(&mut swarm, Err("restic: wrong password or no key found".to_owned()));
+    swarm.assert_outage("wrong password");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert_eq!(fix.split('`').nth(1), Some("shoal secret update restic FILE"), "{fix}");
+    assert!(!fix.contains("free space"), "{fix}");
+}
+
+#[test]
 fn a_manual_or_failed_backup_does_not_end_a_failure_of_retention() {
     let mut swarm = with_default_backups();
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
