@@ -32,9 +32,11 @@ use crate::limits::{
     DEPENDENCIES_NAMED_MAX, ERROR_RATE_LINGERS, EXIT_RECENT, INCIDENT_WINDOW, ROUTE_DOWN_DELAY,
     ROUTE_RELEASE_SUSPECTED, SLOW_START,
 };
+use crate::names::node_name;
 use crate::predicates::is_live;
 use crate::routes::{SignInFault, allowance_hint, find_sign_in, named_service};
 use crate::store::Tables;
+use crate::store::mounts::file_paths;
 use crate::volumes::advice::for_damaged_files;
 
 /// The highest value that `shoal.route.probe-slow` accepts.
@@ -103,6 +105,8 @@ pub(super) fn likely_cause(
             leads.extend(sign_in_release(tables, service, url, since));
         } else if fault == Some(ProbeFault::Slow) {
             leads.push((String::new(), slowness_advice(tables, service, dependencies)));
+        } else if matches!(fault, Some(ProbeFault::Status(403 | 404))) && !has_rollback {
+            leads.extend(mounted_files(tables, service));
         }
         leads.push((String::new(), advice));
     } else {
@@ -549,8 +553,7 @@ fn reached_limit(check: &Check<'_>, service: &Service, fault: Option<ProbeFault>
 
 /// Returns the problems of the nodes that run the service and have a full or failed disk.
 pub(super) fn disk_suspects(tables: &Tables, observed: &Observations, service: &Service) -> Vec<Suspect> {
-    let live_tasks = tables.service_tasks(service.id).filter(|task| is_live(task));
-    let nodes: BTreeSet<NodeId> = live_tasks.filter_map(|task| task.node).collect();
+    let nodes = live_nodes(tables, service);
     let suspect = |node| disks::suspect(tables, observed, node, &service.spec.task);
     nodes.into_iter().filter_map(suspect).collect()
 }
@@ -607,6 +610,33 @@ fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault
         )),
         ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => None,
     }
+}
+
+/// Returns the cause and the fix for a site that may serve files from a host's directory, which a restart leaves as it is.
+fn mounted_files(tables: &Tables, service: &Service) -> Option<(String, String)> {
+    let mut paths: Vec<&str> = file_paths(&service.spec.task).map(|path| path.source).collect();
+    paths.retain(|path| is_safe_to_paste(path));
+    paths.truncate(DEPENDENCIES_NAMED_MAX);
+    if paths.is_empty() {
+        return None;
+    }
+    let paths = paths.join(" or ");
+    let nodes = live_nodes(tables, service);
+    let place = match nodes.first() {
+        Some(node) if nodes.len() == 1 => node_name(tables, *node),
+        Some(_) | None => "each of its nodes".to_owned(),
+    };
+    Some((
+        format!("Its files may be missing from {paths}, which it mounts from the host."),
+        format!(
+            "On {place}, check that they are there and readable, and put them back if not. A restart restores no such file."
+        ),
+    ))
+}
+
+fn live_nodes(tables: &Tables, service: &Service) -> BTreeSet<NodeId> {
+    let live_tasks = tables.service_tasks(service.id).filter(|task| is_live(task));
+    live_tasks.filter_map(|task| task.node).collect()
 }
 
 fn loop_advice(service: &Service) -> String {

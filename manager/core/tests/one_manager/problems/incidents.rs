@@ -45,6 +45,24 @@ fn report_throttled(swarm: &mut Swarm, fault: ProbeFault) {
 }
 
 #[test]
+fn a_missing_page_names_the_mounted_directory_and_its_node() {
+    let mut swarm = Swarm::new();
+    let mut spec = on_worker(probed(service("web", 1)));
+    let kind = MountKind::Bind {
+        source: "/srv/site".to_owned(),
+        options: Default::default(),
+    };
+    spec.task.container.mounts.push(Mount::new(kind, "/www"));
+    swarm.create(spec);
+    swarm.wait(30);
+    report_throttled(&mut swarm, ProbeFault::Status(404));
+    swarm.wait(100);
+    swarm.assert_outage("may be missing from /srv/site");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.starts_with("On two, check"), "{fix}");
+}
+
+#[test]
 fn a_hung_run_is_reported_and_replaced() {
     let mut swarm = Swarm::new();
     swarm.create(job("hang"));
