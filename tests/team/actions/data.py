@@ -15,9 +15,10 @@ STORAGE = f"{LAPTOP_ADDRESS}:8000"
 
 
 def _confirm_home(actor: Actor, project: Project, host: str) -> None:
+    """Does not wait, because a user may switch the old host off as soon as the command has returned."""
     if actor.is_undisturbed and not project.stop:
-        has_arrived = actor.wait_until(lambda: checks.running_on(actor, project.service) == [host])
-        actor.confirm(has_arrived, f"{project.service} does not run on {host} alone")
+        hosts = checks.running_on(actor, project.service)
+        actor.confirm(hosts == [host], f"{project.service} runs on {hosts} instead of {host}")
 
 
 def move(actor: Actor) -> None:

@@ -93,6 +93,11 @@ def scale(actor: Actor) -> None:
     with shop.release_lock:
         shop.replicas = None
         actor.shoal(f"service scale shop_web={replicas}")
+        if actor.is_undisturbed:
+            # Surplus containers may still be stopping.
+            wanted = succeeded(actor.ask("service inspect --format '{{.Spec.Mode.Replicated.Replicas}}' shop_web"))
+            actor.confirm(wanted.stdout.strip() == str(replicas), f"shop_web wants {wanted.stdout.strip()} replicas")
+            actor.confirm(len(checks.running_on(actor, "shop_web")) >= replicas, "shop_web lacks containers")
         # An interrupted release may still go on, or be reverted.
         if shop.expected or actor.world.is_calm:
             shop.replicas = replicas
