@@ -144,8 +144,8 @@ def drill(actor: Actor) -> None:
     with project.data_lock:
         # A drill needs a backup of the present service, and `down` or a rename may have replaced that.
         back_up(actor, project)
-        if actor.dice.random() < 0.5:
-            # Its alert is right.
+        if actor.is_checked or actor.dice.random() < 0.5:
+            # Only a failure shows that a drill runs its command. Its alert is right.
             actor.world.disturb()
             result = actor.attempt(f"backup drill {project.service} --command 'test -s /data/missing'")
             actor.confirm(result.code != 0, "a drill whose command fails has succeeded")
