@@ -137,6 +137,14 @@ def restore(actor: Actor) -> None:
         project.data.last_restore = Restore(loss, _writes_before(project, chosen), later)
         if target:
             _confirm_home(actor, project, target)
+        if actor.is_undisturbed:
+            actor.confirm(later <= _stored_records(actor), "the replaced data was not set aside")
+
+
+def _stored_records(actor: Actor) -> set[Record]:
+    """Returns the records in all hosts' data roots. A standby copy does not count, because it follows its original."""
+    script = "find /var/lib/shoal -type f -name records ! -path '*.standby-*' -exec cat {} + || true"
+    return checks.parse_records("\n".join(actor.look(host, script) for host in actor.world.members))
 
 
 def drill(actor: Actor) -> None:
