@@ -138,12 +138,14 @@ def other_file(actor: Actor) -> None:
     notes = actor.world.notes
     with notes.release_lock:
         checkouts.pull(actor, notes)
+        before = checks.read(actor, notes.data, "writers")
         actor.shoal("compose -f test.yaml up -d", notes)
         if actor.is_undisturbed:
             actor.confirm(checks.running_on(actor, "notes_test"), "notes_test does not run")
         actor.shoal("compose -f test.yaml down --volumes", notes)
         if actor.is_undisturbed:
             actor.confirm(not checks.running_on(actor, "notes_test"), "notes_test still runs")
+            actor.confirm(checks.read(actor, notes.data, "writers") == before, f"{notes.service} has restarted")
 
 
 def fetch(actor: Actor) -> None:
