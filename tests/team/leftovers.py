@@ -54,6 +54,9 @@ def remove_everything(actor: Actor) -> None:
 def _inspect(actor: Actor, host: str) -> None:
     def is_clean() -> bool:
         actor.on(host, f"{REMOVE_KEPT_COPIES}; {_REMOVE_UNUSED}")
+        # One attempt is enough to paste.
+        if actor.transcript[-2:-1] == actor.transcript[-1:]:
+            actor.transcript.pop()
         return not actor.look(host, _INSPECT)
 
     if not actor.wait_until(is_clean):

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import quote
 
-from . import checks, leftovers, plan, setup
+from . import checks, leftovers, limits, plan, setup
 from .actions import ACTIONS, FAULTS, MAY_BE_REFUSED, Action
 from .actor import Actor
 from .errors import Failure, Killed, Refused, Skipped, require
@@ -109,6 +109,7 @@ class Runner:
             if is_late:
                 break
         self._phase("removal", leftovers.remove_everything)
+        self._phase("removal", lambda actor: actor.pause(2 * limits.ALERT_DELAY))
         self._phase("removal", checks.check_alerts)
         self._phase("removal", checks.check_hosts)
 
