@@ -4,7 +4,7 @@ import re
 import time
 from contextlib import suppress
 
-from . import model
+from . import model, unit_log
 from .actor import Actor
 from .errors import Refused, Skipped, require
 from .model import Period, Record, Site
@@ -121,23 +121,18 @@ def check_invariants(actor: Actor) -> None:
 
 def check_hosts(actor: Actor) -> None:
     world = actor.world
+    logs = {host: unit_log.read(world.hosts, host) for host in world.hosts.names}
+    for host, log in logs.items():
+        model.check_deaths(host, unit_log.deaths(log), world.host_faults)
+    model.check_reboots({host: unit_log.reboots(log) for host, log in logs.items()}, world.host_faults)
     for host in [host for host in world.members if host not in world.damage]:
         # The host may still be booting.
         with suppress(Refused):
             check_logs(actor, host)
-            _check_exits(actor, host)
             _check_daemon(actor, host)
             # An interrupted reboot may still follow.
             if world.is_calm:
                 world.reboot_targets.discard(host)
-
-
-def _check_exits(actor: Actor, host: str) -> None:
-    """A daemon that dies is restarted at once, and may leave no message of its own."""
-    lines = actor.look(host, "grep --text 'stand-in: shoald exited' /var/log/shoald.log || true")
-    for status, at in re.findall(r"exited with ([1-9]\d*) at (\d{10}\.\d+)", lines):
-        has_fault = Period(float(at), float(at)).overlaps(actor.world.host_faults)
-        require(has_fault, "restarted daemon", f"the daemon of {host} died with {status} at {model.clock(float(at))}")
 
 
 def _check_daemon(actor: Actor, host: str) -> None:

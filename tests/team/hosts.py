@@ -42,6 +42,10 @@ class Hosts:
             'PATH="$L/bin:$PATH" "${@:2}" </dev/null; }\n'
         )
 
+    def file(self, host: str, path: str) -> Path:
+        """Returns a file that the host has written. Unlike a command, this also works while the host is down."""
+        return self.laptop.parent / host / f"upper{path}"
+
     def run(self, line: str, gives_up: Callable[[float], bool] = lambda seconds: seconds > limits.COMMAND) -> Result:
         """Runs a line of Bash, and kills its process group once `gives_up` accepts the elapsed time."""
         start = time.monotonic()

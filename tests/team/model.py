@@ -3,7 +3,7 @@
 import math
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from itertools import groupby
+from itertools import combinations, groupby
 
 from . import limits
 from .errors import require
@@ -123,6 +123,19 @@ def check_one_writer(site: Site, writers: list[str]) -> None:
     turns = [writer for writer, _ in groupby(writers)]
     repeated = sorted({writer for writer in turns if turns.count(writer) > 1})
     require(not repeated, "two writers", f"{repeated} wrote to {site.name} both before and after another writer")
+
+
+def check_deaths(host: str, deaths: list[float], host_faults: list[Period]) -> None:
+    for at in deaths:
+        require(Period(at, at).overlaps(host_faults), "restarted daemon", f"the daemon of {host} died at {clock(at)}")
+
+
+def check_reboots(reboots: dict[str, list[Period]], host_faults: list[Period]) -> None:
+    """No two hosts are away together, unless a fault may have delayed the return of one."""
+    for one, other in combinations(reboots, 2):
+        for reboot in reboots[one]:
+            is_shared = reboot.overlaps(reboots[other]) and not reboot.overlaps(host_faults)
+            require(not is_shared, "two reboots", f"{one} rebooted at {clock(reboot.start)}, together with {other}")
 
 
 def outages(site: Site) -> list[Period]:

@@ -57,8 +57,6 @@ class World:
         self.reboots: list[Period] = []
         # The hosts that a reboot has named since they were last inspected.
         self.reboot_targets: set[str] = set()
-        # When each rebooted host was away.
-        self.absences: list[Period] = []
         # Interrupted commands that the manual says to run again.
         self.to_repeat: list[str] = []
         self.is_ending = False

@@ -62,15 +62,13 @@ def rival_reboots(actor: Actor) -> None:
             has_rebooted = actor.look(host, f"cat {_BOOT_ID}") != boots[host]
             if is_done:
                 actor.confirm(has_rebooted, f"{host} has not rebooted")
-                _check_absence(actor, host, marker)
             else:
                 was_touched = has_rebooted or host in patches
                 require(not was_touched, "two reboots", f"the refused command has patched or rebooted {host}")
 
 
 def _patch_period(actor: Actor, host: str, marker: str) -> Period | None:
-    # Unlike a command on the host, this also works while it boots.
-    file = actor.world.hosts.laptop.parent / host / f"upper{marker}"
+    file = actor.world.hosts.file(host, marker)
     times = file.read_text().split() if file.exists() else []
     return Period(float(times[0]), float(times[1])) if len(times) == 2 else None
 
@@ -102,15 +100,3 @@ def _confirm_reboot(actor: Actor, host: str, marker: str) -> None:
     boots = actor.look(host, f"cat {_BOOT_ID} {marker} || true").split()
     actor.confirm(len(boots) == 2, f"the command has not run on {host}")
     actor.confirm(boots[0] != boots[1], f"{host} has not rebooted")
-    _check_absence(actor, host, marker)
-
-
-def _check_absence(actor: Actor, host: str, marker: str) -> None:
-    """The host was away from its patch's last write to the marker until its boot. No other host may have been."""
-    world = actor.world
-    if world.has_host_fault:
-        return
-    patched, booted = actor.look(host, f"stat -c %.3Y {marker} /run/sshd.pid").split()
-    absence = Period(float(patched), float(booted))
-    require(not absence.overlaps(world.absences), "two reboots", f"{host} rebooted together with another host")
-    world.absences.append(absence)
