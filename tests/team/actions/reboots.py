@@ -38,7 +38,7 @@ def reboot(actor: Actor) -> None:
 def rival_reboots(actor: Actor) -> None:
     """Both users reboot a host at the same moment. One of them must wait or be refused."""
     hosts = actor.dice.sample(actor.world.members, len(USERS))
-    marker = f"/root/rival-{actor.step.seed}"
+    marker = f"/root/rival-{actor.step.seed}-{'-'.join(hosts)}"
     patch = f"date +%s.%N >{marker}; sleep {limits.PATCH}; date +%s.%N >>{marker}"
     commands = [
         f"(at {user} shoal {_command(patch, host)} && echo {host} is done)"
@@ -54,6 +54,7 @@ def rival_reboots(actor: Actor) -> None:
             first, second = patches.values()
             require(not first.overlaps([second]), "two reboots", f"{hosts} were patched together")
         output = succeeded(result).stdout
+        _confirm_unpatched(actor, marker, hosts)
         for host in hosts:
             is_done = f"{host} is done" in output
             actor.confirm(host in patches or not is_done, f"the command has not run on {host}")
@@ -78,22 +79,34 @@ def corrected_reboot(actor: Actor) -> None:
     host = actor.dice.choice(actor.world.members)
     with _maintenance(actor):
         actor.world.disturb()
+        actor.world.reboot_targets.update(actor.world.hosts.names)
+        boot = actor.look(host, f"cat {_BOOT_ID}") if actor.is_checked else None
         result = actor.attempt(_command(f"test $(hostname) != {host}", "--all"))
         if actor.is_checked:
             actor.confirm(result.code != 0, f"the reboot has succeeded, although its command fails on {host}")
+            has_rebooted = actor.look(host, f"cat {_BOOT_ID}") != boot
+            require(not has_rebooted, "two reboots", f"{host} has rebooted, although its command failed")
         _patch_and_confirm(actor, "--all")
 
 
 def _patch_and_confirm(actor: Actor, target: str) -> None:
     world = actor.world
     members = list(world.members)
-    marker = f"/root/patched-{actor.step.seed}"
+    marker = f"/root/patched-{actor.step.seed}-{target}"
     # A colleague may add a host just before the command.
-    world.reboot_targets.update(world.hosts.names if target == "--all" else [target])
+    named = world.hosts.names if target == "--all" else [target]
+    world.reboot_targets.update(named)
     actor.shoal(_command(f"cat {_BOOT_ID} >{marker}", target))
+    _confirm_unpatched(actor, marker, named)
     for host in members if target == "--all" else [target]:
         if host in world.members and host not in world.damage:
             _confirm_reboot(actor, host, marker)
+
+
+def _confirm_unpatched(actor: Actor, marker: str, named: list[str]) -> None:
+    hosts = actor.world.hosts
+    for host in hosts.names:
+        actor.confirm(host in named or not hosts.file(host, marker).exists(), f"the command has also run on {host}")
 
 
 def _confirm_reboot(actor: Actor, host: str, marker: str) -> None:
