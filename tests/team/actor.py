@@ -2,6 +2,7 @@
 
 import json
 import random
+import signal
 import time
 from collections.abc import Callable
 from shlex import quote
@@ -13,6 +14,9 @@ from .hosts import Result
 from .plan import Step
 from .projects import Project
 from .world import World
+
+# As a shell reports them.
+_CRASHES = [128 + number for number in (signal.SIGILL, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV)]
 
 
 class Actor:
@@ -104,6 +108,7 @@ class Actor:
         seconds = time.monotonic() - start
         world.log(f"$ {line}  # exit {result.code} after {seconds:.1f} s\n{result.output}")
         require("panicked at" not in result.stderr, "panic", f"{line}: {result.stderr}")
+        require(result.code not in _CRASHES, "panic", f"{line}: it crashed with the status {result.code}")
         require(not messages.is_usage_error(result.stderr), "invalid command", f"{line}: {result.stderr}")
         if result.was_killed:
             require(seconds < limits.COMMAND, "hung command", f"{line}: {result.output}")
