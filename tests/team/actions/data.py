@@ -153,19 +153,34 @@ def drill(actor: Actor) -> None:
         # A drill needs a backup of the present service, and `down` or a rename may have replaced that.
         back_up(actor, project)
         if actor.is_checked or actor.dice.random() < 0.5:
-            # Only a failure shows that a drill runs its command. Its alert is right.
-            actor.world.disturb()
-            result = actor.attempt(f"backup drill {project.service} --command 'test -s /data/missing'")
-            actor.confirm(result.code != 0, "a drill whose command fails has succeeded")
+            _fail_drill(actor, project)
         script = quote(f"test -s /data/records && echo {checks.SCRATCH_MARK} >>/data/records")
         # Ages are in whole seconds, so this tells an earlier drill's proof from the new one.
         actor.pause(3)
         start = time.time()
         actor.shoal(f"backup drill {project.service} --command {script}")
         if actor.is_checked:
-            proofs = [row["Proven"] for row in actor.rows(f"backup status {project.service}")]
+            proofs = _proofs(actor, project)
             is_new = any(messages.least_age(proof) <= time.time() - start + 1 for proof in proofs)
             actor.confirm(is_new, f"this drill has not proven the restore: {proofs}")
+
+
+def _fail_drill(actor: Actor, project: Project) -> None:
+    """Only a failure shows that a drill runs its command. Its alert is right."""
+    actor.world.disturb()
+    start = time.time()
+    result = actor.attempt(f"backup drill {project.service} --command 'test -s /data/missing'")
+    actor.confirm(result.code != 0, "a drill whose command fails has succeeded")
+    if actor.is_checked:
+        # An age of more than a minute is rounded.
+        least_age = min(time.time() - start - 1, 60)
+        proofs = _proofs(actor, project)
+        is_old = all(messages.least_age(proof) >= least_age for proof in proofs)
+        actor.confirm(is_old, f"a failed drill has proven the restore: {proofs}")
+
+
+def _proofs(actor: Actor, project: Project) -> list[str]:
+    return [row["Proven"] for row in actor.rows(f"backup status {project.service}")]
 
 
 def await_standby(actor: Actor) -> str:
