@@ -22,12 +22,10 @@ use crate::backups::risk::RETENTION_WARNING;
 use crate::backups::{self, BackupFault};
 use crate::names::utc;
 use crate::store::Tables;
+use crate::volumes::advice::recovery_advice;
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
 use crate::volumes::groups::Group;
 use crate::volumes::{advice, default_backups, records};
-
-/// How many slots the advice for a recovery names. `shoal backup status` lists the others.
-const SLOTS_NAMED: usize = 3;
 
 const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age of each copy.";
 
@@ -99,29 +97,6 @@ pub(super) fn shares_with_other_stack(tables: &Tables, service: &str) -> bool {
         return false;
     };
     Group::of(tables, service).is_some_and(|group| group.members.iter().any(|other| other.stack() != spec.stack()))
-}
-
-/// Names the copy from which each slot can get its data back, in sentences that each begin with a space.
-pub(super) fn recovery_advice(tables: &Tables, records: &[&Arc<BackupRecord>]) -> String {
-    let of_services = records.iter().filter(|record| !record.service.is_empty());
-    let mut sentences = of_services.filter_map(|record| how_to_recover(tables, record));
-    let mut advice: String = sentences.by_ref().take(SLOTS_NAMED).collect();
-    if sentences.next().is_some() {
-        advice += " `shoal backup status` lists the other copies.";
-    }
-    advice
-}
-
-/// Says how to recover one slot, as `shoal explain` does.
-fn how_to_recover(tables: &Tables, record: &Arc<BackupRecord>) -> Option<String> {
-    let ways: Vec<String> = advice::recoveries(tables, &[record])
-        .iter()
-        .map(|way| format!("{}, run `{}`", way.purpose, way.command))
-        .collect();
-    if ways.is_empty() {
-        return None;
-    }
-    Some(format!(" For {}: {}.", record.subject(), ways.join("; ")))
 }
 
 /// Checks the copies of the service with this name, and whether it has left a volume behind.

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState, Rule, Service, Severity, SubjectKind};
 
 use super::check::{AVAILABILITY, Check, Key, SharedCause, Subject, Suspect, sentence, subject};
-use super::data::recovery_advice;
 use super::disks;
 use super::error_remedies::remedy_in;
 use super::shared_causes::{blocked_peers, blocked_port, open_port_advice};
@@ -179,7 +178,7 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
         .backup_records()
         .filter(|record| record.home == Some(node.id))
         .collect();
-    let recovery = recovery_advice(tables, &homed_here);
+    let recovery = advice::recovery_advice(tables, &homed_here);
     let demote = if node.manager.is_some() {
         format!("`shoal node demote {}` and ", node.id)
     } else {

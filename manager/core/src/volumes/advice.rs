@@ -24,6 +24,9 @@ use crate::names::{node_name, utc};
 use crate::store::Tables;
 use crate::store::mounts::{data_paths, local_mounts};
 
+/// How many slots the advice for a recovery names. `shoal backup status` lists the others.
+const SLOTS_NAMED: usize = 3;
+
 /// Joins the remedies that apply into one message.
 pub(crate) fn join(remedies: impl IntoIterator<Item = Option<String>>) -> String {
     remedies.into_iter().flatten().collect::<Vec<_>>().join("; ")
@@ -282,6 +285,29 @@ pub(crate) fn remedy(tables: &Tables, task: &Task) -> Option<String> {
     let ways = recoveries(tables, &backup_records_of(tables, &task.service_name, task.slot));
     let remedies = join(ways.iter().map(|way| Some(way.text())));
     if remedies.is_empty() { None } else { Some(remedies) }
+}
+
+/// Names the copy from which each slot can get its data back, in sentences that each begin with a space.
+pub(crate) fn recovery_advice(tables: &Tables, records: &[&Arc<BackupRecord>]) -> String {
+    let of_services = records.iter().filter(|record| !record.service.is_empty());
+    let mut sentences = of_services.filter_map(|record| how_to_recover(tables, record));
+    let mut advice: String = sentences.by_ref().take(SLOTS_NAMED).collect();
+    if sentences.next().is_some() {
+        advice += " `shoal backup status` lists the other copies.";
+    }
+    advice
+}
+
+/// Says how to recover one slot, as `shoal explain` does.
+fn how_to_recover(tables: &Tables, record: &Arc<BackupRecord>) -> Option<String> {
+    let ways: Vec<String> = recoveries(tables, &[record])
+        .iter()
+        .map(|way| format!("{}, run `{}`", way.purpose, way.command))
+        .collect();
+    if ways.is_empty() {
+        return None;
+    }
+    Some(format!(" For {}: {}.", record.subject(), ways.join("; ")))
 }
 
 /// Says where to find a backup, for a slot whose program exits or answers with errors. The latest backup may have the same damage, so
