@@ -17,7 +17,7 @@ mod retries;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use affected::affected_subjects;
+pub(crate) use affected::{affected_subjects, with_recoveries};
 pub(crate) use due::{causes, end_release_failures};
 pub use due::{delay_cap, is_due, silenced_until, skip_unheard};
 pub use message::{Item, Message, Purpose};

@@ -9,6 +9,8 @@ use shoal_proto::model::{Problem, ProblemSubject, Route, Rule, ServiceSpec, Seve
 
 use crate::predicates::host_words;
 use crate::store::Tables;
+use crate::volumes::advice::recovery_advice;
+use crate::volumes::backed_up::is_up;
 
 /// Returns the subjects of the problem's effects and the sites of the services that are down, sorted by name. The
 /// caller removes those of the stacks that the reader may not see.
@@ -35,6 +37,22 @@ pub(crate) fn affected_subjects(tables: &Tables, problem: &Problem, effects: &[&
         *subject != problem.subject && subject.kind != SubjectKind::Swarm && !repeats_service
     });
     subjects.into_values().collect()
+}
+
+/// Adds to the problem of a service that is down how to recover the `affected` ones whose data is on an absent node. Their
+/// own advice is hidden under that problem. It is not stored, because each reader may see other stacks.
+pub(crate) fn with_recoveries(tables: &Tables, problem: &Problem, affected: &[ProblemSubject]) -> Problem {
+    let mut problem = problem.clone();
+    if problem.rule != Rule::NoRunningTask {
+        return problem;
+    }
+    let services = affected.iter().filter(|subject| subject.kind == SubjectKind::Service);
+    let records: Vec<_> = services
+        .flat_map(|subject| tables.service_backup_records(&subject.service))
+        .filter(|record| record.home.is_some_and(|home| !is_up(tables, home)))
+        .collect();
+    problem.fix += &recovery_advice(tables, &records);
+    problem
 }
 
 fn sites(tables: &Tables, subject: &ProblemSubject, root_cause: Rule) -> Vec<ProblemSubject> {

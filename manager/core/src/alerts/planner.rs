@@ -12,9 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::model::{AlertChannel, AlertChannelId, AlertRequest, ChannelKind, NodeId, ProblemRecord, Timestamp};
+use shoal_proto::model::{
+    AlertChannel, AlertChannelId, AlertRequest, ChannelKind, NodeId, ProblemRecord, ProblemSubject, Timestamp,
+};
 
-use super::affected::affected_subjects;
+use super::affected::{affected_subjects, with_recoveries};
 use super::due::{causes, delay_cap, is_in_stacks, news};
 use super::message::{Item, Message, Purpose};
 use super::outage::{DescribeOutage, Outage, speaks_at};
@@ -560,18 +562,24 @@ fn compose(tables: &Tables, channel: &Arc<AlertChannel>, mut due_news: Vec<News>
         });
         due_news.truncate(MESSAGE_RECORDS_MAX);
     }
-    let item = |record: &ProblemRecord| Item::new(&record.problem, record.end, affected(tables, channel, record));
     let items = due_news
         .iter()
         .take(MESSAGE_ITEMS_MAX)
-        .map(|(record, _)| item(record))
+        .map(|(record, _)| item(tables, channel, record))
         .collect();
     let records = due_news.iter().map(|(record, news)| (record.id, *news)).collect();
     Message::new(tables, channel, Purpose::News, items, records)
 }
 
+fn item(tables: &Tables, channel: &AlertChannel, record: &ProblemRecord) -> Item {
+    let subjects = affected(tables, channel, record);
+    let problem = with_recoveries(tables, &record.problem, &subjects);
+    let names = subjects.into_iter().map(|subject| subject.name).collect();
+    Item::new(&problem, record.end, names)
+}
+
 /// Returns the subjects of the problems that this occurrence has caused, as far as the channel may know of them.
-fn affected(tables: &Tables, channel: &AlertChannel, cause: &ProblemRecord) -> Vec<String> {
+fn affected(tables: &Tables, channel: &AlertChannel, cause: &ProblemRecord) -> Vec<ProblemSubject> {
     let mut effects = Vec::new();
     for record in tables.problem_records() {
         let ended_earlier = record.end.is_some_and(|end| end.at < cause.problem.since);
@@ -586,5 +594,5 @@ fn affected(tables: &Tables, channel: &AlertChannel, cause: &ProblemRecord) -> V
     }
     let mut subjects = affected_subjects(tables, &cause.problem, &effects);
     subjects.retain(|subject| is_in_stacks(channel, subject));
-    subjects.into_iter().map(|subject| subject.name).collect()
+    subjects
 }

@@ -10,7 +10,7 @@ use shoal_proto::model::{Problem, ProblemState, ProblemView, Timestamp};
 use shoal_syntax::access::{Right, Rights};
 
 use super::check::family;
-use crate::alerts::{affected_subjects, silenced_until};
+use crate::alerts::{affected_subjects, silenced_until, with_recoveries};
 use crate::limits::CAUSE_DEPTH_MAX;
 use crate::store::Tables;
 
@@ -94,6 +94,7 @@ pub(super) fn fold(tables: &Tables, mut views: Vec<ProblemView>, rights: Option<
             let mut affected = affected_subjects(tables, &view.problem, &effects[index]);
             affected.retain(|subject| may_view(subject.stack.as_deref()));
             folded.push(ProblemView {
+                problem: with_recoveries(tables, &view.problem, &affected),
                 affected,
                 ..view.clone()
             });

@@ -2,8 +2,8 @@
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    Activity, BackupAction, ControlRequest, DataJobReport, DataJobReports, DataJobSuccess, NodePressure, Rotation,
-    Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity,
+    Activity, ActorKind, BackupAction, ControlRequest, DataJobReport, DataJobReports, DataJobSuccess, Departure,
+    MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity,
 };
 
 use super::causes::{expect, labelled};
@@ -214,6 +214,35 @@ fn the_removal_of_a_node_with_backed_up_data_gives_one_message() {
     swarm.wait(300);
     assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
     swarm.assert_outage("removed node two");
+}
+
+#[test]
+fn the_message_for_a_host_that_was_shut_down_has_the_recovery_of_each_database() {
+    let mut swarm = with_default_backups();
+    let mut other = with_volume(on_worker(in_stack("bank", "db", service("db", 1))));
+    if let MountKind::Volume { source, .. } = &mut other.task.container.mounts[0].kind {
+        "accounts".clone_into(source);
+    }
+    swarm.create(other);
+    swarm.wait(5);
+    for _ in 0..2 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    swarm.host.input(Input::Departure {
+        node: worker(),
+        session: WORKER_SESSION,
+        departure: Departure::Shutdown,
+    });
+    swarm.is_worker_up = false;
+    swarm.wait(180);
+    swarm.assert_outage("Its node two was shut down");
+    let fix = &swarm.list(ActorKind::Host, None)[0].problem.fix;
+    for name in ["shop_db", "bank_db"] {
+        assert!(fix.contains(&format!("shoal backup restore {name}")), "{fix}");
+    }
+    // The viewers of one stack get the stored text.
+    let stored = &swarm.announced()[0].problem.fix;
+    assert_ne!(stored.contains("shop_db"), stored.contains("bank_db"), "{stored}");
 }
 
 #[test]
