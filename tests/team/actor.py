@@ -62,6 +62,13 @@ class Actor:
             self.transcript[-1] = f"at {directory} timeout -s KILL {time.monotonic() - start:.1f} shoal {arguments}"
         return result
 
+    def fail(self, arguments: str) -> Result:
+        """Runs a client command that should fail. Unlike a refusal, the loss of the client ends the step."""
+        result = self.attempt(arguments)
+        if result.was_killed:
+            raise Killed("the client was killed")
+        return result
+
     def shoal(self, arguments: str, project: Project | None = None) -> str:
         return succeeded(self.attempt(arguments, project)).output
 

@@ -169,7 +169,7 @@ def _fail_drill(actor: Actor, project: Project) -> None:
     """Only a failure shows that a drill runs its command. Its alert is right."""
     actor.world.disturb()
     start = time.time()
-    result = actor.attempt(f"backup drill {project.service} --command 'test -s /data/missing'")
+    result = actor.fail(f"backup drill {project.service} --command 'test -s /data/missing'")
     actor.confirm(result.code != 0, "a drill whose command fails has succeeded")
     if actor.is_checked:
         # An age of more than a minute is rounded.

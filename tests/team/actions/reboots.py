@@ -81,7 +81,7 @@ def corrected_reboot(actor: Actor) -> None:
         actor.world.disturb()
         actor.world.reboot_targets.update(actor.world.hosts.names)
         boot = actor.look(host, f"cat {_BOOT_ID}") if actor.is_checked else None
-        result = actor.attempt(_command(f"test $(hostname) != {host}", "--all"))
+        result = actor.fail(_command(f"test $(hostname) != {host}", "--all"))
         if actor.is_checked:
             actor.confirm(result.code != 0, f"the reboot has succeeded, although its command fails on {host}")
             has_rebooted = actor.look(host, f"cat {_BOOT_ID}") != boot
