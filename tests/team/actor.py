@@ -2,7 +2,6 @@
 
 import json
 import random
-import signal
 import time
 from collections.abc import Callable
 from shlex import quote
@@ -15,8 +14,8 @@ from .plan import Step
 from .projects import Project
 from .world import World
 
-# As a shell reports them.
-_CRASHES = [128 + number for number in (signal.SIGILL, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV)]
+# A shell adds a signal's number to this.
+_SIGNAL_BASE = 128
 
 
 class Actor:
@@ -58,6 +57,8 @@ class Actor:
         line = f"at {directory} shoal {arguments}"
         self.transcript.append(line)
         result = self._run(line, self.step.kill_after)
+        if not result.was_killed:
+            check_exit_code(line, result.code)
         if result.was_killed:
             self.transcript[-1] = f"at {directory} timeout -s KILL {time.monotonic() - start:.1f} shoal {arguments}"
         return result
@@ -74,7 +75,10 @@ class Actor:
 
     def ask(self, arguments: str) -> Result:
         """Runs a client command that changes nothing."""
-        return self._run(f"at {self.user} shoal {arguments}")
+        result = self._run(f"at {self.user} shoal {arguments}")
+        if not result.was_killed:
+            check_exit_code(arguments, result.code)
+        return result
 
     def rows(self, arguments: str) -> list[dict[str, Any]]:
         return [json.loads(line) for line in succeeded(self.ask(f"{arguments} --format json")).stdout.splitlines()]
@@ -115,12 +119,17 @@ class Actor:
         seconds = time.monotonic() - start
         world.log(f"$ {line}  # exit {result.code} after {seconds:.1f} s\n{result.output}")
         require("panicked at" not in result.stderr, "panic", f"{line}: {result.stderr}")
-        require(result.code not in _CRASHES, "panic", f"{line}: it crashed with the status {result.code}")
         require(not messages.is_usage_error(result.stderr), "invalid command", f"{line}: {result.stderr}")
         if result.was_killed:
             require(seconds < limits.COMMAND, "hung command", f"{line}: {result.output}")
             world.disturb()
         return result
+
+
+def check_exit_code(command: str, code: int) -> None:
+    """`compose run` passes on the exit code of its container, which a fault may kill."""
+    has_crashed = _SIGNAL_BASE < code < _SIGNAL_BASE + 32 and " run --rm " not in command
+    require(not has_crashed, "panic", f"{command}: the client died of signal {code - _SIGNAL_BASE}")
 
 
 def succeeded(result: Result) -> Result:

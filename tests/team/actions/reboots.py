@@ -1,12 +1,13 @@
 """Reboots that patch the hosts."""
 
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from shlex import quote
 
 from .. import checks, limits
-from ..actor import Actor, succeeded
+from ..actor import Actor, check_exit_code, succeeded
 from ..errors import require
 from ..model import Period
 from ..plan import USERS
@@ -41,7 +42,7 @@ def rival_reboots(actor: Actor) -> None:
     marker = f"/root/rival-{actor.step.seed}-{'-'.join(hosts)}"
     patch = f"date +%s.%N >{marker}; sleep {limits.PATCH}; date +%s.%N >>{marker}"
     commands = [
-        f"(at {user} shoal {_command(patch, host)} && echo {host} is done)"
+        f"(at {user} shoal {_command(patch, host)} && echo {host} is done || {{ echo exit code $?; false; }})"
         for user, host in zip(USERS, hosts, strict=True)
     ]
     actor.world.reboot_targets.update(hosts)
@@ -49,6 +50,8 @@ def rival_reboots(actor: Actor) -> None:
     with _maintenance(actor):
         # This succeeds if either command does.
         result = actor.try_shell(f"({commands[0]} & {commands[1]}; second=$?; wait $! || exit $second)")
+        for code in re.findall(r"^exit code (\d+)$", result.stdout, re.MULTILINE):
+            check_exit_code("node reboot", int(code))
         patches = {host: period for host in hosts if (period := _patch_period(actor, host, marker))}
         if len(patches) == len(hosts):
             first, second = patches.values()
