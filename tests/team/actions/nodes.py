@@ -30,10 +30,18 @@ def drain(actor: Actor) -> None:
             if actor.is_checked:
                 is_empty = actor.wait_until(lambda: not actor.look(host, "shoal ps --quiet"))
                 actor.confirm(is_empty, f"{host} still runs containers")
+                _confirm_databases_elsewhere(actor, host)
         except Refused:
             actor.attempt(f"node update --availability active {host}")
             raise
         _set_availability(actor, host, "active")
+
+
+def _confirm_databases_elsewhere(actor: Actor, host: str) -> None:
+    def have_all_started() -> bool:
+        return all(checks.running_on(actor, project.service) for project in actor.world.projects)
+
+    actor.confirm(actor.wait_until(have_all_started), f"a database does not run while {host} is drained")
 
 
 def _set_availability(actor: Actor, host: str, availability: str, *flags: str) -> None:
