@@ -125,7 +125,8 @@ def check_hosts(actor: Actor) -> None:
     for host, log in logs.items():
         model.check_deaths(host, unit_log.deaths(log), world.host_faults)
     model.check_reboots({host: unit_log.reboots(log) for host, log in logs.items()}, world.host_faults)
-    for host in [host for host in world.members if host not in world.damage]:
+    # A retired host keeps its daemon.
+    for host in sorted({*world.members, *world.daemons} - world.damage.keys()):
         # The host may still be booting.
         with suppress(Refused):
             check_logs(actor, host)
@@ -133,6 +134,7 @@ def check_hosts(actor: Actor) -> None:
             # An interrupted reboot may still follow.
             if world.is_calm:
                 world.reboot_targets.discard(host)
+                world.restart_targets.discard(host)
 
 
 def _check_daemon(actor: Actor, host: str) -> None:
@@ -144,7 +146,7 @@ def _check_daemon(actor: Actor, host: str) -> None:
         if last.boot != boot:
             is_expected = host in world.reboot_targets or since.overlaps(world.host_faults)
             require(is_expected, "two reboots", f"{host} has rebooted, although no command named it")
-        elif not since.overlaps(world.disturbances):
+        elif host not in world.restart_targets and not since.overlaps(world.disturbances):
             require(last.pid == pid, "restarted daemon", f"the daemon of {host} has restarted in a healthy swarm")
     world.daemons[host] = Daemon(boot, pid, now)
 

@@ -57,6 +57,8 @@ class World:
         self.reboots: list[Period] = []
         # The hosts that a reboot has named since they were last inspected.
         self.reboot_targets: set[str] = set()
+        # Likewise, the hosts whose daemon a command may restart.
+        self.restart_targets: set[str] = set()
         # Interrupted commands that the manual says to run again.
         self.to_repeat: list[str] = []
         self.is_ending = False

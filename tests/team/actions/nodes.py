@@ -59,7 +59,8 @@ def upgrade(actor: Actor) -> None:
         return [actor.look(host, script) for host in world.members] if actor.is_undisturbed else []
 
     before = containers()
-    world.daemons.clear()
+    # The daemons get new processes, but the hosts must not reboot.
+    world.restart_targets.update(world.members)
     _run_to_the_end(actor, f"swarm upgrade --yes --monitor 2s {package_flag(world.options.release)}")
     expected = actor.look("laptop", f"cksum <{world.hosts.laptop}/bin/shoald")
     for host in world.members:
@@ -76,7 +77,7 @@ def add_host(actor: Actor) -> None:
         if not spare or world.to_repeat:
             raise Skipped("no host is known to be spare")
         host = actor.dice.choice(spare)
-        world.daemons.pop(host, None)
+        world.restart_targets.add(host)
         _run_to_the_end(actor, f"node add --yes {package_flag(world.options.release)} admin@{host}")
         world.members = sorted([*world.members, host])
         if actor.is_undisturbed:
