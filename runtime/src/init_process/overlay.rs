@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::OFlags;
+use rustix::fs::{Mode, OFlags, StatVfsMountFlags, fstatvfs, mkdir};
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, UnmountFlags, fsconfig_create, fsconfig_set_flag,
@@ -108,7 +108,21 @@ impl Overlay<'_> {
             }
         }
         fsconfig_create(&fs)?;
-        fsmount(&fs, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())
+        let mount = fsmount(&fs, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())?;
+        self.require_writable(mount)
+    }
+
+    /// Overlayfs mounts read-only if it cannot create its directory `work`, as on a full disk. The container would then
+    /// be unable to write for as long as it runs.
+    fn require_writable(&self, mount: OwnedFd) -> rustix::io::Result<OwnedFd> {
+        if !fstatvfs(&mount)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
+            return Ok(mount);
+        }
+        // Only the kernel's log has the reason, so repeat the step that failed.
+        match mkdir(self.work.join("work"), Mode::empty()) {
+            Ok(()) | Err(Errno::EXIST) => Err(Errno::ROFS),
+            Err(reason) => Err(reason),
+        }
     }
 
     /// Mounts the file system with mount(2). Each directory is named by its descriptor's number in `/proc/self/fd`.
@@ -148,7 +162,7 @@ impl Overlay<'_> {
             Some(options.as_c_str()),
         )?;
         fchdir(previous)?;
-        Ok(open_directory(mountpoint)?)
+        Ok(self.require_writable(open_directory(mountpoint)?)?)
     }
 }
 

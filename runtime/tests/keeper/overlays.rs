@@ -4,9 +4,10 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
-use shoal_runtime::spec::{BindFlags, BindMount, Mount, MountKind, OverlayMount};
+use rustix::mount::{MountFlags, UnmountFlags, unmount};
+use shoal_runtime::spec::{BindFlags, BindMount, Layers, Mount, MountKind, OverlayMount};
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, root_file_system};
 
 #[test]
 fn layers_are_mounted_whole_or_in_part_and_never_change() {
@@ -44,6 +45,25 @@ fn layers_are_mounted_whole_or_in_part_and_never_change() {
         error,
         r#"mounting: path "missing" of the image for /file: no such file or directory"#
     );
+}
+
+#[test]
+fn a_full_disk_fails_the_start_instead_of_making_the_root_read_only() {
+    let fixture = Fixture::new();
+    let disk = fixture.path("disk");
+    fs::create_dir(&disk).unwrap();
+    // The disk's root and the two directories take all of its inodes.
+    rustix::mount::mount("tmpfs", &disk, "tmpfs", MountFlags::empty(), Some(c"nr_inodes=3")).unwrap();
+    let [upper, work] = ["upper", "work"].map(|name| disk.join(name));
+    fs::create_dir(&upper).unwrap();
+    fs::create_dir(&work).unwrap();
+    let mut spec = fixture.shell("c", "true");
+    let lower = vec![root_file_system().to_owned()];
+    spec.rootfs.layers = Layers::Overlay { lower, upper, work };
+    let outcome = fixture.keeper.run(&spec);
+    unmount(&disk, UnmountFlags::DETACH).unwrap();
+    let error = outcome.unwrap_err().to_string();
+    assert!(error.ends_with("no space left on device"), "{error}");
 }
 
 #[test]
