@@ -115,8 +115,21 @@ def check_invariants(actor: Actor) -> None:
         if world.is_calm and not project.stop:
             for site in project.sites:
                 check_replicas(actor, project, site)
+    if world.is_calm:
+        check_nodes(actor)
     check_alerts(actor)
     check_hosts(actor)
+
+
+def check_nodes(actor: Actor) -> None:
+    """Runs while nothing has gone wrong, because a later fault would excuse what an earlier command has left."""
+    world = actor.world
+    nodes = actor.nodes()
+    require(sorted(nodes) == world.members, "wrong nodes", f"the nodes are {sorted(nodes)} instead of {world.members}")
+    for host, node in nodes.items():
+        require(node["Availability"] == "Active", "wrong nodes", f"{host} has the availability {node['Availability']}")
+        is_manager = bool(node["ManagerStatus"])
+        require(is_manager == (host in world.managers), "wrong nodes", f"{host} has another role than before")
 
 
 def check_hosts(actor: Actor) -> None:

@@ -91,11 +91,7 @@ class _Recovery:
             self.world.members = sorted(nodes)
         details = f"the swarm has the nodes {sorted(nodes)} instead of {self.world.members}"
         require(sorted(nodes) == self.world.members, "wrong nodes", details)
-        managers = sorted(host for host, node in nodes.items() if node["ManagerStatus"])
-        if self.world.is_calm and self.world.managers:
-            details = f"the managers are {managers} instead of {self.world.managers}"
-            require(managers == self.world.managers, "wrong nodes", details)
-        self.world.managers = managers
+        self.world.managers = [host for host, node in nodes.items() if node["ManagerStatus"]]
         if self.world.to_repeat:
             if self._is_due("repeat"):
                 while self.world.to_repeat:
