@@ -13,6 +13,8 @@ from .world import Daemon
 
 # Drills and test runs append this to what must be a scratch copy.
 SCRATCH_MARK = "scratch-mark"
+# Stands for the daemon of a host that has never been added.
+_NO_PID = "none"
 
 
 def request(site: Site, host: str, query: str) -> str:
@@ -132,14 +134,19 @@ def check_nodes(actor: Actor) -> None:
         require(is_manager == (host in world.managers), "wrong nodes", f"{host} has another role than before")
 
 
+def remember_boots(actor: Actor) -> None:
+    """Runs before any host has a daemon."""
+    for host in actor.world.hosts.names:
+        _check_daemon(actor, host)
+
+
 def check_hosts(actor: Actor) -> None:
     world = actor.world
     logs = {host: unit_log.read(world.hosts, host) for host in world.hosts.names}
     for host, log in logs.items():
         model.check_deaths(host, unit_log.deaths(log), world.host_faults)
     model.check_reboots({host: unit_log.reboots(log) for host, log in logs.items()}, world.host_faults)
-    # A retired host keeps its daemon.
-    for host in sorted({*world.members, *world.daemons} - world.damage.keys()):
+    for host in [host for host in world.hosts.names if host not in world.damage]:
         # The host may still be booting.
         with suppress(Refused):
             check_logs(actor, host)
@@ -153,21 +160,22 @@ def check_hosts(actor: Actor) -> None:
 def _check_daemon(actor: Actor, host: str) -> None:
     world = actor.world
     now = time.time()
-    boot, pid = actor.look(host, "cat /proc/sys/kernel/random/boot_id; pgrep -ox shoald").split()
+    boot, pid = actor.look(host, f"cat /proc/sys/kernel/random/boot_id; pgrep -ox shoald || echo {_NO_PID}").split()
     if last := world.daemons.get(host):
         since = Period(last.seen_at, now)
         if last.boot != boot:
             is_expected = host in world.reboot_targets or since.overlaps(world.host_faults)
             require(is_expected, "two reboots", f"{host} has rebooted, although no command named it")
-        elif host not in world.restart_targets and not since.overlaps(world.disturbances):
-            require(last.pid == pid, "restarted daemon", f"the daemon of {host} has restarted in a healthy swarm")
+        elif last.pid not in (pid, _NO_PID):
+            is_expected = host in world.restart_targets or since.overlaps(world.disturbances)
+            require(is_expected, "restarted daemon", f"the daemon of {host} has restarted in a healthy swarm")
     world.daemons[host] = Daemon(boot, pid, now)
 
 
 def check_logs(actor: Actor, host: str) -> None:
     # The proxy's standard error goes to its access log, and that of the other helpers to output.log.
     names = "-name keeper.log -o -name 'output.log*' -o -name 'access.log*'"
-    logs = f"/var/log/shoald.log $(find /var/lib/shoal /run/shoal {names})"
+    logs = f"/var/log/shoald.log $(find /var/lib/shoal /run/shoal {names} 2>/dev/null)"
     panics = actor.look(host, f"grep --text -A 2 'panicked at' {logs} || true")
     require(not panics, "panic", f"on {host}: {panics}")
 

@@ -79,6 +79,7 @@ class Runner:
         self.report.steps = list(steps)
         started = self.world.hosts.run(self.report.start)
         require(started.code == 0, "harness", f"{self.report.start}: {started.output}")
+        self._phase("setup", checks.remember_boots)
         self._phase("setup", lambda actor: setup.create_swarm(actor, release))
         self._phase("setup", checks.check_hosts)
         self._phase(SETTLE, settle)
