@@ -1,5 +1,6 @@
 """The state that the steps of one run share."""
 
+import itertools
 import math
 import threading
 import time
@@ -61,6 +62,7 @@ class World:
         self.restart_targets: set[str] = set()
         # Interrupted commands that the manual says to run again.
         self.to_repeat: list[str] = []
+        self.patch_numbers = itertools.count()
         self.is_ending = False
         self.damage_lock = threading.RLock()
         self.members_lock = threading.Lock()

@@ -31,6 +31,11 @@ def _command(patch: str, target: str) -> str:
     return f"node reboot --yes --monitor 2s --run {quote(patch)} {target}"
 
 
+def _new_marker(actor: Actor) -> str:
+    """Returns a file for a patch to write. The steps of a replay may have equal seeds."""
+    return f"/root/patched-{next(actor.world.patch_numbers)}"
+
+
 def reboot(actor: Actor) -> None:
     with _maintenance(actor):
         _patch_and_confirm(actor, actor.dice.choice([*actor.world.members, "--all"]))
@@ -39,7 +44,7 @@ def reboot(actor: Actor) -> None:
 def rival_reboots(actor: Actor) -> None:
     """Both users reboot a host at the same moment. One of them must wait or be refused."""
     hosts = actor.dice.sample(actor.world.members, len(USERS))
-    marker = f"/root/rival-{actor.step.seed}-{'-'.join(hosts)}"
+    marker = _new_marker(actor)
     patch = f"date +%s.%N >{marker}; sleep {limits.PATCH}; date +%s.%N >>{marker}"
     commands = [
         f"(at {user} shoal {_command(patch, host)} && echo {host} is done || {{ echo exit code $?; false; }})"
@@ -95,7 +100,7 @@ def corrected_reboot(actor: Actor) -> None:
 def _patch_and_confirm(actor: Actor, target: str) -> None:
     world = actor.world
     members = list(world.members)
-    marker = f"/root/patched-{actor.step.seed}-{target}"
+    marker = _new_marker(actor)
     # A colleague may add a host just before the command.
     named = world.hosts.names if target == "--all" else [target]
     world.reboot_targets.update(named)
