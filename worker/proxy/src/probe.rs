@@ -134,7 +134,7 @@ async fn follow(
     Ok(())
 }
 
-/// What the proxy does with a request to which a probe was redirected.
+/// The next step after a redirect: another redirect from the proxy itself, or a request to a task.
 enum Step {
     Redirect(Redirect),
     Request(Arc<Rule>, Arc<Upstream>, Box<Request<Body>>),

@@ -39,8 +39,8 @@ pub(crate) fn affected_subjects(tables: &Tables, problem: &Problem, effects: &[&
     subjects.into_values().collect()
 }
 
-/// Adds to the problem of a service that is down how to recover the `affected` ones whose data is on an absent node. Their
-/// own advice is hidden under that problem. It is not stored, because each reader may see other stacks.
+/// Appends the restore and failover commands of the `affected` services whose node is down to a `NoRunningTask` problem.
+/// Their own problems are not shown. The result is not stored, because readers have access to different stacks.
 pub(crate) fn with_recoveries(tables: &Tables, problem: &Problem, affected: &[ProblemSubject]) -> Problem {
     let mut problem = problem.clone();
     if problem.rule != Rule::NoRunningTask {
