@@ -27,6 +27,9 @@ class Actor:
         self.is_alone = is_alone
         # Whether every postcondition applies. The step's own disturbances do not change that.
         self.is_checked = self.is_undisturbed
+        # Set if a command must end although a host is damaged.
+        self.is_patient = False
+        self.started_at = time.time()
         self.transcript: list[str] = []
 
     @property
@@ -111,7 +114,8 @@ class Actor:
         world = self.world
 
         def gives_up(seconds: float) -> bool:
-            patience = limits.COMMAND_DURING_FAULT if world.damage else limits.COMMAND
+            may_wait_forever = world.damage and not self.is_patient
+            patience = limits.COMMAND_DURING_FAULT if may_wait_forever else limits.COMMAND
             return world.is_ending or seconds > (kill_after or patience)
 
         start = time.monotonic()

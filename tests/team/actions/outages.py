@@ -116,12 +116,29 @@ def _recover(actor: Actor, project: Project, *, must_succeed: bool, needs_advice
     There is rightly none if the project has no copy, or has failed over by itself.
     """
     _await_alert(actor, project.data)
+    if Period(actor.started_at).overlaps(actor.world.reboots):
+        # With a colleague's reboot, the managers may rightly have lost their quorum.
+        must_succeed = False
+        needs_advice = False
+    actor.is_patient = must_succeed and actor.is_alone
+    try:
+        has_switched = _follow_advice(actor, project, needs_advice=needs_advice)
+    except Refused as refusal:
+        if isinstance(refusal, Killed) or not must_succeed:
+            raise
+        raise Failure("refused advice", f"for {project.service}: {refusal}") from refusal
+    if has_switched and must_succeed and actor.is_alone:
+        _confirm_recovery(actor, project)
+
+
+def _follow_advice(actor: Actor, project: Project, *, needs_advice: bool) -> bool:
+    """Returns whether a restore or a failover has run."""
     problems = json.loads(actor.ask("status --format json").stdout or "{}").get("Problems", [])
     fixes = " ".join(problem["Fix"] for problem in problems)
     advice = messages.recoveries(fixes, project.service)
     if not advice:
         require(not needs_advice, "no recovery", f"nothing is advised for {project.service}: {fixes}")
-        return
+        return False
     command = advice[0].removeprefix("shoal ")
     latest = None
     if command.startswith("service failover"):
@@ -130,15 +147,10 @@ def _recover(actor: Actor, project: Project, *, must_succeed: bool, needs_advice
         backups = actor.rows(f"backup ls {project.service}")
         latest = max((model.parse_time(row["Time"]) for row in backups), default=None)
         if latest is None and messages.BACKUP_CONDITION in fixes:
-            return
-    try:
-        _switch_without_cache(actor, project, command, latest)
-    except Refused as refusal:
-        if isinstance(refusal, Killed) or not must_succeed:
-            raise
-        raise Failure("refused advice", f"{advice[0]}: {refusal}") from refusal
-    if must_succeed and actor.is_alone:
-        _confirm_recovery(actor, project)
+            require(not needs_advice, "no recovery", f"no backup of {project.service} is listed")
+            return False
+    _switch_without_cache(actor, project, command, latest)
+    return True
 
 
 def _confirm_recovery(actor: Actor, project: Project) -> None:
