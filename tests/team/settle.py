@@ -124,9 +124,12 @@ class _Recovery:
         if latest["Result"].endswith("ing"):
             return f"a release is {latest['Result']}"
         services = [row["Name"] for row in self.actor.rows("service ls")]
-        if self.world.notes.service not in services:
-            checkouts.release(self.actor, self.world.notes)
-            return "a rename was unfinished"
+        notes = self.world.notes
+        if notes.service not in services:
+            if notes.released_from is None:
+                # A rename was unfinished.
+                checkouts.release(self.actor, notes)
+            return f"{notes.service} does not exist"
         return ""
 
     def _unreachable_site(self) -> str:
