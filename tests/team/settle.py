@@ -91,7 +91,10 @@ class _Recovery:
             self.world.members = sorted(nodes)
         details = f"the swarm has the nodes {sorted(nodes)} instead of {self.world.members}"
         require(sorted(nodes) == self.world.members, "wrong nodes", details)
-        self.world.managers = [host for host, node in nodes.items() if node["ManagerStatus"]]
+        managers = [host for host, node in nodes.items() if node["ManagerStatus"]]
+        demoted = sorted(set(self.world.managers) - set(managers))
+        require(not demoted or self.world.may_members_differ, "wrong nodes", f"{demoted} are no longer managers")
+        self.world.managers = managers
         if self.world.to_repeat:
             if self._is_due("repeat"):
                 while self.world.to_repeat:

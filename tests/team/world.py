@@ -48,7 +48,8 @@ class World:
         self.members = self.hosts.names[:3]
         # Set while an addition or a retirement has failed, and may or may not take effect.
         self.may_members_differ = False
-        self.managers: list[str] = []
+        # `swarm create` makes an odd number of managers.
+        self.managers = self.members[: 3 if len(self.members) == 3 else 1]
         self.has_backups = False
         self.damage: dict[str, Damage] = {}
         self.daemons: dict[str, Daemon] = {}
