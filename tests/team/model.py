@@ -148,22 +148,31 @@ def outages(site: Site) -> list[Period]:
     return [Period(run[0].period.start, run[-1].period.end) for run in runs]
 
 
-def is_announced(site: Site, outage: Period, alerts: list[Alert]) -> bool:
-    """A warning is not enough, because a channel that wakes someone gets only critical problems."""
+def announcements(site: Site, alerts: list[Alert]) -> list[Period]:
+    """Returns when the site had a critical alert. A channel that wakes someone gets no warnings."""
     critical = []
     for alert in alerts:
         is_about_site = site.stack in alert.text or alert.rule == "no_leader"
         if is_about_site and alert.critical_at is not None:
             critical.append(Period(alert.critical_at, alert.period.end))
-    return outage.overlaps(critical)
+    return critical
+
+
+def _uncovered(period: Period, covers: list[Period]) -> list[Period]:
+    gaps = []
+    start = period.start
+    for cover in sorted(covers, key=lambda cover: cover.start):
+        gaps.append(Period(start, min(cover.start, period.end)))
+        start = max(start, cover.end)
+    gaps.append(Period(start, period.end))
+    return [gap for gap in gaps if gap.start < gap.end]
 
 
 def check_outages(site: Site, alerts: list[Alert]) -> None:
     for outage in outages(site):
-        deadline = outage.start + limits.UNANNOUNCED_OUTAGE
-        if outage.end > deadline:
-            details = f"{site.name} was down from {clock(outage.start)} to {clock(outage.end)}"
-            require(is_announced(site, Period(outage.start, deadline), alerts), "silent outage", details)
+        for silence in _uncovered(outage, announcements(site, alerts)):
+            details = f"{site.name} was down without an alert from {clock(silence.start)} to {clock(silence.end)}"
+            require(silence.end - silence.start <= limits.UNANNOUNCED_OUTAGE, "silent outage", details)
 
 
 def check_alert(alert: Alert, sites: list[Site], disturbances: list[Period], reboots: list[Period]) -> None:

@@ -20,7 +20,7 @@ def _await_alert(actor: Actor, site: Site) -> None:
     def is_over() -> bool:
         alerts = actor.world.observer.alerts()
         is_back = any(visit.writer and visit.period.start > start for visit in site.visits)
-        return is_back or model.is_announced(site, Period(time.time()), alerts)
+        return is_back or Period(time.time()).overlaps(model.announcements(site, alerts))
 
     actor.wait_until(is_over, limits.UNANNOUNCED_OUTAGE + 4 * limits.VISIT_TIMEOUT)
     model.check_outages(site, actor.world.observer.alerts())

@@ -62,6 +62,13 @@ class Alerts(unittest.TestCase):
         for text, period in (("notes", Period(60)), ("shop", Period(290)), ("shop", Period(-9, -1))):
             self.assertRaises(Failure, model.check_outages, site, [Alert("node_down", text, 0, period, period.start)])
 
+    def test_an_alert_announces_an_outage_only_until_it_ends(self) -> None:
+        site = site_with([None] * 300)
+        early = Alert("node_down", "shop_db", 0, Period(20, 40), critical_at=20)
+        self.assertRaisesRegex(Failure, "silent outage", model.check_outages, site, [early])
+        later = Alert("route_errors", "shop_db", 0, Period(200), critical_at=200)
+        model.check_outages(site, [later, early])
+
     def test_a_warning_does_not_announce_an_outage(self) -> None:
         site = site_with([None] * 300)
         for critical_at in (None, 290):
