@@ -55,6 +55,8 @@ class Alert:
     period: Period
     # When its first critical message arrived.
     critical_at: float | None = None
+    # When later messages said that it is open.
+    repeated_at: list[float] = field(default_factory=list)
 
 
 @dataclass(frozen=True)
@@ -176,15 +178,16 @@ def check_outages(site: Site, alerts: list[Alert]) -> None:
 
 
 def check_alert(alert: Alert, sites: list[Site], disturbances: list[Period], reboots: list[Period]) -> None:
-    received = alert.period.start
-    began = max(alert.since, received - limits.ERROR_MEMORY)
-    if alert.rule in RULES_OF_THE_MACHINE or Period(began, received).overlaps(disturbances):
+    if alert.rule in RULES_OF_THE_MACHINE:
         return
+    unplanned_failures = []
     if alert.rule == "route_errors":
         # Requests really fail while a database is replaced. Only for reboots does the manual promise silence.
         visits = [visit for site in sites if site.name in alert.text for visit in site.visits]
         failed = [visit.period for visit in visits if visit.was_connected and not visit.writer]
-        unplanned = [period for period in failed if not period.overlaps(reboots)]
-        if Period(received - limits.ERROR_MEMORY, received).overlaps(unplanned):
-            return
-    require(False, "false alert", f"at {clock(received)}: {alert.text}")
+        unplanned_failures = [period for period in failed if not period.overlaps(reboots)]
+    for received in [alert.period.start, *alert.repeated_at]:
+        recent = Period(received - limits.ERROR_MEMORY, received)
+        was_disturbed = Period(max(alert.since, recent.start), received).overlaps(disturbances)
+        is_justified = was_disturbed or recent.overlaps(unplanned_failures)
+        require(is_justified, "false alert", f"at {clock(received)}: {alert.text}")

@@ -45,6 +45,7 @@ class Observer:
                 alert.period.end = time
             elif alert is not new:
                 alert.text += new.text
+                alert.repeated_at.append(time)
             if data["severity"] == "critical" and alert.critical_at is None:
                 alert.critical_at = time
         elif kind == "event" and (since := messages.loss_since(data["cause"])):

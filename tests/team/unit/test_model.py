@@ -87,6 +87,12 @@ class Alerts(unittest.TestCase):
         model.check_alert(alert, [], [Period(40, 55)], [])
         self.assertRaisesRegex(Failure, "false alert", model.check_alert, alert, [], [Period(0, 40)], [])
 
+    def test_a_late_repetition_is_a_false_alert(self) -> None:
+        alert = Alert("node_down", "host1", 50, Period(60, 70), repeated_at=[65])
+        model.check_alert(alert, [], [Period(40, 80)], [])
+        alert.repeated_at.append(400)
+        self.assertRaisesRegex(Failure, "false alert", model.check_alert, alert, [], [Period(40, 80)], [])
+
     def test_failed_requests_justify_an_alert_except_during_a_reboot(self) -> None:
         site = site_with(["a", None, "b"])
         alert = Alert("route_errors", site.name, 1, Period(60))
