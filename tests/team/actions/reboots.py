@@ -8,7 +8,7 @@ from shlex import quote
 
 from .. import checks, limits
 from ..actor import Actor, check_exit_code, succeeded
-from ..errors import require
+from ..errors import Killed, Refused, require
 from ..model import Period
 from ..plan import USERS
 
@@ -17,11 +17,16 @@ _BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 @contextmanager
 def _maintenance(actor: Actor) -> Iterator[None]:
-    """Excuses outages until the sites are back. After an exception, the excuse lasts until the round ends."""
+    """Excuses outages until the sites are back. If the reboot may go on, the excuse lasts until the round ends."""
     world = actor.world
     period = world.excuse_outages()
     world.reboots.append(period)
-    yield
+    try:
+        yield
+    except Refused as refusal:
+        if not isinstance(refusal, Killed) and "No maintenance" in actor.ask("swarm maintenance").stdout:
+            period.end = time.time()
+        raise
     for site in world.sites:
         checks.read(actor, site, "settings")
     period.end = time.time()
@@ -106,6 +111,9 @@ def _patch_and_confirm(actor: Actor, target: str) -> None:
     world.reboot_targets.update(named)
     actor.shoal(_command(f"cat {_BOOT_ID} >{marker}", target))
     _confirm_unpatched(actor, marker, named)
+    if world.may_members_differ:
+        nodes = actor.nodes()
+        members = [host for host in members if host in nodes]
     for host in members if target == "--all" else [target]:
         if host in world.members and host not in world.damage:
             _confirm_reboot(actor, host, marker)
