@@ -144,7 +144,7 @@ def check_hosts(actor: Actor) -> None:
     world = actor.world
     logs = {host: unit_log.read(world.hosts, host) for host in world.hosts.names}
     for host, log in logs.items():
-        model.check_deaths(host, unit_log.deaths(log), world.host_faults)
+        model.check_deaths(host, unit_log.deaths(log), world.faults_by_host[host])
     model.check_reboots({host: unit_log.reboots(log) for host, log in logs.items()}, world.host_faults)
     for host in [host for host in world.hosts.names if host not in world.damage]:
         # The host may still be booting.
@@ -164,7 +164,7 @@ def _check_daemon(actor: Actor, host: str) -> None:
     if last := world.daemons.get(host):
         since = Period(last.seen_at, now)
         if last.boot != boot:
-            is_expected = host in world.reboot_targets or since.overlaps(world.host_faults)
+            is_expected = host in world.reboot_targets or since.overlaps(world.faults_by_host[host])
             require(is_expected, "two reboots", f"{host} has rebooted, although no command named it")
         elif last.pid not in (pid, _NO_PID):
             is_expected = host in world.restart_targets or since.overlaps(world.disturbances)

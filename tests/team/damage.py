@@ -18,7 +18,7 @@ def inflict(actor: Actor, host: str, damage: Damage) -> None:
     with world.damage_lock:
         if host not in world.damage and len(world.damage) >= _DAMAGED_HOSTS_MAX:
             raise Skipped("enough hosts are damaged")
-        world.begin_host_fault()
+        world.begin_host_fault(host)
         match damage:
             case Damage.POWER:
                 result = actor.try_shell(f"hosts power-off {host}")

@@ -55,7 +55,7 @@ class World:
         self.daemons: dict[str, Daemon] = {}
         self.disturbances: list[Period] = []
         # The disturbances that can make a host unreachable.
-        self.host_faults: list[Period] = []
+        self.faults_by_host: dict[str, list[Period]] = {host: [] for host in self.hosts.names}
         self.reboots: list[Period] = []
         # The hosts that a reboot has named since they were last inspected.
         self.reboot_targets: set[str] = set()
@@ -76,15 +76,15 @@ class World:
         return all(period.end < math.inf for period in self.disturbances)
 
     @property
-    def has_host_fault(self) -> bool:
-        return any(period.end == math.inf for period in self.host_faults)
+    def host_faults(self) -> list[Period]:
+        return [period for periods in self.faults_by_host.values() for period in periods]
 
     def disturb(self) -> None:
         self.disturbances.append(self.until_settled(time.time()))
 
-    def begin_host_fault(self) -> None:
+    def begin_host_fault(self, host: str) -> None:
         self.disturb()
-        self.host_faults.append(self.until_settled(time.time()))
+        self.faults_by_host[host].append(self.until_settled(time.time()))
 
     def until_settled(self, start: float) -> Period:
         period = Period(start)

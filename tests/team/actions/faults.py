@@ -42,8 +42,9 @@ def _kill(actor: Actor, host: str, script: str) -> None:
 
 
 def kill_daemon(actor: Actor) -> None:
-    actor.world.begin_host_fault()
-    _kill(actor, intact_host(actor), "systemctl kill --signal=KILL shoald")
+    host = intact_host(actor)
+    actor.world.begin_host_fault(host)
+    _kill(actor, host, "systemctl kill --signal=KILL shoald")
 
 
 def crash(actor: Actor) -> None:
