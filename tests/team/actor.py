@@ -2,6 +2,7 @@
 
 import json
 import random
+import signal
 import time
 from collections.abc import Callable
 from shlex import quote
@@ -16,6 +17,8 @@ from .world import World
 
 # A shell adds a signal's number to this.
 _SIGNAL_BASE = 128
+# Unlike SIGKILL or SIGHUP, no fault sends these.
+_CRASH_SIGNALS = (signal.SIGILL, signal.SIGTRAP, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV)
 
 
 class Actor:
@@ -60,8 +63,6 @@ class Actor:
         line = f"at {directory} shoal {arguments}"
         self.transcript.append(line)
         result = self._run(line, self.step.kill_after)
-        if not result.was_killed:
-            check_exit_code(line, result.code)
         if result.was_killed:
             self.transcript[-1] = f"at {directory} timeout -s KILL {time.monotonic() - start:.1f} shoal {arguments}"
         return result
@@ -78,10 +79,7 @@ class Actor:
 
     def ask(self, arguments: str) -> Result:
         """Runs a client command that changes nothing."""
-        result = self._run(f"at {self.user} shoal {arguments}")
-        if not result.was_killed:
-            check_exit_code(arguments, result.code)
-        return result
+        return self._run(f"at {self.user} shoal {arguments}")
 
     def rows(self, arguments: str) -> list[dict[str, Any]]:
         return [json.loads(line) for line in succeeded(self.ask(f"{arguments} --format json")).stdout.splitlines()]
@@ -123,6 +121,7 @@ class Actor:
         seconds = time.monotonic() - start
         world.log(f"$ {line}  # exit {result.code} after {seconds:.1f} s\n{result.output}")
         require("panicked at" not in result.stderr, "panic", f"{line}: {result.stderr}")
+        check_exit_code(line, result.code)
         require(not messages.is_usage_error(result.stderr), "invalid command", f"{line}: {result.stderr}")
         if result.was_killed:
             require(seconds < limits.COMMAND, "hung command", f"{line}: {result.output}")
@@ -131,9 +130,8 @@ class Actor:
 
 
 def check_exit_code(command: str, code: int) -> None:
-    """`compose run` passes on the exit code of its container, which a fault may kill."""
-    has_crashed = _SIGNAL_BASE < code < _SIGNAL_BASE + 32 and " run --rm " not in command
-    require(not has_crashed, "panic", f"{command}: the client died of signal {code - _SIGNAL_BASE}")
+    number = code - _SIGNAL_BASE
+    require(number not in _CRASH_SIGNALS, "panic", f"{command} died of signal {number}")
 
 
 def succeeded(result: Result) -> Result:
