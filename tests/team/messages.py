@@ -36,6 +36,12 @@ def commands(text: str) -> list[str]:
     return re.findall(r"`(shoal [^`]+)`", text)
 
 
+def _commands_of_both_forms(text: str) -> list[str]:
+    """The scheduler's advice for a waiting task has the form "PURPOSE: COMMAND; PURPOSE: COMMAND."."""
+    found = re.finditer(r"`(shoal [^`]+)`|: (shoal [^`;,]+?)(?=[;,]|\.? *$|\. )", text)
+    return [match[1] or match[2] for match in found]
+
+
 def conflict_remedy(refusal: str) -> str | None:
     """Returns the hinted arguments that keep the user's ./conf, or else the swarm's ./data after a restore."""
     for command in commands(refusal):
@@ -64,4 +70,5 @@ def repairs(fix: str) -> list[str]:
 
 def recoveries(fix: str, service: str) -> list[str]:
     """Returns the advice that starts a service without its host."""
-    return [command for command in commands(fix) if command.startswith(_RECOVERIES) and service in command]
+    advised = _commands_of_both_forms(fix)
+    return [command for command in advised if command.startswith(_RECOVERIES) and service in command]

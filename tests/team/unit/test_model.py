@@ -111,6 +111,10 @@ class Messages(unittest.TestCase):
         self.assertEqual(messages.repairs(fix), ["shoal explain db"])
         self.assertEqual(messages.recoveries(fix, "db"), ["shoal backup restore db.1"])
 
+    def test_a_recovery_needs_no_backticks(self) -> None:
+        fix = "Wait; or, to fail over: shoal service failover db.1; to restore: shoal backup restore db.1. Run `shoal x`."
+        self.assertEqual(messages.recoveries(fix, "db"), ["shoal service failover db.1", "shoal backup restore db.1"])
+
     def test_data_is_fetched_only_after_a_restore(self) -> None:
         hint = "hint: run `shoal compose fetch ./data/records`; or run `shoal compose replace ./data/records`"
         self.assertIsNone(messages.conflict_remedy(f"./data/records changed both here and in the swarm\n{hint}"))
