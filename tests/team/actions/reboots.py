@@ -41,6 +41,14 @@ def _new_marker(actor: Actor) -> str:
     return f"/root/patched-{next(actor.world.patch_numbers)}"
 
 
+def _named_by_all(actor: Actor) -> list[str]:
+    """Returns the hosts that `--all` may reboot. A colleague, or an interrupted command, may still add one."""
+    world = actor.world
+    if actor.is_alone and not world.may_members_differ:
+        return list(world.members)
+    return world.hosts.names
+
+
 def reboot(actor: Actor) -> None:
     with _maintenance(actor):
         _patch_and_confirm(actor, actor.dice.choice([*actor.world.members, "--all"]))
@@ -92,7 +100,7 @@ def corrected_reboot(actor: Actor) -> None:
     host = actor.dice.choice(actor.world.members)
     with _maintenance(actor):
         actor.world.disturb()
-        actor.world.reboot_targets.update(actor.world.hosts.names)
+        actor.world.reboot_targets.update(_named_by_all(actor))
         boot = actor.look(host, f"cat {_BOOT_ID}") if actor.is_checked else None
         result = actor.fail(_command(f"test $(hostname) != {host}", "--all"))
         if actor.is_checked:
@@ -106,8 +114,7 @@ def _patch_and_confirm(actor: Actor, target: str) -> None:
     world = actor.world
     members = list(world.members)
     marker = _new_marker(actor)
-    # A colleague may add a host just before the command.
-    named = world.hosts.names if target == "--all" else [target]
+    named = _named_by_all(actor) if target == "--all" else [target]
     world.reboot_targets.update(named)
     actor.shoal(_command(f"cat {_BOOT_ID} >{marker}", target))
     _confirm_unpatched(actor, marker, named)
