@@ -16,6 +16,9 @@ from .model import RULES_OF_THE_MACHINE
 def settle(actor: Actor) -> None:
     damage.repair_all(actor)
     recovery = _Recovery(actor)
+    if actor.world.to_repeat:
+        # A repeated command has its own time limit, so the time for the recovery begins after it.
+        actor.wait_until(lambda: recovery.advance() or not actor.world.to_repeat, limits.RECOVERY)
     is_healthy = actor.wait_until(recovery.advance, limits.RECOVERY)
     require(is_healthy, "no recovery", recovery.obstacle)
     actor.world.mark_settled()
