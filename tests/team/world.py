@@ -63,7 +63,7 @@ class World:
         self.restart_targets: set[str] = set()
         # Interrupted commands that the manual says to run again.
         self.to_repeat: list[str] = []
-        self.patch_numbers = itertools.count()
+        self._numbers = itertools.count(1)
         self.is_ending = False
         self.damage_lock = threading.RLock()
         self.members_lock = threading.Lock()
@@ -78,6 +78,10 @@ class World:
     @property
     def host_faults(self) -> list[Period]:
         return [period for periods in self.faults_by_host.values() for period in periods]
+
+    def new_value(self) -> str:
+        """Returns a number that no step has used. The steps of a replay may have equal seeds."""
+        return str(next(self._numbers))
 
     def disturb(self) -> None:
         self.disturbances.append(self.until_settled(time.time()))

@@ -17,7 +17,7 @@ def _take_over(actor: Actor) -> None:
 
 def _edit_file(actor: Actor) -> None:
     notes = actor.world.notes
-    new = str(actor.step.seed)
+    new = actor.world.new_value()
     key, value = actor.dice.choice([("setting", new), ("setting", new), ("page", new), ("page", ABSENT)])
     notes.settings[key] = new if notes.settings[key] == value else value
     notes.forget_expectations()
@@ -51,7 +51,7 @@ def edit_mounts(actor: Actor) -> None:
         notes.settings["cache"] = actor.dice.choice(["rw", ABSENT])
         notes.has_inactive_writer = actor.dice.random() < 0.5
         # The mounts may be the same as before, so this shows that the release has happened.
-        notes.settings["variable"] = str(actor.step.seed)
+        notes.settings["variable"] = actor.world.new_value()
         checkouts.release(actor, notes)
         if actor.is_checked:
             actor.confirm(not checks.running_on(actor, "notes_tool"), "the service of an inactive profile runs")
@@ -60,22 +60,22 @@ def edit_mounts(actor: Actor) -> None:
 def rename_service(actor: Actor) -> None:
     notes = actor.world.notes
     with notes.release_lock, notes.data_lock:
-        _rename(actor, 0)
+        _rename(actor)
         # The second rename is an atomic release, and comes while the one that created the service is monitored.
         notes.released_from = None
         checkouts.stop(actor, notes, "compose down")
         checkouts.release(actor, notes, "--monitor 30s")
-        _rename(actor, 1, "--monitor 5s")
+        _rename(actor, "--monitor 5s")
         # Return to Compose's life cycle.
         checkouts.release(actor, notes)
 
 
-def _rename(actor: Actor, number: int, flags: str = "") -> None:
+def _rename(actor: Actor, flags: str = "") -> None:
     notes = actor.world.notes
     old = notes.service
-    notes.database = f"db{actor.step.seed % 1000}-{number}"
+    notes.database = f"db-{actor.world.new_value()}"
     checkouts.release(actor, notes, flags)
-    if actor.is_undisturbed and old != notes.service:
+    if actor.is_undisturbed:
         actor.confirm(not checks.running_on(actor, old), f"{old} still runs")
 
 
@@ -85,11 +85,11 @@ def move_checkout(actor: Actor) -> None:
     with notes.release_lock:
         checkouts.pull(actor, notes)
         old = notes.checkout(actor.user)
-        notes.directories[actor.user] = f"notes-{actor.step.seed}"
+        notes.directories[actor.user] = f"notes-{actor.world.new_value()}"
         program = actor.dice.choice(["mv", "cp -a", None])
         if program:
             actor.shell(f"{program} $L/{old} $L/{notes.checkout(actor.user)}")
-        notes.settings["variable"] = str(actor.step.seed)
+        notes.settings["variable"] = actor.world.new_value()
         checkouts.release(actor, notes)
 
 
@@ -115,7 +115,7 @@ def run(actor: Actor) -> None:
     notes = actor.world.notes
     with notes.release_lock:
         _take_over(actor)
-        page = f"run-{actor.step.seed}"
+        page = f"run-{actor.world.new_value()}"
         notes.settings["page"] = page
         notes.expected.pop("page", None)
         checkouts.pull(actor, notes)

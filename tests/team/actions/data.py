@@ -217,7 +217,7 @@ def prune(actor: Actor) -> None:
     with world.shop.release_lock, world.notes.release_lock:
         if any(project.stop for project in world.projects):
             raise Skipped("a project is down")
-        network = f"unused-{actor.step.seed}"
+        network = f"unused-{actor.world.new_value()}"
         list_unused = f"find /var/lib/shoal/volumes -name unused -printf '%f '; shoal network ls -q -f name={network}"
         for host in [host for host in world.members if host not in world.damage]:
             succeeded(actor.on(host, f"shoal volume create unused; shoal network create --driver bridge {network}"))

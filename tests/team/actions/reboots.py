@@ -37,8 +37,8 @@ def _command(patch: str, target: str) -> str:
 
 
 def _new_marker(actor: Actor) -> str:
-    """Returns a file for a patch to write. The steps of a replay may have equal seeds."""
-    return f"/root/patched-{next(actor.world.patch_numbers)}"
+    """Returns a file for a patch to write."""
+    return f"/root/patched-{actor.world.new_value()}"
 
 
 def _named_by_all(actor: Actor) -> list[str]:

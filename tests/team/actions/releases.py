@@ -11,7 +11,7 @@ from ..projects import ABSENT, REPLICAS, Project
 def _change(actor: Actor, key: str) -> None:
     project = actor.dice.choice(actor.world.projects)
     with project.release_lock:
-        project.settings[key] = str(actor.step.seed)
+        project.settings[key] = actor.world.new_value()
         checkouts.release(actor, project)
 
 
@@ -69,7 +69,7 @@ def rollback(actor: Actor) -> None:
         if not shop.revisions:
             raise Skipped("no release has succeeded")
         if not _other_revisions(shop):
-            shop.settings["version"] = str(actor.step.seed)
+            shop.settings["version"] = actor.world.new_value()
             checkouts.release(actor, shop)
         if not (revisions := _other_revisions(shop)):
             raise Skipped("no revision differs from the running one")
