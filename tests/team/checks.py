@@ -15,6 +15,11 @@ from .world import Daemon
 SCRATCH_MARK = "scratch-mark"
 # Stands for the daemon of a host that has never been added.
 _NO_PID = "none"
+# Prints the mount namespace of each container in which the application has /data.
+_LIST_DATABASES = (
+    "for pid in $(pgrep --exact serve); do test -d /proc/$pid/root/data && readlink /proc/$pid/ns/mnt || true; done"
+    " | sort --unique"
+)
 
 
 def request(site: Site, host: str, query: str) -> str:
@@ -108,6 +113,19 @@ def check_data(actor: Actor, site: Site) -> None:
     model.check_one_writer(site, [visit.writer for visit in site.visits if visit.writer])
 
 
+def check_database_count(actor: Actor) -> None:
+    """Finds a second writer that no request reaches. It looks at processes, so the container needs no label."""
+    world = actor.world
+    counts: dict[str, int] = {}
+
+    def has_one_each() -> bool:
+        counts.update({host: len(actor.look(host, _LIST_DATABASES).split()) for host in world.hosts.names})
+        return sum(counts.values()) == len(world.projects)
+
+    if not any(project.stop for project in world.projects):
+        require(actor.wait_until(has_one_each), "two writers", f"the hosts run these numbers of databases: {counts}")
+
+
 def check_invariants(actor: Actor) -> None:
     """Runs between batches."""
     world = actor.world
@@ -119,6 +137,7 @@ def check_invariants(actor: Actor) -> None:
                 check_replicas(actor, project, site)
     if world.is_calm:
         check_nodes(actor)
+        check_database_count(actor)
     check_alerts(actor)
     check_hosts(actor)
 
