@@ -153,6 +153,14 @@ def check_nodes(actor: Actor) -> None:
         require(is_manager == (host in world.managers), "wrong nodes", f"{host} has another role than before")
 
 
+def check_programs(actor: Actor) -> None:
+    """Two builds may have one version number, so this compares the files."""
+    expected = actor.look("laptop", f"cksum <{actor.world.hosts.laptop}/bin/shoald")
+    for host in actor.world.members:
+        running = actor.look(host, "cksum </proc/$(pgrep -ox shoald)/exe")
+        require(running == expected, "wrong version", f"{host} runs another daemon than the release under test")
+
+
 def remember_boots(actor: Actor) -> None:
     """Runs before any host has a daemon."""
     for host in actor.world.hosts.names:

@@ -109,6 +109,9 @@ class Runner:
             self._phase("the last steps", checks.check_invariants)
             if is_late:
                 break
+        if UPGRADE in plan.names_in(self.report.steps):
+            # Its result is unknown if it was interrupted and repeated.
+            self._phase("the last steps", checks.check_programs)
         self._phase("removal", leftovers.remove_everything)
         self._phase("removal", lambda actor: actor.pause(2 * limits.ALERT_DELAY))
         self._phase("removal", checks.check_alerts)

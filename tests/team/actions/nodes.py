@@ -62,10 +62,7 @@ def upgrade(actor: Actor) -> None:
     # The daemons get new processes, but the hosts must not reboot.
     world.restart_targets.update(world.members)
     _run_to_the_end(actor, f"swarm upgrade --yes --monitor 2s {package_flag(world.options.release)}")
-    expected = actor.look("laptop", f"cksum <{world.hosts.laptop}/bin/shoald")
-    for host in world.members:
-        running = actor.look(host, "cksum </proc/$(pgrep -ox shoald)/exe")
-        actor.confirm(running == expected, f"{host} runs another daemon")
+    checks.check_programs(actor)
     if actor.is_undisturbed:
         actor.confirm(containers() == before, "a container has restarted")
 
