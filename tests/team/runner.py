@@ -51,6 +51,7 @@ class Runner:
         hosts = self.world.hosts
         start = f"hosts up --minimal --small-disk {len(hosts.names)}"
         self.report = Report(logs, preamble=hosts.preamble, start=start)
+        self._owns_hosts = True
 
     def run(self, steps: list[Step], deadline: float) -> Report:
         """After the deadline, which is monotonic, it goes straight to the final checks."""
@@ -67,7 +68,8 @@ class Runner:
             finally:
                 self._keep_logs()
         finally:
-            hosts.remove()
+            if self._owns_hosts:
+                hosts.remove()
         return self.report
 
     def _set_up(self, steps: list[Step]) -> None:
@@ -78,6 +80,8 @@ class Runner:
         # If the setup fails, a replay needs the whole plan to choose the same release.
         self.report.steps = list(steps)
         started = self.world.hosts.run(self.report.start)
+        # A failed start removes its own hosts. Any that remain belong to someone who took the name first.
+        self._owns_hosts = started.code == 0 or started.was_killed
         require(started.code == 0, "harness", f"{self.report.start}: {started.output}")
         self._phase("setup", checks.remember_boots)
         self._phase("setup", lambda actor: setup.create_swarm(actor, release))
@@ -187,6 +191,8 @@ class Runner:
         logs = self.report.logs
         (logs / "plan.jsonl").write_text(plan.encode(self.report.steps))
         (logs / "commands.sh").write_text(self.report.script)
+        if not self._owns_hosts:
+            return
         hosts.run(f"cp $L/events.jsonl $L/*.log {quote(str(logs))}")
         for host in hosts.names:
             # This also works for a host without power.
