@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from . import limits, plan
-from .actions import ACTIONS, FAULTS
+from .actions import ACTIONS, FAULTS, HOSTS_NEEDED
 from .hosts import HERE
 from .plan import KILL_CLIENT, UPGRADE, Step
 from .runner import OUTCOMES, Report, Runner
@@ -100,10 +100,13 @@ def parse_arguments() -> argparse.Namespace:
     if arguments.rounds is None:
         arguments.rounds = ROUNDS
     if arguments.only is None:
-        arguments.only = [name for name in names if arguments.old or name != UPGRADE]
+        possible = [name for name in names if HOSTS_NEEDED.get(name, 0) <= arguments.hosts]
+        arguments.only = [name for name in possible if arguments.old or name != UPGRADE]
     for name in arguments.only:
         if name not in names:
             parser.error(f"unknown action '{name}'; choose from {', '.join(names)}")
+        if HOSTS_NEEDED.get(name, 0) > arguments.hosts:
+            parser.error(f"{name} needs --hosts {HOSTS_NEEDED[name]}")
     if UPGRADE in arguments.only and not arguments.old:
         parser.error("an upgrade needs --old")
     if UPGRADE in arguments.only and not has_packages(arguments.release):

@@ -52,6 +52,9 @@ FAULTS: dict[str, Action] = {
     "lose-both-copies": outages.lose_both_copies,
 }
 
+# With fewer hosts, these are always skipped.
+HOSTS_NEEDED = {"add-host": 4, "retire-host": 4, "lose-both-copies": 4, "lose-home": 3, "shut-down-home": 3}
+
 # A healthy swarm in which nobody else works has no reason to refuse any other action. A host may have the last copy of a
 # scratch volume, and is then rightly not retired.
 MAY_BE_REFUSED = {"retire-host", *FAULTS} - {"lose-both-copies"}
