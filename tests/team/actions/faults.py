@@ -50,5 +50,5 @@ def kill_daemon(actor: Actor) -> None:
 def crash(actor: Actor) -> None:
     """Kills all containers on a database's host. Another host may have none."""
     host = checks.home(actor, actor.dice.choice(actor.world.projects))
-    list_pids = "shoal ps --quiet | xargs shoal inspect --format '{{.State.Pid}}' | grep -vx 0"
+    list_pids = "shoal ps --quiet | xargs -r shoal inspect --format '{{.State.Pid}}' | grep -vx 0"
     _kill(actor, host, f"{list_pids} | xargs kill -KILL")
