@@ -20,6 +20,7 @@ def pull(actor: Actor, project: Project) -> None:
         actor.shell(f'cp {quote(str(HERE))}/image/* "$(command -v busybox)" $L/{checkout}/image')
     project.used_checkouts.add(checkout)
     project.written.update(project.settings.items())
+    project.data.has_had_cache = ("cache", "rw") in project.written
     writes_in_place = actor.step.seed % 2 == 0
     for name, content in project.files().items():
         file = directory / name

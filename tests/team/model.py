@@ -88,6 +88,8 @@ class Site:
     last_restore: Restore | None = None
     # When it may be down without an alert, as after `compose stop`.
     excuses: list[Period] = field(default_factory=list)
+    # Whether it has had a volume that `down --volumes` or a prune rightly removes.
+    has_had_cache: bool = False
 
     def acknowledged(self, before: float) -> list[Visit]:
         return [visit for visit in self.visits if visit.writer and visit.period.end < before]
@@ -179,6 +181,9 @@ def check_outages(site: Site, alerts: list[Alert]) -> None:
 
 def check_alert(alert: Alert, sites: list[Site], disturbances: list[Period], reboots: list[Period]) -> None:
     if alert.rule in RULES_OF_THE_MACHINE:
+        return
+    if "of other data" in alert.text and any(site.has_had_cache and site.stack in alert.text for site in sites):
+        # Shoal pauses the scheduled backups of a service that has got an empty volume in place of a backed-up one.
         return
     unplanned_failures = []
     if alert.rule == "route_errors":

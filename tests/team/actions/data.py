@@ -127,7 +127,7 @@ def restore(actor: Actor) -> None:
         try:
             output = switch(actor, project, command, parse_time(chosen.time))
         except Refused as refusal:
-            may_lack_cache = ("cache", "rw") in project.written and not project.is_current(chosen)
+            may_lack_cache = project.data.has_had_cache and not project.is_current(chosen)
             if may_lack_cache and messages.volume_to_forget(str(refusal)):
                 raise Skipped("the backup may be older than the cache") from refusal
             raise

@@ -93,6 +93,13 @@ class Alerts(unittest.TestCase):
         alert.repeated_at.append(400)
         self.assertRaisesRegex(Failure, "false alert", model.check_alert, alert, [], [Period(40, 80)], [])
 
+    def test_backups_are_of_other_data_only_after_a_volume_was_replaced(self) -> None:
+        site = site_with([])
+        alert = Alert("data_copy_problem", "the backups of shop_db.1 are of other data", 50, Period(60))
+        self.assertRaisesRegex(Failure, "false alert", model.check_alert, alert, [site], [], [])
+        site.has_had_cache = True
+        model.check_alert(alert, [site], [], [])
+
     def test_failed_requests_justify_an_alert_except_during_a_reboot(self) -> None:
         site = site_with(["a", None, "b"])
         alert = Alert("route_errors", site.name, 1, Period(60))
