@@ -121,7 +121,7 @@ class _Recovery:
         if "No maintenance" not in maintenance:
             return maintenance
         for row in self.actor.rows("backup status"):
-            if re.search(r"\b(restore|failover): ", row["Status"]):
+            if re.search(r"\b(restore|failover|drill): ", row["Status"]):
                 return f"{row['Name']}: {row['Status']}"
         moves = succeeded(self.actor.ask("move ls")).stdout
         if re.search(r"  (checking|copying|stopping|committed)\b", moves):
