@@ -41,6 +41,8 @@ def remove_everything(actor: Actor) -> None:
     if world.is_calm:
         _check_searches(actor)
     for project in world.projects:
+        # The removal of one project must leave the next one's data alone.
+        checks.check_data(actor, project.data)
         checkouts.mark_stopped(project)
         actor.shoal(f"compose -p {project.name} down --remove-orphans --volumes --project-files")
     for kind in ("service", "secret", "config"):
