@@ -103,9 +103,10 @@ def check_records(site: Site, records: set[Record], read_at: float) -> None:
 
 
 def check_restore(site: Site, records: set[Record]) -> None:
-    """The data has the backup's records and lacks the later ones, until another restore or a failover chooses other data."""
+    """The data has the backup's records and lacks the later ones, until a later switch announces a loss."""
     restore = site.last_restore
-    if restore and restore.loss is site.announced_losses[-1]:
+    losses = [loss for loss in site.announced_losses if loss.start < math.inf]
+    if restore and losses and restore.loss is losses[-1]:
         missing = sorted(restore.earlier_records - records)
         require(not missing, "false success of restore", f"{site.name} lacks records of the backup: {missing}")
         remaining = sorted(records & restore.later_records)

@@ -40,6 +40,9 @@ class Writes(unittest.TestCase):
         model.check_restore(site, records(0, 3))
         for kept in (records(0, 2, 3), records(3)):
             self.assertRaisesRegex(Failure, "false success", model.check_restore, site, kept)
+        # A failover that loses nothing.
+        site.announced_losses.append(Period(float("inf"), 4))
+        self.assertRaisesRegex(Failure, "false success", model.check_restore, site, records(0, 2))
         site.announced_losses.append(Period(3, 4))
         model.check_restore(site, records(0, 2))
 
