@@ -104,9 +104,18 @@ def retire_host(actor: Actor) -> None:
         world.members = [member for member in world.members if member != host]
         world.managers = [manager for manager in world.managers if manager != host]
         if not world.damage:
-            actor.confirm(host not in actor.nodes(), f"{host} is still a node")
-            actor.confirm(not actor.look(host, "shoal ps --quiet"), f"{host} still runs containers")
-            _reuse(actor, host)
+            _confirm_retirement(actor, host)
+
+
+def _confirm_retirement(actor: Actor, host: str) -> None:
+    try:
+        actor.confirm(host not in actor.nodes(), f"{host} is still a node")
+        actor.confirm(not actor.look(host, "shoal ps --quiet"), f"{host} still runs containers")
+        _reuse(actor, host)
+    except Refused as refusal:
+        # Only the retirement itself may be refused.
+        actor.confirm(isinstance(refusal, Killed) or not actor.is_checked, f"after the retirement: {refusal}")
+        raise
 
 
 def _reuse(actor: Actor, host: str) -> None:
