@@ -49,7 +49,8 @@ def broken_release(actor: Actor) -> None:
             checks.check_replicas(actor, shop, shop.sites[0])
 
             def is_announced() -> bool:
-                return any(alert.period.start > start and shop.name in alert.text for alert in world.observer.alerts())
+                alerts = [alert for alert in world.observer.alerts() if alert.rule == "release_failed"]
+                return any(alert.period.start > start and shop.name in alert.text for alert in alerts)
 
             require(actor.wait_until(is_announced), "silent failure", "no alert followed the failed release")
 
