@@ -219,7 +219,7 @@ def main() -> int:
         print(f"Partly checked, because they never ran alone in a healthy swarm: {', '.join(partly_checked)}")
     lacks_success = untested and seconds >= limits.LONG_RUN
     if has_tested_nothing(arguments.only, unchecked) or lacks_success or (unchecked and arguments.strict):
-        print(f"FAILED: too little was tested\nLogs: {logs}")
+        print(f"FAILED: too little was tested; no check has failed, but the plan needs more lone steps\nLogs: {logs}")
         return 1
     shutil.rmtree(logs)
     print("passed")
