@@ -141,13 +141,28 @@ impl Creator {
         // Mount the volumes before taking a start permit, so that an unreachable file server delays no other container.
         self.mounts.mount_volumes(&id, &stored).await?;
         let _lock = self.containers.lock(&id).await;
-        // A request such as `docker cp` may have the writable layer mounted, and overlayfs must not mount it twice.
-        self.files.close_files(&id).await?;
-        self.kept_layers.attach(&stored).await?;
+        if let Err(error) = self.attach_layer(&id, &stored).await {
+            return self
+                .threads
+                .run(self, move |this| {
+                    // An owner removes only a container that exists, so nothing else frees its directory and mounts.
+                    if this.containers.get(&id).is_none() {
+                        this.clean_up(&id, &[]);
+                    }
+                    Err(error)
+                })
+                .await;
+        }
         let _permit = self.gate.permit().await;
         self.threads
             .run(self, move |this| this.create_owned(&id, &stored).map(|()| id))
             .await
+    }
+
+    async fn attach_layer(&self, id: &str, stored: &Arc<StoredSpec>) -> Result<(), ContainerError> {
+        // A request such as `docker cp` may have the writable layer mounted, and overlayfs must not mount it twice.
+        self.files.close_files(id).await?;
+        self.kept_layers.attach(stored).await
     }
 
     /// Acquires what a start needs from other hosts: overlay addresses and the file systems of volumes. This can take
@@ -276,13 +291,18 @@ impl Creator {
                 self.containers.publish(id, "create", BTreeMap::new());
                 Ok(())
             });
-        if created.is_err()
-            && let Err(error) = self.roll_back(id, &new_volumes)
-        {
+        if created.is_err() {
+            self.clean_up(id, &new_volumes);
+        }
+        created
+    }
+
+    /// Only logs its own failure, so that the caller reports why the creation has failed.
+    fn clean_up(&self, id: &str, new_volumes: &[String]) {
+        if let Err(error) = self.roll_back(id, new_volumes) {
             let error = &error as &dyn std::error::Error;
             tracing::warn!(container = %id, error, "failed to clean up after a failed container creation");
         }
-        created
     }
 
     fn roll_back(&self, id: &str, volumes: &[String]) -> Result<(), ContainerError> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shoal_cluster_tests::{Client, Swarm, wait_for, wait_until_eq};
+use shoal_cluster_tests::{Client, Swarm, run_ok, wait_for, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -187,6 +187,38 @@ fn a_container_keeps_its_files_until_the_label_changes() {
     wait_until_eq("the layers are deleted", TIMEOUT, &0, || {
         std::fs::read_dir(&layers).unwrap().count()
     });
+}
+
+#[test]
+fn a_container_that_finds_no_space_for_its_layer_leaves_nothing() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    swarm.cli_ok("network create -d overlay net");
+    let containers = swarm.hosts[0].data_root().join("container");
+    let mount_point = containers.display().to_string();
+    // The container's directory takes the last inode, so the link to its layer fails.
+    run_ok("mount", &["-t", "tmpfs", "-o", "nr_inodes=2", "none", &mount_point]);
+    let volume = "type=volume,src=scratch,dst=/scratch,volume-opt=type=tmpfs,volume-opt=device=tmpfs";
+    create(&swarm, "app", &["--mount", volume], &image, "sleep 600");
+    wait_for("the link fails", TIMEOUT, || {
+        let log = std::fs::read_to_string(swarm.hosts[0].log()).unwrap();
+        if log.contains("/upper: No space left on device") {
+            Ok(())
+        } else {
+            Err(log)
+        }
+    });
+    swarm.cli_ok("service rm app");
+    wait_until_eq("no directory remains", TIMEOUT, &0, || {
+        std::fs::read_dir(&containers).unwrap().count()
+    });
+    let data = swarm.hosts[0].data_root().join("volumes/scratch/_data");
+    wait_until_eq("the volume is unmounted", TIMEOUT, &false, || {
+        let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap();
+        mounts.contains(data.to_str().unwrap())
+    });
+    run_ok("umount", &[&mount_point]);
 }
 
 #[test]
