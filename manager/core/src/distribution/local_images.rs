@@ -38,20 +38,23 @@ pub(super) fn list(images: &BTreeMap<ImageDigest, Image>, nodes: &Nodes, tables:
         if !is_local {
             continue;
         }
-        let mut services = Vec::new();
+        let mut users = Vec::new();
         for (key, named) in &image.services {
             if let ObjectKey::Service(id) = key
                 && let Some(service) = tables.service(*id)
                 && service.spec.task.container.images().any(|used| used == named)
             {
-                reference = named;
-                services.push(service.spec.name.clone());
+                users.push((service.spec.name.clone(), named));
             }
         }
-        services.sort();
+        users.sort();
+        // Services may know one image by different names, and messages name the image with its first service.
+        if let Some(&(_, named)) = users.first() {
+            reference = named;
+        }
         listed.push(LocalImage {
             reference: reference.clone(),
-            services,
+            services: users.into_iter().map(|(name, _)| name).collect(),
             is_held,
             is_saved,
         });
