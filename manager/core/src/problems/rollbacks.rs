@@ -521,7 +521,8 @@ fn first_unproven_revision<'a>(
 ) -> Option<Culprit<'a>> {
     let mut revisions = tables.stack_revisions(service.spec.stack()?);
     revisions.retain(|revision| !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted));
-    let mut culprit: Option<Culprit<'a>> = None;
+    // The newest comes first.
+    let mut culprits: Vec<Culprit<'a>> = Vec::new();
     for (index, revision) in revisions.iter().enumerate().rev() {
         let Some(entry) = tables.entry_named(revision.id, &service.spec.name) else {
             continue;
@@ -539,7 +540,7 @@ fn first_unproven_revision<'a>(
         if revision.origin != RevisionOrigin::Direct && (revision.meta.created_at..at).contains(&since) {
             last_at = since;
         }
-        if let Some(next) = &culprit {
+        if let Some(next) = culprits.last() {
             let was_broken = next.at > since || was_failing_before(tables, service, next.at);
             if !was_broken && next.at.since(at) >= INCIDENT_WINDOW {
                 break;
@@ -547,6 +548,12 @@ fn first_unproven_revision<'a>(
             if next.last_at <= since {
                 last_at = next.last_at;
             }
+        }
+        // If this revision was undone before the failure, as by `service rollback`, the one after that is to blame.
+        let starts_alike = |later: &Culprit<'_>| later.at <= since && !differs(earlier, &later.earlier);
+        if let Some(position) = culprits.iter().position(starts_alike) {
+            culprits.truncate(position + 1);
+            break;
         }
         let Some(mut fix) = undo_advice(tables, service, earlier, &revisions, index) else {
             break;
@@ -557,7 +564,7 @@ fn first_unproven_revision<'a>(
                 "Back up the service's data first, because the newer image may have converted it. ",
             );
         }
-        culprit = Some(Culprit {
+        culprits.push(Culprit {
             name: revision_name(revision),
             fix,
             has_command: true,
@@ -567,7 +574,7 @@ fn first_unproven_revision<'a>(
             last_at,
         });
     }
-    culprit
+    culprits.pop()
 }
 
 /// Says how to undo `revisions[index]`, before which the service had the spec `earlier`. If possible, that leaves the

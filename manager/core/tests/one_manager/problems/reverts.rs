@@ -301,6 +301,19 @@ fn a_rollback_and_its_advice_name_an_old_volume_a_closed_port_and_a_closed_route
 }
 
 #[test]
+fn a_release_that_repeats_an_undone_one_is_blamed_itself() {
+    let mut swarm = Swarm::new();
+    swarm.release(site("web:1"), false);
+    swarm.wait(200);
+    for image in ["web:2", "web:1", "web:2"] {
+        swarm.release(site(image), false);
+        swarm.wait(30);
+    }
+    fix_for_failing_site(&mut swarm);
+    swarm.assert_outage("after revision 4 of stack shop");
+}
+
+#[test]
 fn the_advice_says_that_a_rollback_removes_a_route() {
     let mut swarm = Swarm::new();
     swarm.release(site("web:1"), false);
