@@ -727,6 +727,11 @@ impl AvailabilityRules<'_> {
         let since = self.slots.last_failed().map_or(check.now, |task| task.status.timestamp);
         let finding = check.add(Rule::JobFailed, &title, &cause, &fix);
         finding.is_over = precedes_update;
+        if precedes_update {
+            // The update may be the revert of a release that has failed because of this run.
+            let release = Suspect::possible(Subject::Service(service.id), Rule::ReleaseFailed);
+            finding.suspects.push(release);
+        }
         finding.problem.since = since;
     }
 

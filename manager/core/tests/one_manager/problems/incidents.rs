@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ActorKind, HealthReport, Mount, MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, RestartCondition,
-    Rule, ServiceMode, ServiceSpec, VolumeReport, Workload,
+    ActorKind, ControlRequest, HealthReport, Id, Mount, MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding,
+    Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Rule, ServiceMode, ServiceSpec, StackSpecs,
+    VolumeReport, Workload,
 };
 
 use super::advice::{edit_web, probed};
@@ -84,6 +85,37 @@ fn a_hung_run_is_reported_and_replaced() {
     }
     swarm.wait(400);
     assert_eq!(swarm.recorded(), [(Rule::JobFailed, false)]);
+}
+
+#[test]
+fn a_run_that_fails_its_release_gives_one_message() {
+    let mut swarm = Swarm::new();
+    let report = |image: &str| {
+        let mut spec = in_stack("shop", "report", job(image));
+        spec.task.restart.condition = RestartCondition::None;
+        spec
+    };
+    swarm.release(report("works"), true);
+    swarm.wait(10);
+    let release = Box::new(Release {
+        id: RevisionId::from_random(swarm.host.plane.tables().index().into()),
+        stack: "shop".to_owned(),
+        policy: ReleasePolicy {
+            is_atomic: true,
+            // A run begins within this time.
+            monitor: Duration::from_secs(70),
+            ..ReleasePolicy::default()
+        },
+        target: ReleaseTarget::Specs(StackSpecs {
+            services: vec![(report("crash"), Vec::new())],
+            ..StackSpecs::default()
+        }),
+    });
+    swarm.host.request(ControlRequest::Release { release }).unwrap();
+    swarm.wait(200);
+    let mut messages = swarm.records(false);
+    messages.retain(|record| record.problem.caused_by.is_none() && record.problem.rule != Rule::Release);
+    assert_eq!(messages.len(), 1, "{messages:#?}");
 }
 
 #[test]
