@@ -14,6 +14,8 @@ const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
 const MISSING_REPOSITORY: &str = "had backups, but is missing now";
 const LOCKED: &str = "repository is already locked";
 const FREEZE_LIMIT: &str = "the freeze reached its limit";
+/// Begins a node's refusal of a scheduled backup that would not continue the earlier ones.
+const OTHER_DATA: &str = "the repository's backups of ";
 /// The verdict of `restic check`.
 const DAMAGE: &str = "repository contains errors";
 
@@ -26,6 +28,8 @@ pub(super) enum BackupFailure {
     MissingRepository,
     /// Another restic holds the repository's lock, or has died with it.
     Locked,
+    /// A backed-up volume or directory has been replaced, so only a manual backup may follow.
+    OtherData,
     /// restic could not use the repository for another reason.
     Storage,
     /// Any other error, with its text.
@@ -53,6 +57,7 @@ impl BackupFailure {
         Some(match exit_code(error) {
             Some(code) => Self::Command(code),
             None if error.contains(FREEZE_LIMIT) => Self::FreezeLimit,
+            None if error.starts_with(OTHER_DATA) => Self::OtherData,
             None => Self::Other(message.to_owned()),
         })
     }
@@ -138,7 +143,11 @@ pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, 
             restic("unlock --remove-all")?
         )),
         Some(
-            BackupFailure::Command(_) | BackupFailure::FreezeLimit | BackupFailure::Storage | BackupFailure::Other(_),
+            BackupFailure::Command(_)
+            | BackupFailure::FreezeLimit
+            | BackupFailure::OtherData
+            | BackupFailure::Storage
+            | BackupFailure::Other(_),
         )
         | None => None,
     }

@@ -219,7 +219,8 @@ fn add_failed_drill(check: &mut Check<'_>, record: &BackupRecord, description: &
         description
     };
     let fix = format!(
-        "Run `shoal backup status {owner}` to see the output. Remove the cause, then run `shoal backup drill {owner}`."
+        "Run `shoal backup status {owner}` to see the output. Remove the cause, then run `shoal backup drill {owner}`. \
+         If the failed drill had --command, add that again, or the new one tests less."
     );
     check.subject = Some(data_subject(tables, &record.service, &owner));
     let finding = check.add(Rule::DrillFailed, &title, cause, &with_remedy(cause, &fix));
@@ -304,7 +305,11 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         Some(BackupFailure::FreezeLimit) => describe_freeze_limit(&slot),
         Some(BackupFailure::Other(_)) if runs_command(&slot, activity) => ERROR_LEFT_OUT.to_owned(),
         Some(
-            BackupFailure::Other(_) | BackupFailure::Storage | BackupFailure::MissingRepository | BackupFailure::Locked,
+            BackupFailure::Other(_)
+            | BackupFailure::OtherData
+            | BackupFailure::Storage
+            | BackupFailure::MissingRepository
+            | BackupFailure::Locked,
         )
         | None => description,
     };
@@ -340,7 +345,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     finding.suspects.extend(waiting_service(&slot, record));
     let is_own_failure = matches!(
         failure,
-        Some(BackupFailure::Command(_) | BackupFailure::FreezeLimit | BackupFailure::Locked)
+        Some(BackupFailure::Command(_) | BackupFailure::FreezeLimit | BackupFailure::Locked | BackupFailure::OtherData)
     );
     if uses_default && has_failed && !is_own_failure {
         finding.shared = failure.map(SharedCause::DefaultBackups);
@@ -380,12 +385,20 @@ fn disk_suspects(
 }
 
 fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> String {
+    let failure = BackupFailure::of(record, Activity::Backup);
     let (first_step, next) = if has_succeeded && cause.contains(RETENTION_WARNING) {
         (RETENTION_ADVICE.to_owned(), "After removing the rules,")
     } else if cause.contains(UNKNOWN_CA) {
         (TRUST_CA.to_owned(), "Then")
     } else if cause.contains(WRONG_PASSWORD) {
         (MATCH_PASSWORD.to_owned(), "Then")
+    } else if failure == Some(BackupFailure::OtherData) && !record.service.is_empty() {
+        let restore = format!(
+            "A volume or directory has been replaced since the last backup, as by shoal compose down --volumes. To \
+             return to the backed-up data, run `shoal backup restore {}`.",
+            record.subject()
+        );
+        (restore, "To keep the present data instead,")
     } else if let Some(remedy) = remedy_in(cause) {
         (remedy, "Then")
     } else if has_succeeded {
@@ -393,7 +406,7 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
             SEE_STATUS.to_owned(),
             "The next backup without a warning ends this. To make one now,",
         )
-    } else if BackupFailure::of(record, Activity::Backup) == Some(BackupFailure::Storage) {
+    } else if failure == Some(BackupFailure::Storage) {
         (format!("{CHECK_STORAGE} {SEE_STATUS}"), "Remove the cause, then")
     } else {
         (SEE_STATUS.to_owned(), "Remove the cause, then")

@@ -269,6 +269,19 @@ fn a_repository_that_cannot_be_opened_names_its_secret() {
 }
 
 #[test]
+fn the_advice_for_a_replaced_volume_names_the_restore_first() {
+    let mut swarm = with_own_repository("* * * * *");
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    let refusal = "the repository's backups of web.1 are of other data: restore one, or run shoal backup create \
+                   once to go on with this data";
+    end_jobs(&mut swarm, Err(refusal.to_owned()));
+    swarm.assert_outage("of other data");
+    let fix = &swarm.announced()[0].problem.fix;
+    let commands: Vec<_> = fix.split('`').skip(1).step_by(2).collect();
+    assert_eq!(commands, ["shoal backup restore web.1", "shoal backup create web.1"]);
+}
+
+#[test]
 fn a_password_that_stops_working_is_corrected_in_its_secret() {
     let mut swarm = with_own_repository("* * * * *");
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
