@@ -516,22 +516,25 @@ fn only_an_image_that_is_in_no_registry_is_listed_for_backups() {
 
 #[test]
 fn a_local_image_has_the_name_that_its_first_service_gives_it() {
-    let mut host = swarm(1, ServiceMode::Global);
-    host.open_with(NodeDescription {
-        format_version: FormatVersion::CURRENT,
-        ..description()
-    });
-    for name in ["mail", "api", "zone", "db"] {
-        let mut spec = spec(IMAGE, ServiceMode::Global);
-        name.clone_into(&mut spec.name);
-        spec.task.container.image = format!("{name}@{IMAGE}");
-        host.request(ControlRequest::CreateService { spec }).unwrap();
+    // The order of the services' IDs must not matter.
+    for names in [["api", "db"], ["db", "api"]] {
+        let mut host = swarm(1, ServiceMode::Global);
+        host.open_with(NodeDescription {
+            format_version: FormatVersion::CURRENT,
+            ..description()
+        });
+        for name in names {
+            let mut spec = spec(IMAGE, ServiceMode::Global);
+            name.clone_into(&mut spec.name);
+            spec.task.container.image = format!("{name}@{IMAGE}");
+            host.request(ControlRequest::CreateService { spec }).unwrap();
+        }
+        host.advance(Duration::from_millis(200));
+        hold(&mut host, 0, false);
+        let Ok(ControlReply::LocalImages(local)) = host.request(ControlRequest::ListLocalImages) else {
+            panic!("expected the images");
+        };
+        assert_eq!(local.images[0].services[0], "api");
+        assert_eq!(local.images[0].reference, format!("api@{IMAGE}"));
     }
-    host.advance(Duration::from_millis(200));
-    hold(&mut host, 0, false);
-    let Ok(ControlReply::LocalImages(local)) = host.request(ControlRequest::ListLocalImages) else {
-        panic!("expected the images");
-    };
-    assert_eq!(local.images[0].services[0], "api");
-    assert_eq!(local.images[0].reference, format!("api@{IMAGE}"));
 }
