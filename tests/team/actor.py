@@ -17,7 +17,7 @@ from .world import World
 
 # A shell adds a signal's number to this.
 _SIGNAL_BASE = 128
-# Unlike SIGKILL or SIGHUP, no fault sends these.
+# The test's faults send other signals, such as SIGKILL, so these mean that a program has crashed.
 _CRASH_SIGNALS = (signal.SIGILL, signal.SIGTRAP, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV)
 
 

@@ -103,7 +103,7 @@ def check_records(site: Site, records: set[Record], read_at: float) -> None:
 
 
 def check_restore(site: Site, records: set[Record]) -> None:
-    """The data has the backup's records and lacks the later ones, until a later switch announces a loss."""
+    """The data has the backup's records and lacks the later ones, until a restore or failover announces a loss."""
     restore = site.last_restore
     losses = [loss for loss in site.announced_losses if loss.start < math.inf]
     if restore and losses and restore.loss is losses[-1]:
