@@ -16,7 +16,7 @@ use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE};
 use super::addresses::unresolved;
 use super::events::changes;
 use super::task_fixes::is_safe_to_paste;
-use super::undo::{caution_for_update, guard_warning, service_rollback, stack_rollback};
+use super::undo::{caution_for_update, guard_warning, rotation_reminder, service_rollback, stack_rollback};
 use crate::explain::remedies::up_command;
 use crate::limits::{
     DEPENDENCIES_NAMED_MAX, EXIT_RECENT, INCIDENT_WINDOW, RELEASE_SUSPECTED, ROUTE_RELEASE_PROVEN,
@@ -88,9 +88,13 @@ impl Culprit<'_> {
             parts.push(format!("since then, {later}"));
         }
         let changes = parts.join("; ");
+        let mut fix = self.fix;
+        if let Some(reminder) = rotation_reminder(&self.earlier, &service.spec) {
+            fix = format!("{fix} {reminder}");
+        }
         Suspicion {
             cause: format!("This began after {} at {} ({changes}).", self.name, utc(self.at)),
-            fix: self.fix,
+            fix,
             has_command: self.has_command,
             rolled_out_at: rollout_end(service, self.last_at),
         }

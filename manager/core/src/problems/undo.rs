@@ -131,6 +131,22 @@ fn caution(rollback: &str, effects: &[String]) -> String {
     format!("Caution: {rollback} {}{others}. ", named.join("; it also "))
 }
 
+/// Returns a sentence about a secret or config of which the two specs have different versions. A rollback returns only
+/// the service to the earlier version, while the name stays with the newer one.
+pub(super) fn rotation_reminder(earlier: &ServiceSpec, current: &ServiceSpec) -> Option<String> {
+    for old in &earlier.task.container.secrets_and_configs {
+        for new in &current.task.container.secrets_and_configs {
+            if old.kind == new.kind && old.name == new.name && old.id != new.id {
+                return Some(format!(
+                    "If the new content of {} {} is wrong, correct it too, because later releases use it.",
+                    new.kind, new.name
+                ));
+            }
+        }
+    }
+    None
+}
+
 /// Returns whether the last release of the service has declared that the earlier secrets no longer work.
 fn has_kept_secrets(tables: &Tables, service: &Service) -> bool {
     let revisions = tables.stack_revisions(service.spec.stack().unwrap_or_default());

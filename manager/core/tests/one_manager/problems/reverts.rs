@@ -6,7 +6,7 @@ use shoal_manager_core::{Input, second_writer_warning};
 use shoal_proto::model::{
     ActorKind, ControlReply, ControlRequest, HealthReport, Id, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec,
     OneOff, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rollback, Rule,
-    ServiceSpec, StackSpecs,
+    SecretOrConfigId, SecretOrConfigKind, ServiceSpec, StackSpecs,
 };
 
 use super::advice::{edit_web, probed};
@@ -14,6 +14,8 @@ use super::causes::{expect, labelled};
 use super::incidents::with_volume;
 use super::{SITE, Swarm, WORKER_SESSION, in_stack, service, with_routes, worker};
 use crate::host::{SESSION, node, web};
+use crate::routes::labels;
+use crate::secrets;
 
 fn site(image: &str) -> ServiceSpec {
     with_routes(&[SITE], in_stack("shop", "web", service(image, 1)))
@@ -606,4 +608,29 @@ fn a_change_right_after_a_revert_does_not_hide_the_failed_release() {
     assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, true)]);
     swarm.wait(600);
     assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, false)]);
+}
+
+#[test]
+fn the_advice_to_undo_a_rotation_also_asks_to_correct_the_secret() {
+    let kind = SecretOrConfigKind::Secret;
+    for (new_content, is_rotated) in [("new", true), ("old", false)] {
+        let mut swarm = Swarm::new();
+        for (image, content) in [("web:1", "old"), ("crash", new_content)] {
+            swarm.wait(300);
+            let mut web = in_stack("shop", "web", service(image, 1));
+            let reference = secrets::reference(kind, SecretOrConfigId::from_random(0), "key", "key");
+            web.task.container.secrets_and_configs = vec![reference];
+            let mut secret = secrets::spec("key", content.as_bytes());
+            secret.labels = labels("com.docker.stack.namespace=shop");
+            let specs = StackSpecs {
+                secrets_and_configs: vec![(kind, secret)],
+                services: vec![(web, Vec::new())],
+                ..StackSpecs::default()
+            };
+            warnings_of(&mut swarm, ReleaseTarget::Specs(specs));
+        }
+        expect(&mut swarm, "This began after revision 2", "shoal stack rollback shop 1");
+        let fix = &swarm.announced()[0].problem.fix;
+        assert_eq!(fix.contains("new content of secret key"), is_rotated, "{fix}");
+    }
 }
