@@ -73,6 +73,10 @@ impl BackupRecord {
     /// The subject of the backups of the swarm's own state. It cannot be mistaken for a slot, whose name has a dot.
     pub const SWARM: &str = "swarm";
 
+    /// Begins the error with which a node refuses a backup that would not continue the earlier ones. Managers recognize
+    /// the refusal by these words, also from nodes of earlier releases.
+    pub const OTHER_DATA_ERROR: &str = "the repository's backups of ";
+
     /// Returns `SERVICE.SLOT` or [`Self::SWARM`].
     #[must_use]
     pub fn subject(&self) -> String {

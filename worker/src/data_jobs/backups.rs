@@ -332,7 +332,8 @@ impl BackupRun<'_> {
         let subject = &self.job.assignment.subject;
         if !self.may_begin_series {
             return Err(StepError(format!(
-                "the repository's backups of {subject} are of other data: restore one, or run shoal backup create once to go on with this data"
+                "{}{subject} are of other data: restore one, or run shoal backup create once to go on with this data",
+                BackupRecord::OTHER_DATA_ERROR
             )));
         }
         if !self.is_scheduled {

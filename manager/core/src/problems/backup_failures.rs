@@ -14,8 +14,6 @@ const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
 const MISSING_REPOSITORY: &str = "had backups, but is missing now";
 const LOCKED: &str = "repository is already locked";
 const FREEZE_LIMIT: &str = "the freeze reached its limit";
-/// Begins a node's refusal of a scheduled backup that would not continue the earlier ones.
-const OTHER_DATA: &str = "the repository's backups of ";
 /// The verdict of `restic check`.
 const DAMAGE: &str = "repository contains errors";
 
@@ -57,7 +55,7 @@ impl BackupFailure {
         Some(match exit_code(error) {
             Some(code) => Self::Command(code),
             None if error.contains(FREEZE_LIMIT) => Self::FreezeLimit,
-            None if error.starts_with(OTHER_DATA) => Self::OtherData,
+            None if error.starts_with(BackupRecord::OTHER_DATA_ERROR) => Self::OtherData,
             None => Self::Other(message.to_owned()),
         })
     }
