@@ -220,7 +220,7 @@ fn add_failed_drill(check: &mut Check<'_>, record: &BackupRecord, description: &
     };
     let fix = format!(
         "Run `shoal backup status {owner}` to see the output. Remove the cause, then run `shoal backup drill {owner}`. \
-         If the failed drill had --command, add that again, or the new one tests less."
+         If you gave the failed drill a --command, give the new one the same."
     );
     check.subject = Some(data_subject(tables, &record.service, &owner));
     let finding = check.add(Rule::DrillFailed, &title, cause, &with_remedy(cause, &fix));
@@ -395,7 +395,7 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
     } else if failure == Some(BackupFailure::OtherData) && !record.service.is_empty() {
         let restore = format!(
             "A volume or directory has been replaced since the last backup, as by shoal compose down --volumes. To \
-             return to the backed-up data, run `shoal backup restore {}`.",
+             return to the backed-up data and set the present data aside, run `shoal backup restore {}`.",
             record.subject()
         );
         (restore, "To keep the present data instead,")
@@ -493,7 +493,7 @@ fn name_secret(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
         "If the password or the storage's keys are wrong, first correct secret {name} with \
          `shoal secret update {name} FILE`. A repository keeps its earlier password when the secret changes."
     );
-    if has_wrong_password {
+    if has_wrong_password || is_refused {
         finding.add_likely_cause("", &fix);
     } else {
         finding.add_texts("", &fix);

@@ -293,6 +293,17 @@ fn a_password_that_stops_working_is_corrected_in_its_secret() {
 }
 
 #[test]
+fn the_advice_for_a_refused_login_begins_with_the_secret() {
+    let mut swarm = with_own_repository("* * * * *");
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    let refusal = "restic: unexpected HTTP response (401): 401 Unauthorized";
+    end_jobs(&mut swarm, Err(refusal.to_owned()));
+    swarm.assert_outage("401 Unauthorized");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert_eq!(fix.split('`').nth(1), Some("shoal secret update restic FILE"), "{fix}");
+}
+
+#[test]
 fn a_manual_or_failed_backup_does_not_end_a_failure_of_retention() {
     let mut swarm = with_default_backups();
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
