@@ -1,6 +1,6 @@
 //! Warns of a release that takes a volume away from the path where a service kept its data, as after an edit of the
-//! volume's name or target in a Compose file. Nothing is deleted, but a database starts empty and its clients go on to
-//! write there.
+//! volume's name or target in a Compose file, or the removal of its line. Nothing is deleted, but a database starts empty
+//! and its clients go on to write there.
 
 use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 use shoal_syntax::label::FILL_FROM;
@@ -31,9 +31,22 @@ pub(super) fn replaced_volume_warnings(before: &ServiceSpec, after: &ServiceSpec
                  that data, give the volume the name {old}",
                 after.name, mount.target
             ));
+        } else if !mounts_after.iter().any(|other| volume_name(other) == Some(old)) {
+            warnings.push(format!(
+                "WARNING: {} no longer gets the volume {old} at {}, and starts without that data; the volume is kept, so \
+                 mount it again if the program needs it",
+                after.name, mount.target
+            ));
         }
     }
     warnings
+}
+
+fn volume_name(mount: &Mount) -> Option<&str> {
+    let MountKind::Volume { source, .. } = &mount.kind else {
+        return None;
+    };
+    Some(source)
 }
 
 /// Returns a writable volume that the user has named. `shoal up` checks those that it names itself.

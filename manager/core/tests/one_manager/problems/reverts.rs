@@ -547,6 +547,26 @@ fn a_release_warns_if_it_mounts_a_volume_elsewhere() {
 }
 
 #[test]
+fn a_release_warns_if_it_takes_a_volume_away() {
+    let mut swarm = Swarm::new();
+    let writer = database("db", "db:1", 1);
+    let mut reader = writer.clone();
+    reader.task.container.mounts[0].read_only = true;
+    for spec in [&writer, &reader, &writer] {
+        let warnings = release_all(&mut swarm, vec![spec.clone()]);
+        assert!(!warnings.contains("no longer gets"), "{warnings}");
+        swarm.wait(20);
+    }
+    let mut without_volume = writer;
+    without_volume.task.container.mounts.clear();
+    let warnings = release_all(&mut swarm, vec![without_volume]);
+    assert!(
+        warnings.contains("no longer gets the volume data at /data"),
+        "{warnings}"
+    );
+}
+
+#[test]
 fn a_release_warns_if_a_route_leads_out_of_an_internal_network() {
     for (internal, has_route) in [(true, true), (true, false), (false, true)] {
         let mut swarm = Swarm::new();
