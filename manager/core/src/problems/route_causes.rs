@@ -21,7 +21,7 @@ use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
     reverted_migration, rollback_before_errors,
 };
-use super::server_changes::{ambiguous_server, competing_client, recreated_server};
+use super::server_changes::{ambiguous_server, competing_client, readdressed_server, recreated_server};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, is_safe_to_paste, logs_command};
 use super::undo::service_rollback;
@@ -112,7 +112,9 @@ pub(super) fn likely_cause(
     } else {
         if !lacks_server {
             leads.extend(absent_nearby(check, service, dependencies));
-            leads.extend(recreated_server(tables, service, dependencies, onset));
+            let new_address = recreated_server(tables, service, dependencies, onset)
+                .or_else(|| readdressed_server(tables, service, dependencies, onset));
+            leads.extend(new_address);
             leads.extend(ambiguous_server(tables, service, dependencies, onset));
         }
         // The site's own release often is that of its neighbours too.

@@ -1,7 +1,9 @@
-//! Finds the causes of a site's errors in the services around it: a backend that was recreated with a new address, a
+//! Finds the causes of a site's errors in the services around it: a backend with a new address, a
 //! second service with a backend's name, and another client that competes for the site's database.
 
-use shoal_proto::model::{Service, TaskState, Timestamp};
+use std::sync::Arc;
+
+use shoal_proto::model::{EndpointMode, Service, Task, TaskState, Timestamp};
 use shoal_syntax::label::STOPPED;
 
 use super::dependencies::{Dependencies, names_host};
@@ -42,6 +44,38 @@ pub(super) fn recreated_server(
         service.spec.name
     );
     Some((cause, fix))
+}
+
+/// Returns the cause and the fix if a backend without a virtual IP got a new task shortly before `onset`, while the site
+/// kept running.
+pub(super) fn readdressed_server(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    let started_at = oldest_running_task(tables, service)?;
+    for server in dependencies.all() {
+        let spec = &server.spec;
+        if spec.endpoint.mode != EndpointMode::DnsRoundRobin || spec.stack() != service.spec.stack() {
+            continue;
+        }
+        let mut tasks = running_tasks(tables, server).map(|task| task.meta.created_at);
+        if tasks.any(|at| started_at < at && is_shortly_before(at, onset)) {
+            let cause = format!(
+                "Service {} has endpoint mode dnsrr, so its new task has a new address. A program that looks names up \
+                 only when it starts, as nginx does, still uses the old one.",
+                spec.name
+            );
+            let fix = format!(
+                "Restart the site with `shoal service update --force {}`. With endpoint mode vip, {} would keep its \
+                 address.",
+                service.spec.name, spec.name
+            );
+            return Some((cause, fix));
+        }
+    }
+    None
 }
 
 /// Returns the cause and the fix if a host name in the site's settings belongs to two services of other stacks, one of
@@ -142,8 +176,11 @@ fn describe_run(tables: &Tables, job: &Service, onset: Timestamp) -> Option<(Str
 
 /// Returns when the service's oldest running task was created.
 fn oldest_running_task(tables: &Tables, service: &Service) -> Option<Timestamp> {
-    let running = tables
+    running_tasks(tables, service).map(|task| task.meta.created_at).min()
+}
+
+fn running_tasks<'a>(tables: &'a Tables, service: &Service) -> impl Iterator<Item = &'a Arc<Task>> {
+    tables
         .service_tasks(service.id)
-        .filter(|task| is_live(task) && task.status.state == TaskState::Running);
-    running.map(|task| task.meta.created_at).min()
+        .filter(|task| is_live(task) && task.status.state == TaskState::Running)
 }

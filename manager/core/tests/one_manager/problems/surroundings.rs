@@ -5,8 +5,8 @@ use std::time::Duration;
 use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
-    ActorKind, Availability, ControlRequest, DiskFault, FailingRoute, HealthReport, IpamConfig, Mount, MountKind,
-    NetworkAttachmentSpec, NetworkSpec, PathFaults, Rollback, Rule, ServiceMode, ServiceSpec, UpdateOrder,
+    ActorKind, Availability, ControlRequest, DiskFault, EndpointMode, FailingRoute, HealthReport, IpamConfig, Mount,
+    MountKind, NetworkAttachmentSpec, NetworkSpec, PathFaults, Rollback, Rule, ServiceMode, ServiceSpec, UpdateOrder,
 };
 
 use super::causes::{expect, labelled};
@@ -333,6 +333,29 @@ fn a_site_is_restarted_after_its_backend_was_created_again() {
     );
     let fix = &swarm.announced()[0].problem.fix;
     assert!(!fix.contains("rollback"), "{fix}");
+}
+
+#[test]
+fn a_site_is_restarted_after_a_release_of_a_backend_without_a_virtual_ip() {
+    for mode in [EndpointMode::DnsRoundRobin, EndpointMode::default()] {
+        let backend = |image| {
+            let mut spec = in_stack("shop", "api", service(image, 1));
+            spec.endpoint.mode = mode;
+            spec
+        };
+        let mut swarm = Swarm::new();
+        swarm.release(backend("api:1"), false);
+        swarm.release(with_routes(&[SITE], in_stack("shop", "web", service("web", 1))), false);
+        swarm.wait(1000);
+        swarm.release(backend("api:2"), false);
+        swarm.wait(20);
+        swarm.fail_routes(&[SITE]);
+        swarm.wait(200);
+        let fix = &swarm.announced()[0].problem.fix;
+        let begins_with_restart = fix.split('`').nth(1) == Some("shoal service update --force shop_web");
+        assert_eq!(begins_with_restart, mode == EndpointMode::DnsRoundRobin, "{fix}");
+        assert!(fix.contains("shoal stack rollback"), "{fix}");
+    }
 }
 
 /// Returns a swarm with a site, its database and `client`, which uses that database too.
