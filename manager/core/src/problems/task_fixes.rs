@@ -445,9 +445,10 @@ pub(super) fn for_waiting(spec: &ServiceSpec, remedy: &str) -> String {
     } else {
         return sentence(remedy);
     };
+    let setting = if is_reservation { "reservation" } else { "limit" };
     let keep = keep_flag(spec, flag);
     format!(
-        "{} To remove that setting, run `shoal service update {flag} 0 {}`{keep}.",
+        "{} To remove the {setting} altogether, run `shoal service update {flag} 0 {}`{keep}.",
         sentence(remedy),
         spec.name
     )

@@ -252,7 +252,8 @@ fn newest_failure<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>) -> Option<Rele
 pub(crate) fn task_failure(task: &Task) -> ReleaseFailure {
     let reason = match task.status.state {
         TaskState::Complete => {
-            "a task exited with code 0, although it should keep running: for a command that ends, set restart: \"no\""
+            "a task exited with code 0, although it should keep running: keep a server in the foreground, or set \
+             restart: \"no\" for a command that ends"
         }
         TaskState::Failed | TaskState::Rejected => &task.status.error,
         _ => "a task was stopped or its node was lost, so its result is unknown",
