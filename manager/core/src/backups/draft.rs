@@ -15,7 +15,7 @@ use shoal_proto::model::{
     RecoveryPoint, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
 };
 
-use super::risk::{DAMAGE_WARNING, RETENTION_WARNING};
+use super::risk::{RETENTION_WARNING, retention_refusal};
 use super::slot::lost_at;
 
 use crate::names::truncate_middle;
@@ -226,17 +226,14 @@ impl<'a> Draft<'a> {
         );
     }
 
-    /// Returns the last backup's warning about retention, if the slot still has retention rules. Only a scheduled
-    /// backup applies them, so a manual or a failed one must not end that warning.
+    /// Returns the last backup's warning that the storage has refused retention, if the slot still has retention rules.
+    /// Only a scheduled backup applies them, so a manual or a failed one must not end that warning.
     pub(super) fn last_retention_warning(&self) -> Option<String> {
         if self.slot.settings.backup.as_ref()?.keep.is_empty() {
             return None;
         }
-        let warnings = &self.record.outcomes.get(&Activity::Backup)?.details.warning;
-        // It is the last of the node's warnings.
-        let (_, reason) = warnings.split_once(RETENTION_WARNING)?;
-        let reason = reason.trim_end_matches(DAMAGE_WARNING).trim_end_matches("; ");
-        Some(format!("{RETENTION_WARNING}{reason}"))
+        let refusal = retention_refusal(&self.record)?;
+        Some(format!("{RETENTION_WARNING}{refusal}"))
     }
 
     /// Records a failure. If the activity is the restore or failover in progress, this also abandons that switch and

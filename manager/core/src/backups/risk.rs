@@ -64,7 +64,34 @@ pub(super) const DAMAGE_WARNING: &str = "the repository failed its last verifica
     data: repair or replace the repository, and run shoal backup verify";
 
 /// Begins a node's warning that it could not apply the retention rules.
-pub(crate) const RETENTION_WARNING: &str = "old backups were not removed";
+pub(super) const RETENTION_WARNING: &str = "old backups were not removed";
+
+/// The words, in lower case, with which storages refuse to delete a file.
+const DELETION_REFUSALS: [&str; 6] = [
+    "forbidden",
+    "denied",
+    "unauthorized",
+    "not authorized",
+    "not permitted",
+    "not allowed",
+];
+
+/// Returns why the last backup could not apply the retention rules. The text begins with a colon.
+pub(crate) fn retention_error(record: &BackupRecord) -> Option<&str> {
+    let warnings = &record.outcomes.get(&Activity::Backup)?.details.warning;
+    // It is the last of the node's warnings.
+    let (_, error) = warnings.split_once(RETENTION_WARNING)?;
+    Some(error.trim_end_matches(DAMAGE_WARNING).trim_end_matches("; "))
+}
+
+/// Returns the [`retention_error`] if the storage has refused the deletion, as an append-only one does. Other errors,
+/// such as a stale lock or a lost connection, usually end by themselves.
+pub(crate) fn retention_refusal(record: &BackupRecord) -> Option<&str> {
+    let error = retention_error(record)?;
+    let lower_case = error.to_lowercase();
+    let is_refusal = DELETION_REFUSALS.iter().any(|words| lower_case.contains(words));
+    is_refusal.then_some(error)
+}
 
 /// Returns whether the record's last verification or drill has failed.
 pub(super) fn has_failed_proof(record: &BackupRecord) -> bool {

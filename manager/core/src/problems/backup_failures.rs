@@ -6,6 +6,7 @@ use shoal_proto::model::{Activity, BackupRecord};
 use shoal_syntax::label::SNAPSHOT_MAX_FREEZE;
 
 use super::task_fixes::is_safe_to_paste;
+use crate::backups::risk::retention_error;
 use crate::explain::remedies::in_compose_file;
 use crate::limits::FREEZE_DEFAULT;
 use crate::volumes::backed_up::BackedUpSlot;
@@ -124,6 +125,13 @@ pub(super) fn is_damaged(record: &BackupRecord) -> bool {
 /// Returns the advice for the slot's repository, if it is missing, damaged or locked.
 pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
     let restic = |arguments: &str| restic_command(slot, record, uses_default, arguments);
+    let unlock = || {
+        Some(format!(
+            "If the restic that has the lock still runs, let it finish. If it has died, its lock expires after 30 \
+             minutes. Or, while no other restic uses the repository, remove all its locks with {}.",
+            restic("unlock --remove-all")?
+        ))
+    };
     match BackupFailure::of(record, Activity::Backup) {
         Some(BackupFailure::MissingRepository) => Some(format!(
             "Mount or repair its storage. If the backups are lost for good, move any remaining files away, and create \
@@ -135,11 +143,8 @@ pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, 
              backups, and create an empty repository with {}.",
             restic("init")?
         )),
-        Some(BackupFailure::Locked) => Some(format!(
-            "If the restic that has the lock still runs, let it finish. If it has died, its lock expires after 30 \
-             minutes. Or, while no other restic uses the repository, remove all its locks with {}.",
-            restic("unlock --remove-all")?
-        )),
+        Some(BackupFailure::Locked) => unlock(),
+        None if retention_error(record).is_some_and(|error| error.contains(LOCKED)) => unlock(),
         Some(
             BackupFailure::Command(_)
             | BackupFailure::FreezeLimit

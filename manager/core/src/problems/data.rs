@@ -18,7 +18,7 @@ use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
 use crate::allowances::ownership::VolumeOwner;
-use crate::backups::risk::RETENTION_WARNING;
+use crate::backups::risk::retention_refusal;
 use crate::backups::{self, BackupFault};
 use crate::names::utc;
 use crate::store::Tables;
@@ -386,7 +386,7 @@ fn disk_suspects(
 
 fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> String {
     let failure = BackupFailure::of(record, Activity::Backup);
-    let (first_step, next) = if has_succeeded && cause.contains(RETENTION_WARNING) {
+    let (first_step, next) = if has_succeeded && retention_refusal(record).is_some() {
         (RETENTION_ADVICE.to_owned(), "After removing the rules,")
     } else if cause.contains(UNKNOWN_CA) {
         (TRUST_CA.to_owned(), "Then")

@@ -304,7 +304,7 @@ fn the_advice_for_a_refused_login_begins_with_the_secret() {
 }
 
 #[test]
-fn a_manual_or_failed_backup_does_not_end_a_failure_of_retention() {
+fn a_manual_or_failed_backup_does_not_end_a_refusal_of_retention() {
     let mut swarm = with_default_backups();
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
     let mut warned = DataJobSuccess::default();
@@ -333,6 +333,35 @@ fn a_manual_or_failed_backup_does_not_end_a_failure_of_retention() {
             .fix
             .starts_with("Let the storage delete files")
     );
+}
+
+#[test]
+fn a_manual_backup_ends_a_passing_failure_of_retention() {
+    for (error, advice) in [
+        ("repository is already locked by PID 5 on host1", "unlock --remove-all"),
+        ("connection reset by peer", "shoal backup create shop_db.1"),
+    ] {
+        let mut swarm = with_default_backups();
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+        let mut warned = DataJobSuccess::default();
+        warned.warn(&format!("old backups were not removed: restic failed: {error}"));
+        end_jobs(&mut swarm, Ok(warned));
+        // A service's first backup is followed by one of the swarm's state.
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+        swarm.assert_outage(error);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert!(fix.contains(advice), "{fix}");
+        assert!(!fix.contains("remove the retention rules"), "{fix}");
+
+        swarm.send(ControlRequest::RequestBackupAction {
+            reference: "shop_db".to_owned(),
+            request: BackupAction::Backup,
+        });
+        swarm.wait(5);
+        report_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+        swarm.wait(400);
+        assert_eq!(swarm.announced(), []);
+    }
 }
 
 #[test]
