@@ -64,6 +64,7 @@ def release(actor: Actor, project: Project, flags: str = "") -> None:
         project.volume_changes.append(change)
         output = succeeded(send(actor, project, f"{project.up} {flags}".strip())).output
         project.released_from = project.checkout(actor.user)
+        project.released_at = start
         for revision in re.findall(r"revision (\d+): succeeded", output):
             project.revisions[revision] = dict(project.settings)
         mark_started(project)

@@ -52,6 +52,8 @@ class Project(ABC):
         self.used_checkouts: set[str] = set()
         # The checkout of the last `up`, if that succeeded.
         self.released_from: str | None = None
+        # When that `up` began.
+        self.released_at = 0.0
         # Set from a command that stops the project until one has started it.
         self.stop: Period | None = None
         # Two releases take turns, and so do two commands for the data, because each has an exact postcondition.
