@@ -12,8 +12,8 @@ def _take_over(actor: Actor) -> None:
     """Only the checkout of the last `up` sends edits with the other commands."""
     notes = actor.world.notes
     # A restore or a failover may have returned the swarm's copy to the files of an earlier checkout.
-    may_be_undone = model.Period(notes.released_at).overlaps(notes.data.announced_losses)
-    if notes.stop or may_be_undone or notes.released_from != notes.checkout(actor.user):
+    may_have_earlier_files = model.Period(notes.released_at).overlaps(notes.data.announced_losses)
+    if notes.stop or may_have_earlier_files or notes.released_from != notes.checkout(actor.user):
         checkouts.release(actor, notes)
 
 

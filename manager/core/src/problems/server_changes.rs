@@ -1,5 +1,5 @@
-//! Finds the causes of a site's errors in the services around it: a backend with a new address, a
-//! second service with a backend's name, and another client that competes for the site's database.
+//! Finds the causes of a site's errors in the services around it: a backend with a new address, a second service with
+//! a backend's name, and another client that competes for the site's database.
 
 use std::sync::Arc;
 

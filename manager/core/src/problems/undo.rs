@@ -131,8 +131,8 @@ fn caution(rollback: &str, effects: &[String]) -> String {
     format!("Caution: {rollback} {}{others}. ", named.join("; it also "))
 }
 
-/// Returns a sentence about a secret or config of which the two specs have different versions. A rollback returns only
-/// the service to the earlier version, while the name stays with the newer one.
+/// Returns a reminder to correct a secret or config that was rotated between the two specs. A rollback gives the service
+/// the earlier version, but later releases look the name up and get the newer one.
 pub(super) fn rotation_reminder(earlier: &ServiceSpec, current: &ServiceSpec) -> Option<String> {
     for old in &earlier.task.container.secrets_and_configs {
         for new in &current.task.container.secrets_and_configs {

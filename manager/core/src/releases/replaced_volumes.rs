@@ -1,6 +1,6 @@
 //! Warns of a release that takes a volume away from the path where a service kept its data, as after an edit of the
 //! volume's name or target in a Compose file, or the removal of its line. Nothing is deleted, but a database starts empty
-//! and its clients go on to write there.
+//! and its clients keep writing to it.
 
 use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 use shoal_syntax::label::FILL_FROM;
