@@ -68,6 +68,9 @@ pub struct ServiceRecord {
     /// The node that sends the probes of these routes, if they have any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prober: Option<NodeId>,
+    /// A release waits for the results of these probes, so they are sent without a pause.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_urgent_probes: bool,
 }
 
 impl ServiceRecord {

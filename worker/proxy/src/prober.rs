@@ -49,7 +49,8 @@ impl Prober {
             {
                 route.finish(outcome, now);
             }
-            if route.running.is_none() && route.due_at <= now {
+            let is_due = route.due_at <= now || rule.service.has_urgent_probes;
+            if route.running.is_none() && is_due {
                 due.push((route.due_at, rule));
             }
         }

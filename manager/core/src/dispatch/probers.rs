@@ -1,10 +1,10 @@
-//! Chooses the node that probes each service's routes.
+//! Chooses the node that probes each service's routes, and finds the probes that are urgent.
 //!
 //! The choice is not stored. It follows from the nodes and the tasks, so a new leader makes the same one.
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{NodeId, NodeState, ServiceId};
+use shoal_proto::model::{NodeId, NodeState, RevisionState, ServiceId, StackRevision};
 
 use crate::routes::probing_nodes;
 use crate::store::Tables;
@@ -13,6 +13,8 @@ use crate::store::Tables;
 pub(super) struct Probers {
     /// The services that have probes.
     services: BTreeSet<ServiceId>,
+    /// The stacks whose releases have changed since the last call of `stale_services`.
+    released: BTreeSet<String>,
     /// The ready nodes that can probe. They are kept up to date only while a service has probes.
     candidates: Vec<NodeId>,
     /// The nodes that their peers could not reach when `candidates` was computed.
@@ -26,13 +28,24 @@ impl Probers {
         self.is_current = false;
     }
 
-    /// Returns the services whose prober may have changed with the nodes.
-    pub(super) fn stale_services(&mut self, tables: &Tables, suspects: &BTreeSet<NodeId>) -> BTreeSet<ServiceId> {
-        if !self.services.is_empty() && self.refresh(tables, suspects) {
-            self.services.clone()
-        } else {
-            BTreeSet::new()
+    /// Notes that a release has changed, which may make the probes of its stack urgent.
+    pub(super) fn on_release(&mut self, revision: &StackRevision) {
+        if !self.services.is_empty() {
+            self.released.insert(revision.stack.clone());
         }
+    }
+
+    /// Returns the services whose prober may have changed with the nodes, or whose probes' urgency with a release.
+    pub(super) fn stale_services(&mut self, tables: &Tables, suspects: &BTreeSet<NodeId>) -> BTreeSet<ServiceId> {
+        let released = std::mem::take(&mut self.released);
+        if !self.services.is_empty() && self.refresh(tables, suspects) {
+            return self.services.clone();
+        }
+        let services = released.iter().flat_map(|stack| tables.stack_services(stack));
+        services
+            .map(|service| service.id)
+            .filter(|id| self.services.contains(id))
+            .collect()
     }
 
     /// Returns the service's prober, if it needs one. A node without a task of the service is preferred, because its
@@ -70,4 +83,12 @@ impl Probers {
         self.is_current = true;
         has_changed
     }
+}
+
+/// Returns whether a release waits for the results of the service's probes: to judge it, or to see its revert work.
+pub(super) fn is_awaited(tables: &Tables, service: ServiceId) -> bool {
+    let release = tables
+        .service(service)
+        .and_then(|service| tables.watching_release(&service.spec));
+    release.is_some_and(|release| matches!(release.state, RevisionState::Monitoring | RevisionState::Reverting))
 }

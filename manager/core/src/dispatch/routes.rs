@@ -14,7 +14,7 @@ use shoal_proto::model::{
 use shoal_syntax::text;
 
 use super::assignments::{backends, exclude_suspects, task_addresses};
-use super::probers::Probers;
+use super::probers::{Probers, is_awaited};
 use crate::limits::ROUTE_SECRET_BYTES;
 use crate::names::task_name;
 use crate::routes::{
@@ -62,6 +62,11 @@ impl Routes {
                 let before = service.before.as_ref().map(|service| &service.spec.labels);
                 let after = service.after.as_ref().map(|service| &service.spec.labels);
                 self.is_forward_auth_stale |= before != after;
+            }
+            Change::StackRevision(revision) => {
+                if let Some(revision) = &revision.after {
+                    self.probers.on_release(revision);
+                }
             }
             Change::StackPolicy(_) => self.is_forward_auth_stale = true,
             _ => {}
@@ -119,7 +124,11 @@ impl Routes {
         stale_hosts: &mut BTreeSet<String>,
     ) {
         let prober = self.probers.choose(tables, suspects, id);
-        let after = service_record(tables, suspects, id).map(|record| ServiceRecord { prober, ..record });
+        let after = service_record(tables, suspects, id).map(|record| ServiceRecord {
+            prober,
+            has_urgent_probes: prober.is_some() && is_awaited(tables, id),
+            ..record
+        });
         let before = match self.table.0.get(&RouteKey::Service(id)) {
             Some(RouteRecord::Service(record)) => Some(&**record),
             _ => None,
