@@ -40,6 +40,7 @@ mod objects;
 mod output;
 pub mod plan;
 mod predicates;
+mod probe_findings;
 pub mod problems;
 mod raft;
 mod random;

@@ -1,12 +1,13 @@
 //! Finds and describes the results of a route's probes. `routes` combines them with the visitors' errors.
 
-use shoal_proto::model::{NodeId, NodeState, ProbeFault, ProbeFinding, Route, RouteProbe, Rule, Service, TaskState};
+use shoal_proto::model::{NodeId, NodeState, ProbeFault, Route, Rule, Service, TaskState};
 use shoal_syntax::label::{ROUTE, ROUTE_PROBE};
 
 use super::check::Check;
 use crate::explain::remedies::in_compose_file;
 use crate::names::{node_name, task_name};
 use crate::predicates::is_live;
+use crate::probe_findings::{outcome, probe_path};
 use crate::store::Tables;
 use crate::store::mounts::writes_local_data;
 
@@ -32,7 +33,12 @@ pub(super) fn verdict(check: &mut Check<'_>, service: &Service, url: &str) -> Op
         let Some(finding) = report.route_probes.iter().find(|finding| finding.url == url) else {
             continue;
         };
-        let mut cause = describe(probe, finding, &node_name(tables, node.id));
+        let mut cause = format!(
+            "The probe of {} on {} {}.",
+            probe_path(probe),
+            node_name(tables, node.id),
+            outcome(probe, finding)
+        );
         if has_task_tls(tables, service, url) && finding.fault == ProbeFault::Connection {
             cause += " With shoal.route.task-tls, that also happens if the task does not serve TLS on that port, \
                       or its certificate has expired or is refused.";
@@ -102,11 +108,6 @@ fn narrower_route<'a>(
     best.filter(|(other, _)| other.id != service.id)
 }
 
-/// Leaves out the query, which may have a token.
-fn probe_path(probe: &RouteProbe) -> &str {
-    probe.target.split('?').next().unwrap_or_default()
-}
-
 /// Returns the node of the running task with this name, if the service also runs on another.
 fn node_among_several(tables: &Tables, service: &Service, name: &str) -> Option<NodeId> {
     let running = || {
@@ -143,20 +144,4 @@ pub(super) fn has_task_tls(tables: &Tables, service: &Service, url: &str) -> boo
         .filter(|(route, _)| route.to_string() == url)
         .filter_map(|(_, options)| options.middleware.as_ref())
         .any(|middleware| middleware.task_tls.is_some())
-}
-
-fn describe(probe: &RouteProbe, finding: &ProbeFinding, node: &str) -> String {
-    let task = &finding.task;
-    let outcome = match finding.fault {
-        ProbeFault::Slow => format!("waits more than {:?} for task {task}", probe.slow),
-        ProbeFault::Timeout => format!("gets no answer from task {task} in {:?}", probe.timeout()),
-        ProbeFault::Status(300..=399) => format!("is redirected in a loop by task {task}"),
-        ProbeFault::Status(status) => format!("gets status {status} from task {task}"),
-        ProbeFault::Connection => format!("cannot connect to task {task}, loses the connection, or gets invalid HTTP"),
-        ProbeFault::NoSignInService if !task.is_empty() => {
-            "gets 404, a 5xx status or no answer from the sign-in service, so nobody is admitted".to_owned()
-        }
-        ProbeFault::NoSignInService => "finds that the sign-in service is missing, so nobody is admitted".to_owned(),
-    };
-    format!("The probe of {} on {node} {outcome}.", probe_path(probe))
 }
