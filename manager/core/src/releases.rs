@@ -20,6 +20,7 @@ mod image_choice;
 mod internal_networks;
 mod newer_data;
 pub(crate) mod one_off;
+pub(crate) mod probed_sites;
 mod progress;
 mod replaced_volumes;
 mod rerun;

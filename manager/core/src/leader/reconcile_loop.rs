@@ -203,7 +203,9 @@ impl LeaderState {
         for revision in active {
             // Each step gets its own log entry, as the request for a release does.
             self.prepare_command();
-            pauses.push(advance_release(&mut self.pending_state, &mut self.random, revision));
+            let reports = self.problems.reports();
+            let pause = advance_release(&mut self.pending_state, &mut self.random, reports, revision);
+            pauses.push(pause);
         }
         self.releases_due = self.now + pauses.into_iter().min().unwrap_or_default();
     }
@@ -212,7 +214,8 @@ impl LeaderState {
     fn advance_woken_releases(&mut self) {
         while let Some(revision) = self.woken_releases.pop_first() {
             self.prepare_command();
-            advance_woken_release(&mut self.pending_state, &mut self.random, revision);
+            let reports = self.problems.reports();
+            advance_woken_release(&mut self.pending_state, &mut self.random, reports, revision);
         }
         // Mark what the releases have changed as dirty, so that the coming round reconciles it.
         self.absorb_changes();

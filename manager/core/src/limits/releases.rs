@@ -20,6 +20,10 @@ pub(crate) const RELEASE_POLL: Duration = Duration::from_millis(200);
 /// A release with many tasks is polled less often: every `RELEASE_POLL * (1 + tasks / RELEASE_POLL_TASKS)`.
 pub(crate) const RELEASE_POLL_TASKS: usize = 2000;
 
+/// How long a site's probe may fail after all services are ready, even if the release's monitor period is shorter. A
+/// finding from the time of the update must not fail the release, and a probe that hangs takes 10 seconds.
+pub(crate) const RELEASE_PROBE_PATIENCE: Duration = Duration::from_secs(30);
+
 /// How long a revert waits for the earlier specs to run. They stay in place afterwards.
 pub(crate) const REVERT_WAIT: Duration = Duration::from_secs(300);
 

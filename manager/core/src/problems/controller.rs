@@ -100,6 +100,11 @@ impl Controller {
         &self.observed.unreachable
     }
 
+    /// Returns the last health report of each connected node.
+    pub(crate) fn reports(&self) -> &BTreeMap<NodeId, HealthReport> {
+        &self.observed.reports
+    }
+
     /// Notes the subjects that a change concerns, and the event that it completes.
     pub(crate) fn on_change(&mut self, change: &Change, tables: &Tables, now: Timestamp) {
         self.events.extend(events::of_change(tables, change, now));

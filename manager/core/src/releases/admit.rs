@@ -17,6 +17,7 @@ use shoal_proto::model::{
 use super::apply::{self, Direction};
 use super::canary::UpdateKind;
 use super::internal_networks::egress_warning;
+use super::probed_sites::Reports;
 use super::replaced_volumes::replaced_volume_warnings;
 use super::second_writers::{self, RestoredSpecs, second_writer};
 use super::services::{create_service, update_service};
@@ -50,7 +51,8 @@ pub(crate) fn release(
     for (entry, _) in &admitted.entries {
         admitted.warnings.extend(create_held(pending, random, entry));
     }
-    advance::advance_release(pending, random, admitted.revision.id);
+    // The first step never ends the monitoring, so it needs no results of probes.
+    advance::advance_release(pending, random, &Reports::new(), admitted.revision.id);
     Ok(ControlReply::Revisions(vec![admitted]))
 }
 

@@ -17,8 +17,9 @@ use shoal_proto::model::{
 
 use super::apply::{self, Direction};
 use super::history::{abandon, end_revert, set_state};
+use super::probed_sites::{Reports, broken_site};
 use super::{canary, newer_data, one_off, progress};
-use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
+use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_PROBE_PATIENCE, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
 use crate::random::Random;
 use crate::reconcile::readiness::{Readiness, failure, last_failed_task, readiness};
@@ -26,7 +27,12 @@ use crate::rotation::{keep_secrets, returning_secrets};
 use crate::store::{Change, PendingState, Tables};
 
 /// Takes the steps that are possible now. Returns how long to wait before the next call.
-pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, id: RevisionId) -> Duration {
+pub(crate) fn advance_release(
+    pending: &mut PendingState,
+    random: &mut Random,
+    reports: &Reports,
+    id: RevisionId,
+) -> Duration {
     let tables = pending.tables();
     let Some(revision) = tables.revision(id).cloned() else {
         return RELEASE_POLL;
@@ -37,6 +43,7 @@ pub(crate) fn advance_release(pending: &mut PendingState, random: &mut Random, i
     let mut step = ReleaseStep {
         pending,
         random,
+        reports,
         revision: &revision,
         entries: &entries,
         elapsed,
@@ -81,11 +88,16 @@ pub(crate) fn release_to_wake(tables: &Tables, change: &Change) -> Option<Revisi
 }
 
 /// Advances a release between two polls, unless it is so large that examining it after every change would be slow.
-pub(crate) fn advance_woken_release(pending: &mut PendingState, random: &mut Random, id: RevisionId) {
+pub(crate) fn advance_woken_release(
+    pending: &mut PendingState,
+    random: &mut Random,
+    reports: &Reports,
+    id: RevisionId,
+) {
     let tables = pending.tables();
     let is_active = tables.revision(id).is_some_and(|revision| revision.state.is_active());
     if is_active && task_count(tables, &tables.entries_of(id)) < RELEASE_POLL_TASKS {
-        advance_release(pending, random, id);
+        advance_release(pending, random, reports, id);
     }
 }
 
@@ -109,6 +121,7 @@ pub(super) fn reverted_secrets<'a>(
 struct ReleaseStep<'a> {
     pending: &'a mut PendingState,
     random: &'a mut Random,
+    reports: &'a Reports,
     revision: &'a StackRevision,
     entries: &'a [Arc<RevisionEntry>],
     /// The time that the revision has been in its state.
@@ -264,10 +277,18 @@ impl ReleaseStep<'_> {
                     .service_named(&entry.name)
                     .is_some_and(|service| service.is_updating())
         };
-        if self.elapsed >= policy.monitor && !self.entries.iter().any(is_updating) {
-            self.prune();
-            set_state(self.pending, self.revision.id, RevisionState::Succeeded);
+        if self.elapsed < policy.monitor || self.entries.iter().any(is_updating) {
+            return;
         }
+        // Only the last result of a probe counts, because a new task may answer with errors until it has warmed up.
+        if let Some(failure) = broken_site(tables, self.reports, self.revision) {
+            if self.elapsed >= RELEASE_PROBE_PATIENCE {
+                self.record_failure(failure);
+            }
+            return;
+        }
+        self.prune();
+        set_state(self.pending, self.revision.id, RevisionState::Succeeded);
     }
 
     /// Removes the services that the release drops from the stack.

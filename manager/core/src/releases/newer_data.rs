@@ -13,6 +13,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::SCHEDULE;
 
+use super::probed_sites::probe_failure;
 use crate::plan::backoff::was_stable;
 use crate::predicates::has_run_for;
 use crate::store::Tables;
@@ -157,10 +158,10 @@ fn healthy_task<'a>(
         .filter(has_old_image)
         .map(|task| task.meta.created_at)
         .max();
-    let has_caused_failure = revision
-        .failure
-        .as_ref()
-        .is_some_and(|failure| failure.service == entry.name && failure.task.is_some());
+    // A task whose probe fails has run all the same, and may have converted its files.
+    let has_caused_failure = revision.failure.as_ref().is_some_and(|failure| {
+        failure.service == entry.name && failure.task.is_some() && probe_failure(failure).is_none()
+    });
     // Without a health check, a task is taken for healthy while it runs, unless its service keeps exiting.
     let is_presumed_healthy = |task: &Task| {
         let is_first_attempt = task.failures == 0 && task.status.state == TaskState::Running;
