@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{Condition, MountKind, Rule, Service, ServiceSpec, Timestamp};
 
-use super::check::{AVAILABILITY, Check, Key, Subject, Suspect};
-use crate::explain::remedies::up_command;
+use super::check::{AVAILABILITY, Check, Key, Subject, Suspect, sentence};
+use crate::explain::remedies::{self, up_command};
 use crate::limits::{BACKOFF_RESET_AFTER, ROUTE_RELEASE_SUSPECTED, SLOW_START};
 use crate::named_hosts::{self, networks, resolves_to};
 use crate::predicates::{has_run_for, host_words};
@@ -112,6 +112,40 @@ impl<'a> Dependencies<'a> {
         tasks
             .any(|task| has_run_for(task, BACKOFF_RESET_AFTER, check.now) && task.status.timestamp + SLOW_START >= exit)
     }
+}
+
+/// Returns the services of its own stack that the site may need.
+pub(super) fn needed_in_stack<'a>(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'a>,
+) -> Vec<&'a Service> {
+    let mut needed = Vec::new();
+    for other in dependencies.all() {
+        let is_declared = dependencies.declared.iter().any(|known| known.id == other.id);
+        let may_be_needed =
+            is_declared || names_host(&service.spec, &other.spec) || tables.route_spec(other.id).is_none();
+        if may_be_needed && other.spec.stack() == service.spec.stack() {
+            needed.push(other);
+        }
+    }
+    needed
+}
+
+/// Returns the cause and the fix if the user has left the service without tasks.
+pub(super) fn without_tasks(service: &Service) -> Option<(String, String)> {
+    let name = &service.spec.name;
+    if service.spec.is_stopped() {
+        let fix = format!("Run `shoal service update --label-rm shoal.stopped {name}`.");
+        return Some((format!("Service {name} is stopped."), fix));
+    }
+    if service.is_asleep() || service.mode().replicas() != Some(0) {
+        return None;
+    }
+    Some((
+        format!("Service {name} has 0 replicas."),
+        sentence(&remedies::one_replica(&service.spec)),
+    ))
 }
 
 /// Returns the cause and the fix if a service that `shoal.depends-on` needs to run does not exist.

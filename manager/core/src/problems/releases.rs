@@ -8,9 +8,9 @@ use shoal_proto::model::{
 };
 
 use super::check::{Check, stack_subject};
-use super::events::changes;
 use super::rollbacks::{MIGRATION_STAYS, has_left_migration, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
+use super::spec_changes::changes;
 use crate::explain::remedies::up_command;
 use crate::limits::{RELEASE_FAILURE_SHOWN, SLOW_START};
 use crate::predicates::has_failed;

@@ -4,17 +4,15 @@
 //! `stack rollback` moves with every release and revert, and a message may be read much later.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
     EntryStage, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
     TaskState, Timestamp, UpdateState,
 };
-use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE};
 
 use super::addresses::unresolved;
-use super::events::changes;
+use super::spec_changes::{changes, has_other_tasks, risky_changes, serves_differently};
 use super::task_fixes::is_safe_to_paste;
 use super::undo::{caution_for_update, guard_warning, rotation_reminder, service_rollback, stack_rollback};
 use crate::explain::remedies::up_command;
@@ -22,7 +20,6 @@ use crate::limits::{
     DEPENDENCIES_NAMED_MAX, EXIT_RECENT, INCIDENT_WINDOW, RELEASE_SUSPECTED, ROUTE_RELEASE_PROVEN,
     ROUTE_RELEASE_SUSPECTED,
 };
-use crate::named_hosts::networks;
 use crate::names::utc;
 use crate::predicates::{has_failed, update_state};
 use crate::releases::{data_of_both_images, has_run_job};
@@ -67,22 +64,7 @@ struct Culprit<'a> {
 impl Culprit<'_> {
     fn describe(self, tables: &Tables, service: &Service) -> Suspicion {
         let released = self.released.unwrap_or(&service.spec);
-        let mut parts = Vec::new();
-        if has_other_tasks(&self.earlier, released) {
-            parts.push(changes(&self.earlier, released));
-        }
-        let kept = networks(tables, released);
-        for attachment in &self.earlier.task.networks {
-            if let Some(network) = tables.resolve_network(&attachment.target)
-                && !kept.contains(&network.id)
-            {
-                parts.push(format!("left network {}", network.spec.name));
-            }
-        }
-        let labels = changed_route_labels(&self.earlier, released);
-        if !labels.is_empty() {
-            parts.push(format!("changed route labels: {}", labels.join(", ")));
-        }
+        let mut parts = risky_changes(tables, &self.earlier, released);
         let later = changes(released, &service.spec);
         if has_other_tasks(released, &service.spec) && !parts.contains(&later) {
             parts.push(format!("since then, {later}"));
@@ -627,43 +609,4 @@ fn was_failing_before(tables: &Tables, service: &Service, released_at: Timestamp
 pub(super) fn was_only_restarted(service: &Service) -> bool {
     let previous = service.previous_spec.as_deref();
     previous.is_some_and(|previous| !serves_differently(previous, &service.spec))
-}
-
-/// Returns whether the change could make requests fail. A restart and scaling do not count.
-fn serves_differently(before: &ServiceSpec, after: &ServiceSpec) -> bool {
-    !changed_route_labels(before, after).is_empty() || has_other_tasks(before, after)
-}
-
-fn changed_route_labels<'a>(before: &'a ServiceSpec, after: &'a ServiceSpec) -> Vec<&'a str> {
-    let mut keys = BTreeSet::new();
-    for key in before.labels.keys().chain(after.labels.keys()) {
-        // An allow list or a password refuses visitors with a 4xx status, which is no failure of the route.
-        let is_harmless = [ROUTE_PROBE, ROUTE_ALLOW, ROUTE_BASIC_AUTH]
-            .into_iter()
-            .any(|harmless| key.starts_with(harmless));
-        let is_for_visitors = key.starts_with(ROUTE) && !is_harmless;
-        if is_for_visitors && before.labels.get(key) != after.labels.get(key) {
-            keys.insert(key.as_str());
-        }
-    }
-    keys.into_iter().collect()
-}
-
-/// A restart and a raised limit do not count, because they are repairs.
-fn has_other_tasks(before: &ServiceSpec, after: &ServiceSpec) -> bool {
-    let mut restarted = before.task.clone();
-    restarted.force_update = after.task.force_update;
-    let old = &mut restarted.resources.limits;
-    let new = &after.task.resources.limits;
-    for (limit, new_limit) in [
-        (&mut old.nano_cpus, new.nano_cpus),
-        (&mut old.memory_bytes, new.memory_bytes),
-        (&mut old.pids, new.pids),
-    ] {
-        let is_unlimited = new_limit <= 0;
-        if is_unlimited || (1..new_limit).contains(&*limit) {
-            *limit = new_limit;
-        }
-    }
-    restarted != after.task
 }

@@ -2,45 +2,31 @@
 //!
 //! A recent change is only a suspect. Its advice is added to the advice for the symptom, and never replaces it.
 
-use std::collections::BTreeSet;
-
-use shoal_proto::model::{
-    Condition, ForwardAuth, NodeId, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload,
-};
-use shoal_syntax::label::{
-    ROUTE, ROUTE_CERTIFICATE, ROUTE_FORWARD_AUTH, ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_REDIRECT,
-    ROUTE_SIGN_IN_PATH, ROUTE_TIMEOUT,
-};
+use shoal_proto::model::{Condition, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload};
+use shoal_syntax::label::ROUTE_TIMEOUT;
 
 use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence};
-use super::dependencies::{Dependencies, names_host, removed_dependency, removed_external};
+use super::dependencies::{Dependencies, needed_in_stack, removed_dependency, removed_external, without_tasks};
 use super::disks;
 use super::other_changes::change_before;
-use super::probes::has_task_tls;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
     reverted_migration, rollback_before_errors,
 };
+use super::route_labels::set_option;
+use super::route_symptoms::{for_symptom, label_advice, live_nodes, mounted_files, slowness_advice};
 use super::server_changes::{ambiguous_server, competing_client, readdressed_server, recreated_server};
+use super::sign_in::{sign_in_release, sign_in_suspicion};
 use super::slots::Slots;
-use super::task_fixes::{for_slow_stop, is_safe_to_paste, logs_command};
-use super::undo::service_rollback;
+use super::task_fixes::{for_slow_stop, restart_command};
 use super::workloads::has_raised_limit;
 use crate::alerts::causes;
 use crate::explain::remedies;
 use crate::limits::{
-    DEPENDENCIES_NAMED_MAX, ERROR_RATE_LINGERS, EXIT_RECENT, INCIDENT_WINDOW, ROUTE_DOWN_DELAY,
-    ROUTE_RELEASE_SUSPECTED, SLOW_START,
+    ERROR_RATE_LINGERS, EXIT_RECENT, INCIDENT_WINDOW, ROUTE_DOWN_DELAY, ROUTE_RELEASE_SUSPECTED, SLOW_START,
 };
-use crate::names::node_name;
 use crate::predicates::is_live;
-use crate::routes::{SignInFault, allowance_hint, find_sign_in, named_service};
 use crate::store::Tables;
-use crate::store::mounts::file_paths;
-use crate::volumes::advice::for_damaged_files;
-
-/// The highest value that `shoal.route.probe-slow` accepts.
-const PROBE_SLOW_SECONDS_MAX: u64 = 300;
 
 const NOTHING_NEEDED: &str = "If the site works, nothing more is needed.";
 
@@ -200,33 +186,6 @@ fn follows_node_loss(tables: &Tables, url: &str) -> bool {
             .any(|cause| cause.problem.rule == Rule::NodeDown && began_with(&cause.problem))
 }
 
-/// Names the route's sign-in service. It may be in another stack, but the site's own label has its name.
-fn sign_in_suspicion(tables: &Tables, service: &Service, url: &str) -> Option<(String, String)> {
-    let auth = sign_in_of(tables, service, url)?;
-    let name = &named_service(tables, &service.spec, &auth.service)?.spec.name;
-    let cause = format!("Requests also fail if its sign-in service {name} fails or hangs.");
-    let fix = format!(
-        "If the failed requests in `shoal route logs {}` have not reached the site's tasks, {} shows the errors of the \
-         sign-in service, and {} restarts it.",
-        service.spec.name,
-        logs_command(name),
-        restart_command(name)
-    );
-    Some((cause, fix))
-}
-
-/// Names a release of the route's sign-in service shortly before `since`.
-fn sign_in_release(tables: &Tables, service: &Service, url: &str, since: Timestamp) -> Option<(String, String)> {
-    let auth = sign_in_of(tables, service, url)?;
-    let other = named_service(tables, &service.spec, &auth.service)?;
-    release_before_errors(tables, other, since)?;
-    let name = &other.spec.name;
-    Some((
-        format!("Its sign-in service {name} was updated just before."),
-        format!("Correct that release of {name}. A rollback would also undo any change of its users."),
-    ))
-}
-
 /// Returns the cause and the fix for the site's own release. One that minutes without errors have followed is no cause.
 /// Its rollback remains the last resort, because the leader cannot tell whether the site had visitors in that time.
 fn release_lead(release: Suspicion, onset: Timestamp) -> Option<(String, String)> {
@@ -285,20 +244,6 @@ pub(super) fn absent_external(
         }
     }
     removed_external(tables, &service.spec, since)
-}
-
-/// Returns the services of its own stack that the site may need.
-fn needed_in_stack<'a>(tables: &Tables, service: &Service, dependencies: &Dependencies<'a>) -> Vec<&'a Service> {
-    let mut needed = Vec::new();
-    for other in dependencies.all() {
-        let is_declared = dependencies.declared.iter().any(|known| known.id == other.id);
-        let may_be_needed =
-            is_declared || names_host(&service.spec, &other.spec) || tables.route_spec(other.id).is_none();
-        if may_be_needed && other.spec.stack() == service.spec.stack() {
-            needed.push(other);
-        }
-    }
-    needed
 }
 
 /// Names a server of the site that was stopped or has exited after the site's last change, and shortly before `since`.
@@ -393,121 +338,10 @@ fn other_change_nearby(
         .or_else(|| competing_client(tables, service, dependencies, onset))
 }
 
-fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {
-    let needed = needed_in_stack(tables, service, dependencies);
-    let services = std::iter::once(service).chain(needed.into_iter().take(DEPENDENCIES_NAMED_MAX));
-    let mut logs: Vec<String> = services.map(|service| logs_command(&service.spec.name)).collect();
-    logs.dedup();
-    format!(
-        "To see why it is slow, run {}. `shoal service stats` shows which service is busy.",
-        logs.join(" and ")
-    )
-}
-
-/// Returns what the kind of failure alone suggests.
-fn for_symptom(
-    tables: &Tables,
-    service: &Service,
-    dependencies: &Dependencies<'_>,
-    fault: Option<ProbeFault>,
-) -> (String, String) {
-    let name = &service.spec.name;
-    // A task that cannot fork drops or ignores its connections.
-    let is_unanswered = matches!(fault, Some(ProbeFault::Connection | ProbeFault::Timeout));
-    if (is_unanswered || dependencies.all().next().is_none())
-        && let Some(remedy) = remedies::more_processes(&service.spec)
-    {
-        let limit = service.spec.task.resources.limits.pids;
-        return (
-            format!("A task may have reached its limit of {limit} processes."),
-            format!("{} ends its processes. {}", restart_command(name), sentence(&remedy)),
-        );
-    }
-    // A paused or hung task looks like a working one to the leader.
-    let mut names: Vec<&str> = Vec::new();
-    let external = dependencies.external.iter().copied();
-    for other in external.chain(needed_in_stack(tables, service, dependencies)) {
-        if names.len() < DEPENDENCIES_NAMED_MAX && !names.contains(&other.spec.name.as_str()) {
-            names.push(&other.spec.name);
-        }
-    }
-    let (cause, mut fix) = unexplained(service, &names, fault);
-    if let Some(advice) = host_gateway_advice(tables, service) {
-        fix = format!("{fix} {advice}");
-    }
-    if matches!(fault, Some(ProbeFault::Status(_)) | None) {
-        // Only the stack's own backups are named.
-        let mut in_stack = needed_in_stack(tables, service, dependencies)
-            .into_iter()
-            .chain([service]);
-        if let Some(remedy) = in_stack.find_map(|other| for_damaged_files(tables, &other.spec.name, 1)) {
-            fix = format!("{fix} {}", sentence(&remedy));
-        }
-    }
-    (cause, fix)
-}
-
-/// Returns the advice for a site that connects to its own node, whose input rules apply to those connections.
-fn host_gateway_advice(tables: &Tables, service: &Service) -> Option<String> {
-    let container = &service.spec.task.container;
-    if !container.hosts.iter().any(|line| line.starts_with("host-gateway ")) {
-        return None;
-    }
-    let subnet = tables.ingress()?.subnet?;
-    Some(format!(
-        "If it cannot reach a program on its node through host-gateway, the node's firewall must admit {subnet} to that \
-         port, as with ufw allow from {subnet} to any port PORT."
-    ))
-}
-
 /// Returns whether all of the service's tasks have exited with 0, and are not replaced.
 fn has_exited(tables: &Tables, service: &Service, at: Timestamp) -> bool {
     let slots = Slots::of(tables, service, at);
     slots.completed > 0 && slots.running == 0 && slots.starting.is_empty() && slots.blocked.is_empty()
-}
-
-/// Advises logs and restarts. Only the logs have the reason, and a message never quotes them.
-fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) -> (String, String) {
-    let name = &service.spec.name;
-    let mut logs = vec![logs_command(name)];
-    logs.extend(needed.iter().copied().map(logs_command));
-    let read = format!("To see why, run {}, and repair what the logs show.", logs.join(" and "));
-    let restart = format!(
-        "If the program hangs or has exited, {} restarts it.",
-        restart_command(name)
-    );
-    let mut causes = Vec::new();
-    let mut fixes = match fault {
-        Some(ProbeFault::Status(_)) => {
-            causes.push("The program itself answers with that error.".to_owned());
-            let reset = format!(
-                "If the task has lost a connection or its own files, {} replaces it.",
-                remedies::fresh_container(&service.spec)
-            );
-            vec![read, reset]
-        }
-        Some(ProbeFault::Timeout | ProbeFault::Slow) => {
-            let wait = format!(
-                "If it waits for a lock, a name server or an outside service, {} may show which.",
-                logs.join(" or ")
-            );
-            let overload = format!(
-                "If `shoal route logs {name}` shows too many requests, add replicas or set {ROUTE_RATE_LIMIT}."
-            );
-            vec![restart, wait, overload]
-        }
-        // The visitors' error rate does not tell an error from a hang.
-        Some(ProbeFault::Connection | ProbeFault::NoSignInService) | None => vec![read, restart],
-    };
-    if !needed.is_empty() && fault != Some(ProbeFault::Connection) {
-        causes.push(format!("The site may need {}.", needed.join(", ")));
-        let commands: Vec<String> = needed.iter().copied().map(restart_command).collect();
-        fixes.push(format!(
-            "If a service that the site needs is paused, hangs or has exited, restart it: {}.",
-            commands.join(" or ")
-        ));
-    }
-    (causes.join(" "), fixes.join(" "))
 }
 
 /// Names a default timeout of routes if the swarm was updated shortly before `since`. Earlier settings are not stored,
@@ -560,217 +394,6 @@ pub(super) fn disk_suspects(tables: &Tables, observed: &Observations, service: &
     nodes.into_iter().filter_map(suspect).collect()
 }
 
-fn restart_command(name: &str) -> String {
-    format!("`shoal service update --force {name}`")
-}
-
-/// Returns the advice for a fault that a restart of the site would not repair.
-fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault) -> Option<String> {
-    let name = &service.spec.name;
-    let (_, probe) = tables
-        .route_spec(service.id)?
-        .probes()
-        .find(|(route, _)| route.to_string() == url)?;
-    let restart = format!(
-        "If a task has lost files, {} replaces it.",
-        remedies::fresh_container(&service.spec)
-    );
-    match fault {
-        ProbeFault::Slow => {
-            // A slow probe was answered within its timeout.
-            let seconds = probe.timeout().as_secs().min(PROBE_SLOW_SECONDS_MAX);
-            let how = set_option(service, url, ROUTE_PROBE_SLOW, &format!("{seconds}s"));
-            Some(format!(
-                "If that time is normal, raise the label {ROUTE_PROBE_SLOW} {how}."
-            ))
-        }
-        ProbeFault::Status(300..=399) => Some(loop_advice(service)),
-        ProbeFault::Status(400..=499) if probe.target == "/" => Some(format!(
-            "{} may show why the program refuses it, as for a host name that it does not allow. {restart} If the site \
-             has no page at /, set the label {ROUTE_PROBE} to a path that it serves.",
-            logs_command(name)
-        )),
-        ProbeFault::Status(400..=499) => {
-            let how = set_option(service, url, ROUTE_PROBE, "/");
-            Some(format!("If the site works, set a path that it serves {how}. {restart}"))
-        }
-        ProbeFault::NoSignInService => {
-            let auth = sign_in_of(tables, service, url)?;
-            let other = named_service(tables, &service.spec, &auth.service)?;
-            Some(format!(
-                "{} restarts the sign-in service, and {} shows its errors. If visitors get 404, correct the path in the \
-                 label shoal.route.forward-auth of {name} instead.",
-                restart_command(&other.spec.name),
-                logs_command(&other.spec.name)
-            ))
-        }
-        // A restart would close the connections over which visitors may still be served.
-        ProbeFault::Connection if has_task_tls(tables, service, url) => Some(format!(
-            "If the task's certificate has expired or lacks the name in shoal.route.task-tls, release {name} with a new \
-             one. If it is from a new CA, give shoal.route.task-ca that CA's certificate. Otherwise, read {}.",
-            logs_command(name)
-        )),
-        ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => None,
-    }
-}
-
-/// Returns the cause and the fix for a site that may serve files from a host's directory, which a restart leaves as it is.
-fn mounted_files(tables: &Tables, service: &Service) -> Option<(String, String)> {
-    let mut paths: Vec<&str> = file_paths(&service.spec.task).map(|path| path.source).collect();
-    paths.retain(|path| is_safe_to_paste(path));
-    paths.truncate(DEPENDENCIES_NAMED_MAX);
-    if paths.is_empty() {
-        return None;
-    }
-    let paths = paths.join(" or ");
-    let nodes = live_nodes(tables, service);
-    let place = match nodes.first() {
-        Some(node) if nodes.len() == 1 => node_name(tables, *node),
-        Some(_) | None => "each of its nodes".to_owned(),
-    };
-    Some((
-        format!("Its files may be missing from {paths}, which it mounts from the host."),
-        format!(
-            "On {place}, check that they are there and readable, and put them back if not. A restart restores no such file."
-        ),
-    ))
-}
-
-fn live_nodes(tables: &Tables, service: &Service) -> BTreeSet<NodeId> {
-    let live_tasks = tables.service_tasks(service.id).filter(|task| is_live(task));
-    live_tasks.filter_map(|task| task.node).collect()
-}
-
-fn loop_advice(service: &Service) -> String {
-    let name = &service.spec.name;
-    let mut advice = format!(
-        "If {name} redirects to HTTPS, turn that off, or make it trust the header X-Forwarded-Proto. The proxy reaches \
-         it over HTTP. If it has a setting for its own URL, give that the route's scheme and host."
-    );
-    if let Some(key) = service.spec.labels.keys().find(|key| key.starts_with(ROUTE_REDIRECT)) {
-        advice = format!("If {name} undoes the redirect of its label {key}, remove one of the two. {advice}");
-    }
-    advice
-}
-
-/// Returns the cause and the fix if the service's last update has removed the label with its own certificate.
-pub(super) fn removed_certificate(service: &Service, host: &str) -> Option<(String, String)> {
-    let secret = service.previous_spec.as_deref()?.labels.get(ROUTE_CERTIFICATE)?;
-    if service.spec.labels.contains_key(ROUTE_CERTIFICATE) || !is_safe_to_paste(secret) || secret.contains(' ') {
-        return None;
-    }
-    let how = set_option(service, &format!("https://{host}"), ROUTE_CERTIFICATE, secret);
-    Some((
-        format!(
-            "The last update of {} removed its label {ROUTE_CERTIFICATE}.",
-            service.spec.name
-        ),
-        format!("Set it again {how}."),
-    ))
-}
-
-/// Continues a sentence with the command that sets an option of the route.
-fn set_option(service: &Service, url: &str, key: &str, value: &str) -> String {
-    let spec = &service.spec;
-    let mut label = format!("{key}={value}");
-    // A label with a selector would override the plain one.
-    let prefix = format!("{key}@");
-    if spec.labels.keys().any(|known| known.starts_with(&prefix))
-        && let Some((_, selector)) = url.split_once("://")
-        && is_safe_to_paste(selector)
-    {
-        label = format!("'{prefix}{selector}={value}'");
-    }
-    let keep = remedies::in_compose_file(spec, "deploy.labels", "include that label");
-    format!("with `shoal service update --label-add {label} {}`{keep}", spec.name)
-}
-
-pub(super) fn sign_in_of<'a>(tables: &'a Tables, service: &Service, url: &str) -> Option<&'a ForwardAuth> {
-    let routes = tables.route_spec(service.id)?;
-    let (_, options) = routes.with_options().find(|(route, _)| route.to_string() == url)?;
-    options.middleware.as_ref()?.forward_auth.as_ref()
-}
-
-/// Returns the cause and the fix if the route's sign-in service cannot be used. It may be in another stack, but the
-/// route's own label names it.
-pub(super) fn without_sign_in(tables: &Tables, service: &Service, url: &str) -> Option<(String, String)> {
-    let auth = sign_in_of(tables, service, url)?;
-    match find_sign_in(tables, &service.spec, auth) {
-        Ok(other) => without_tasks(other).map(|(cause, fix)| (format!("Nobody can sign in. {cause}"), fix)),
-        Err(fault) => Some((
-            format!("Nobody can sign in. {}", sentence(&fault.cause(auth))),
-            sign_in_fix(tables, service, url, auth, fault),
-        )),
-    }
-}
-
-/// It never advises a rollback of the site, which might remove the sign-in altogether.
-fn sign_in_fix(tables: &Tables, service: &Service, url: &str, auth: &ForwardAuth, fault: SignInFault<'_>) -> String {
-    let port = auth.port;
-    let in_label = format!("in the label {ROUTE_FORWARD_AUTH} of {}", service.spec.name);
-    let point_to = |name: &str, port: u16| {
-        // A query is not safe to paste, which also keeps its tokens out of the message.
-        if is_safe_to_paste(&auth.target) {
-            set_option(
-                service,
-                url,
-                ROUTE_FORWARD_AUTH,
-                &format!("{name}:{port}{}", auth.target),
-            )
-        } else {
-            format!("by writing {name}:{port} {in_label}")
-        }
-    };
-    match fault {
-        SignInFault::Missing => {
-            let hint = allowance_hint(&service.spec, &auth.service);
-            let deploy = format!("deploy it with `shoal up` in its project{hint}");
-            match earlier_sign_in(tables, service) {
-                Some(name) => format!(
-                    "Use {name} again {}. If the new name is right, {deploy}.",
-                    point_to(name, port)
-                ),
-                None => format!("{} Or correct the name {in_label}.", sentence(&deploy)),
-            }
-        }
-        SignInFault::Port(other) => {
-            let routes = tables.route_spec(other.id);
-            if let Some(route) = routes.and_then(|routes| routes.to_tasks().next()) {
-                return format!("Use the port of its route {}.", point_to(&auth.service, route.port));
-            }
-            let previous = other.previous_spec.as_deref();
-            if routes.is_none() && previous.is_some_and(|spec| spec.labels.contains_key(ROUTE)) {
-                let rollback = service_rollback(tables, other, "that");
-                return format!("Its last update removed its route. {rollback}");
-            }
-            let how = set_option(other, url, ROUTE, &format!("HOST:{port}"));
-            format!("Choose a host name for it, and give it that route {how}.")
-        }
-        SignInFault::Path => {
-            let routes =
-                named_service(tables, &service.spec, &auth.service).and_then(|other| tables.route_spec(other.id));
-            let route = routes.and_then(|routes| routes.to_tasks().find(|route| route.port == port));
-            let how = match route {
-                Some(route) if is_safe_to_paste(&route.path) => {
-                    set_option(service, url, ROUTE_SIGN_IN_PATH, &route.path)
-                }
-                Some(_) | None => format!("in the label {ROUTE_SIGN_IN_PATH} of {}", service.spec.name),
-            };
-            format!("Add that path to its label shoal.route, or set a path that it serves {how}.")
-        }
-    }
-}
-
-/// Returns the sign-in service that the site named before its last update, if it can still use it.
-fn earlier_sign_in<'a>(tables: &Tables, service: &'a Service) -> Option<&'a str> {
-    let label = service.previous_spec.as_deref()?.labels.get(ROUTE_FORWARD_AUTH)?;
-    if service.spec.labels.get(ROUTE_FORWARD_AUTH) == Some(label) {
-        return None;
-    }
-    let (name, _) = label.trim().split_once(':')?;
-    named_service(tables, &service.spec, name).map(|_| name)
-}
-
 fn rule_of(fault: Option<ProbeFault>) -> Rule {
     if fault == Some(ProbeFault::Slow) {
         Rule::RouteSlow
@@ -798,22 +421,6 @@ pub(super) fn failing_since(check: &Check<'_>, url: &str, fault: Option<ProbeFau
         }
     }
     first_reported(check, fault)
-}
-
-/// Returns the cause and the fix if the user has left the service without tasks.
-pub(super) fn without_tasks(service: &Service) -> Option<(String, String)> {
-    let name = &service.spec.name;
-    if service.spec.is_stopped() {
-        let fix = format!("Run `shoal service update --label-rm shoal.stopped {name}`.");
-        return Some((format!("Service {name} is stopped."), fix));
-    }
-    if service.is_asleep() || service.mode().replicas() != Some(0) {
-        return None;
-    }
-    Some((
-        format!("Service {name} has 0 replicas."),
-        sentence(&remedies::one_replica(&service.spec)),
-    ))
 }
 
 /// Returns the problem of another service of the stack that is down, such as the site's database.

@@ -8,13 +8,12 @@ use shoal_proto::model::{
 use shoal_syntax::label::ROUTE_CERTIFICATE;
 
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
-use super::dependencies::{Dependencies, route_suspects};
+use super::dependencies::{Dependencies, route_suspects, without_tasks};
 use super::error_remedies::with_remedy;
-use super::route_causes::{
-    disk_suspects, failing_since, likely_cause, removed_certificate, short_timeout, sign_in_of, without_sign_in,
-    without_tasks,
-};
+use super::route_causes::{disk_suspects, failing_since, likely_cause, short_timeout};
+use super::route_labels::removed_certificate;
 use super::shared_causes::{relate_to_overlay, repair};
+use super::sign_in::{sign_in_of, without_sign_in};
 use super::task_fixes::logs_command;
 use super::{excuses, nodes, probes};
 use crate::limits::{

@@ -20,10 +20,10 @@ use super::check::{
     AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, family, sentence, service_subject,
 };
 use super::data::shares_with_other_stack;
-use super::dependencies::{Dependencies, names_host, removed_dependency};
+use super::dependencies::{Dependencies, names_host, removed_dependency, without_tasks};
 use super::error_remedies::remedy_in;
 use super::other_changes::change_before;
-use super::route_causes::{absent_external, without_tasks};
+use super::route_causes::absent_external;
 use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
 use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};

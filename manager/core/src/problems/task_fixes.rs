@@ -336,6 +336,11 @@ pub(super) fn is_safe_to_paste(text: &str) -> bool {
     text.chars().all(|c| c.is_alphanumeric() || " /._-=:,".contains(c))
 }
 
+/// Returns the command that replaces the tasks of a service, in backticks.
+pub(super) fn restart_command(name: &str) -> String {
+    format!("`shoal service update --force {name}`")
+}
+
 /// Like [`is_safe_to_paste`], but also accepts a quoted constraint or label.
 fn is_safe_command(command: &str) -> bool {
     let has_paired_quotes = command.matches('\'').count().is_multiple_of(2);

@@ -1,0 +1,224 @@
+//! Gives the advice that follows from the way in which a route fails, whatever has changed before.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{NodeId, ProbeFault, Service};
+use shoal_syntax::label::{ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_REDIRECT};
+
+use super::check::sentence;
+use super::dependencies::{Dependencies, needed_in_stack};
+use super::probes::has_task_tls;
+use super::route_labels::set_option;
+use super::sign_in::sign_in_of;
+use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
+use crate::explain::remedies;
+use crate::limits::DEPENDENCIES_NAMED_MAX;
+use crate::names::node_name;
+use crate::predicates::is_live;
+use crate::routes::named_service;
+use crate::store::Tables;
+use crate::store::mounts::file_paths;
+use crate::volumes::advice::for_damaged_files;
+
+/// The highest value that `shoal.route.probe-slow` accepts.
+const PROBE_SLOW_SECONDS_MAX: u64 = 300;
+
+/// Returns the advice for a fault that a restart of the site would not repair.
+pub(super) fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault) -> Option<String> {
+    let name = &service.spec.name;
+    let (_, probe) = tables
+        .route_spec(service.id)?
+        .probes()
+        .find(|(route, _)| route.to_string() == url)?;
+    let restart = format!(
+        "If a task has lost files, {} replaces it.",
+        remedies::fresh_container(&service.spec)
+    );
+    match fault {
+        ProbeFault::Slow => {
+            // A slow probe was answered within its timeout.
+            let seconds = probe.timeout().as_secs().min(PROBE_SLOW_SECONDS_MAX);
+            let how = set_option(service, url, ROUTE_PROBE_SLOW, &format!("{seconds}s"));
+            Some(format!(
+                "If that time is normal, raise the label {ROUTE_PROBE_SLOW} {how}."
+            ))
+        }
+        ProbeFault::Status(300..=399) => Some(loop_advice(service)),
+        ProbeFault::Status(400..=499) if probe.target == "/" => Some(format!(
+            "{} may show why the program refuses it, as for a host name that it does not allow. {restart} If the site \
+             has no page at /, set the label {ROUTE_PROBE} to a path that it serves.",
+            logs_command(name)
+        )),
+        ProbeFault::Status(400..=499) => {
+            let how = set_option(service, url, ROUTE_PROBE, "/");
+            Some(format!("If the site works, set a path that it serves {how}. {restart}"))
+        }
+        ProbeFault::NoSignInService => {
+            let auth = sign_in_of(tables, service, url)?;
+            let other = named_service(tables, &service.spec, &auth.service)?;
+            Some(format!(
+                "{} restarts the sign-in service, and {} shows its errors. If visitors get 404, correct the path in the \
+                 label shoal.route.forward-auth of {name} instead.",
+                restart_command(&other.spec.name),
+                logs_command(&other.spec.name)
+            ))
+        }
+        // A restart would close the connections over which visitors may still be served.
+        ProbeFault::Connection if has_task_tls(tables, service, url) => Some(format!(
+            "If the task's certificate has expired or lacks the name in shoal.route.task-tls, release {name} with a new \
+             one. If it is from a new CA, give shoal.route.task-ca that CA's certificate. Otherwise, read {}.",
+            logs_command(name)
+        )),
+        ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => None,
+    }
+}
+
+fn loop_advice(service: &Service) -> String {
+    let name = &service.spec.name;
+    let mut advice = format!(
+        "If {name} redirects to HTTPS, turn that off, or make it trust the header X-Forwarded-Proto. The proxy reaches \
+         it over HTTP. If it has a setting for its own URL, give that the route's scheme and host."
+    );
+    if let Some(key) = service.spec.labels.keys().find(|key| key.starts_with(ROUTE_REDIRECT)) {
+        advice = format!("If {name} undoes the redirect of its label {key}, remove one of the two. {advice}");
+    }
+    advice
+}
+
+/// Returns the cause and the fix for a site that may serve files from a host's directory, which a restart leaves as it is.
+pub(super) fn mounted_files(tables: &Tables, service: &Service) -> Option<(String, String)> {
+    let mut paths: Vec<&str> = file_paths(&service.spec.task).map(|path| path.source).collect();
+    paths.retain(|path| is_safe_to_paste(path));
+    paths.truncate(DEPENDENCIES_NAMED_MAX);
+    if paths.is_empty() {
+        return None;
+    }
+    let paths = paths.join(" or ");
+    let nodes = live_nodes(tables, service);
+    let place = match nodes.first() {
+        Some(node) if nodes.len() == 1 => node_name(tables, *node),
+        Some(_) | None => "each of its nodes".to_owned(),
+    };
+    Some((
+        format!("Its files may be missing from {paths}, which it mounts from the host."),
+        format!(
+            "On {place}, check that they are there and readable, and put them back if not. A restart restores no such file."
+        ),
+    ))
+}
+
+pub(super) fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {
+    let needed = needed_in_stack(tables, service, dependencies);
+    let services = std::iter::once(service).chain(needed.into_iter().take(DEPENDENCIES_NAMED_MAX));
+    let mut logs: Vec<String> = services.map(|service| logs_command(&service.spec.name)).collect();
+    logs.dedup();
+    format!(
+        "To see why it is slow, run {}. `shoal service stats` shows which service is busy.",
+        logs.join(" and ")
+    )
+}
+
+/// Returns what the kind of failure alone suggests.
+pub(super) fn for_symptom(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    fault: Option<ProbeFault>,
+) -> (String, String) {
+    let name = &service.spec.name;
+    // A task that cannot fork drops or ignores its connections.
+    let is_unanswered = matches!(fault, Some(ProbeFault::Connection | ProbeFault::Timeout));
+    if (is_unanswered || dependencies.all().next().is_none())
+        && let Some(remedy) = remedies::more_processes(&service.spec)
+    {
+        let limit = service.spec.task.resources.limits.pids;
+        return (
+            format!("A task may have reached its limit of {limit} processes."),
+            format!("{} ends its processes. {}", restart_command(name), sentence(&remedy)),
+        );
+    }
+    // A paused or hung task looks like a working one to the leader.
+    let mut names: Vec<&str> = Vec::new();
+    let external = dependencies.external.iter().copied();
+    for other in external.chain(needed_in_stack(tables, service, dependencies)) {
+        if names.len() < DEPENDENCIES_NAMED_MAX && !names.contains(&other.spec.name.as_str()) {
+            names.push(&other.spec.name);
+        }
+    }
+    let (cause, mut fix) = unexplained(service, &names, fault);
+    if let Some(advice) = host_gateway_advice(tables, service) {
+        fix = format!("{fix} {advice}");
+    }
+    if matches!(fault, Some(ProbeFault::Status(_)) | None) {
+        // Only the stack's own backups are named.
+        let mut in_stack = needed_in_stack(tables, service, dependencies)
+            .into_iter()
+            .chain([service]);
+        if let Some(remedy) = in_stack.find_map(|other| for_damaged_files(tables, &other.spec.name, 1)) {
+            fix = format!("{fix} {}", sentence(&remedy));
+        }
+    }
+    (cause, fix)
+}
+
+/// Returns the advice for a site that connects to its own node, whose input rules apply to those connections.
+fn host_gateway_advice(tables: &Tables, service: &Service) -> Option<String> {
+    let container = &service.spec.task.container;
+    if !container.hosts.iter().any(|line| line.starts_with("host-gateway ")) {
+        return None;
+    }
+    let subnet = tables.ingress()?.subnet?;
+    Some(format!(
+        "If it cannot reach a program on its node through host-gateway, the node's firewall must admit {subnet} to that \
+         port, as with ufw allow from {subnet} to any port PORT."
+    ))
+}
+
+/// Advises logs and restarts. Only the logs have the reason, and a message never quotes them.
+fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) -> (String, String) {
+    let name = &service.spec.name;
+    let mut logs = vec![logs_command(name)];
+    logs.extend(needed.iter().copied().map(logs_command));
+    let read = format!("To see why, run {}, and repair what the logs show.", logs.join(" and "));
+    let restart = format!(
+        "If the program hangs or has exited, {} restarts it.",
+        restart_command(name)
+    );
+    let mut causes = Vec::new();
+    let mut fixes = match fault {
+        Some(ProbeFault::Status(_)) => {
+            causes.push("The program itself answers with that error.".to_owned());
+            let reset = format!(
+                "If the task has lost a connection or its own files, {} replaces it.",
+                remedies::fresh_container(&service.spec)
+            );
+            vec![read, reset]
+        }
+        Some(ProbeFault::Timeout | ProbeFault::Slow) => {
+            let wait = format!(
+                "If it waits for a lock, a name server or an outside service, {} may show which.",
+                logs.join(" or ")
+            );
+            let overload = format!(
+                "If `shoal route logs {name}` shows too many requests, add replicas or set {ROUTE_RATE_LIMIT}."
+            );
+            vec![restart, wait, overload]
+        }
+        // The visitors' error rate does not tell an error from a hang.
+        Some(ProbeFault::Connection | ProbeFault::NoSignInService) | None => vec![read, restart],
+    };
+    if !needed.is_empty() && fault != Some(ProbeFault::Connection) {
+        causes.push(format!("The site may need {}.", needed.join(", ")));
+        let commands: Vec<String> = needed.iter().copied().map(restart_command).collect();
+        fixes.push(format!(
+            "If a service that the site needs is paused, hangs or has exited, restart it: {}.",
+            commands.join(" or ")
+        ));
+    }
+    (causes.join(" "), fixes.join(" "))
+}
+
+pub(super) fn live_nodes(tables: &Tables, service: &Service) -> BTreeSet<NodeId> {
+    let live_tasks = tables.service_tasks(service.id).filter(|task| is_live(task));
+    live_tasks.filter_map(|task| task.node).collect()
+}
