@@ -139,3 +139,7 @@ pub(crate) const JOB_CAUSE_WAIT: Duration = Duration::from_secs(50);
 
 /// The most addresses in a fix's firewall command. More would crowd out the rest of the fix.
 pub(crate) const FIREWALL_PEERS_NAMED_MAX: usize = 16;
+
+/// The changed services of a release that a problem names, and likewise a service's changed variables and secrets. A
+/// message must stay readable on a phone.
+pub(crate) const CHANGES_NAMED_MAX: usize = 4;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::ServiceSpec;
+use shoal_proto::model::{SecretOrConfigRef, ServiceSpec};
 use shoal_syntax::human::byte_size;
 use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE};
 
+use crate::limits::CHANGES_NAMED_MAX;
 use crate::named_hosts::networks;
 use crate::store::Tables;
 
@@ -74,7 +75,7 @@ pub(super) fn short_image(spec: &ServiceSpec) -> &str {
     spec.task.container.image.split('@').next().unwrap_or_default()
 }
 
-/// Lists what differs. Only images, limits and replicas are quoted, because anything else may hold a secret.
+/// Lists what differs. Only the values of images, limits and replicas are quoted, because any other may be a secret.
 pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     let mut differences = Vec::new();
     type Value = fn(&ServiceSpec) -> String;
@@ -94,14 +95,15 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     }
     let old = &before.task.container;
     let new = &after.task.container;
-    let secrets = changed_secrets(before, after);
+    let environment = changed_environment(&old.env, &new.env);
+    let secrets = changed_secrets(&old.secrets_and_configs, &new.secrets_and_configs);
     let shown_by_name = [
         (
             "image digest",
             old.image != new.image && short_image(before) == short_image(after),
         ),
         ("command", old.command != new.command || old.args != new.args),
-        ("environment", old.env != new.env),
+        (environment.as_str(), old.env != new.env),
         ("mounts", old.mounts != new.mounts),
         (secrets.as_str(), old.secrets_and_configs != new.secrets_and_configs),
         ("health check", old.health_check != new.health_check),
@@ -145,17 +147,64 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     }
 }
 
-/// Names the first secret or config that only the old spec has, and the first that only the new one has.
-fn changed_secrets(before: &ServiceSpec, after: &ServiceSpec) -> String {
-    let old = &before.task.container.secrets_and_configs;
-    let new = &after.task.container.secrets_and_configs;
-    let removed = old.iter().find(|reference| !new.contains(reference));
-    let added = new.iter().find(|reference| !old.contains(reference));
-    match (removed, added) {
-        (Some(from), Some(to)) if from.name != to.name => format!("secret or config from {} to {}", from.name, to.name),
-        (Some(only), _) | (None, Some(only)) => format!("secret or config {}", only.name),
-        (None, None) => "secrets or configs".to_owned(),
+/// Names the first few variables that differ.
+fn changed_environment(old: &[String], new: &[String]) -> String {
+    let has_variable = |entries: &[String], name| entries.iter().any(|entry| variable_name(entry) == Some(name));
+    let mut parts = Vec::new();
+    for name in only_in(old, new).filter_map(|entry| variable_name(entry)) {
+        let verb = if has_variable(new, name) { "set" } else { "removed" };
+        parts.push(format!("{verb} {name}"));
     }
+    for name in only_in(new, old).filter_map(|entry| variable_name(entry)) {
+        if !has_variable(old, name) {
+            parts.push(format!("added {name}"));
+        }
+    }
+    with_details("environment", parts)
+}
+
+/// Returns the name of a variable if it looks like one. Anything else may be a piece of a misquoted secret.
+fn variable_name(entry: &str) -> Option<&str> {
+    let (name, _) = entry.split_once('=')?;
+    let is_usual = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
+    (!name.is_empty() && name.bytes().all(is_usual)).then_some(name)
+}
+
+/// Says what has happened to the first few secrets and configs that differ.
+fn changed_secrets(old: &[SecretOrConfigRef], new: &[SecretOrConfigRef]) -> String {
+    let mut added: Vec<&SecretOrConfigRef> = only_in(new, old).collect();
+    let mut parts = Vec::new();
+    for from in only_in(old, new) {
+        let is_successor =
+            |to: &&SecretOrConfigRef| to.kind == from.kind && (to.name == from.name || to.target == from.target);
+        let successor = added.iter().position(is_successor).map(|index| added.remove(index));
+        let SecretOrConfigRef { kind, name, .. } = from;
+        parts.push(match successor {
+            None => format!("removed {kind} {name}"),
+            Some(to) if to.name != *name => format!("replaced {kind} {name} with {}", to.name),
+            Some(to) if to.path() != from.path() => format!("new path of {kind} {name}"),
+            Some(to) if to.target != from.target => format!("new owner or mode of {kind} {name}"),
+            Some(_) => format!("new content of {kind} {name}"),
+        });
+    }
+    parts.extend(added.iter().map(|to| format!("added {} {}", to.kind, to.name)));
+    with_details("secrets or configs", parts)
+}
+
+fn only_in<'a, T: PartialEq>(items: &'a [T], others: &'a [T]) -> impl Iterator<Item = &'a T> {
+    items.iter().filter(|item| !others.contains(item))
+}
+
+/// Puts the first few details in brackets after the name of a setting.
+fn with_details(setting: &str, mut details: Vec<String>) -> String {
+    if details.is_empty() {
+        return setting.to_owned();
+    }
+    if details.len() > CHANGES_NAMED_MAX {
+        let others = details.split_off(CHANGES_NAMED_MAX).len();
+        details.push(format!("and {others} more"));
+    }
+    format!("{setting} [{}]", details.join(", "))
 }
 
 fn memory_limit(spec: &ServiceSpec) -> String {
@@ -170,4 +219,58 @@ fn cpu_limit(spec: &ServiceSpec) -> String {
 /// Formats a resource limit, in which 0 means that there is none.
 fn limit(value: i64, format: fn(i64) -> String) -> String {
     if value == 0 { "none".to_owned() } else { format(value) }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{FileTarget, Id, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigTarget};
+
+    use super::*;
+
+    #[test]
+    fn variables_are_named_without_their_values() {
+        let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        for (old, new, expected) in [
+            ("A=1 B=1 C=1", "B=2 C=1 D=1", "environment [removed A, set B, added D]"),
+            ("", "hunter2 aHVudGVyMg==", "environment"),
+            (
+                "",
+                "A= B= C= D= E= F=",
+                "environment [added A, added B, added C, added D, and 2 more]",
+            ),
+        ] {
+            assert_eq!(changed_environment(&list(old), &list(new)), expected);
+        }
+    }
+
+    fn secret(id: u128, name: &str, path: &str, mode: u32) -> SecretOrConfigRef {
+        SecretOrConfigRef {
+            kind: SecretOrConfigKind::Secret,
+            id: SecretOrConfigId::from_random(id),
+            name: name.to_owned(),
+            target: SecretOrConfigTarget::File(FileTarget {
+                name: path.to_owned(),
+                uid: 0,
+                gid: 0,
+                mode,
+            }),
+        }
+    }
+
+    #[test]
+    fn a_secret_is_compared_with_its_successor() {
+        let old = [secret(1, "key", "key", 0o444)];
+        for (new, expected) in [
+            (secret(2, "key", "key", 0o444), "new content of secret key"),
+            (secret(1, "key", "token", 0o444), "new path of secret key"),
+            (secret(1, "key", "key", 0o400), "new owner or mode of secret key"),
+            (secret(2, "key2", "key", 0o444), "replaced secret key with key2"),
+            (secret(2, "tls", "tls", 0o444), "removed secret key, added secret tls"),
+        ] {
+            assert_eq!(
+                changed_secrets(&old, &[new]),
+                format!("secrets or configs [{expected}]")
+            );
+        }
+    }
 }
