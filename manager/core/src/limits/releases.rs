@@ -24,6 +24,10 @@ pub(crate) const RELEASE_POLL_TASKS: usize = 2000;
 /// finding from the time of the update must not fail the release, and a probe that hangs takes 10 seconds.
 pub(crate) const RELEASE_PROBE_PATIENCE: Duration = Duration::from_secs(30);
 
+/// How long a site's errors wait for a release's probes to fail it, and again for its revert to take effect. It exceeds
+/// `RELEASE_PROBE_PATIENCE`, and bounds the wait if the monitor period is longer.
+pub(crate) const RELEASE_VERDICT_WAIT: Duration = Duration::from_secs(60);
+
 /// How long a revert waits for the earlier specs to run. They stay in place afterwards.
 pub(crate) const REVERT_WAIT: Duration = Duration::from_secs(300);
 

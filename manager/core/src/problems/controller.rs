@@ -161,7 +161,7 @@ impl Controller {
         }
     }
 
-    /// Marks the stack, and the services that have failed one of its releases.
+    /// Marks the stack, and the services that have failed one of its releases, with their probed routes.
     fn on_revision_change(&mut self, change: &Difference<StackRevision>, tables: &Tables) {
         let Some(stack) = change.id(|revision| revision.stack.clone()) else {
             return;
@@ -171,6 +171,7 @@ impl Controller {
                 && let Some(service) = tables.service_named(&failure.service)
             {
                 self.dirty.insert(Subject::Service(service.id));
+                self.dirty.extend(routes::probed(tables, service.id));
             }
         }
         self.dirty.insert(Subject::Stack(stack));

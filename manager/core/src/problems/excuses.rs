@@ -1,13 +1,15 @@
-//! Decides which failures a node's maintenance explains.
+//! Decides which failures a node's maintenance explains, and which are left to a release that is about to be reverted.
 //!
-//! It explains only those of services that it has interrupted, and nothing that begins after its end. The evidence of
-//! a failure outlasts the failure, so that stays excused until it would have expired.
+//! Maintenance explains only the failures of services that it has interrupted, and nothing that begins after its end.
+//! The evidence of a failure outlasts the failure, so that stays excused until it would have expired.
 
-use shoal_proto::model::{NodeId, Service, TaskState, Timestamp};
+use shoal_proto::model::{NodeId, RevisionState, Service, TaskState, Timestamp};
 
 use super::check::{Check, Maintenance, MaintenancePhase};
-use crate::limits::{ERROR_RATE_LINGERS, MAINTENANCE_RECOVERY, MAINTENANCE_REPORT_LAG};
+use crate::limits::{ERROR_RATE_LINGERS, MAINTENANCE_RECOVERY, MAINTENANCE_REPORT_LAG, RELEASE_VERDICT_WAIT};
 use crate::predicates::{has_run_for, is_lost};
+use crate::releases::probed_sites::{answers_for, probe_failure};
+use crate::store::Tables;
 
 /// Returns until when a route's errors are excused. `services` are its own and those that it may need. `is_current`
 /// says that requests still fail, which an error rate alone does not show.
@@ -38,6 +40,26 @@ pub(super) fn for_tasks<'a>(
         return None;
     }
     Some(phase.expires_at())
+}
+
+/// Returns until when the errors of a site wait for its stack's release to fail, or for the revert to take effect. The
+/// failed release then gives the only message.
+pub(super) fn for_released_site(tables: &Tables, service: &Service) -> Option<Timestamp> {
+    let judged = tables
+        .watching_release(&service.spec)
+        .filter(|release| release.state == RevisionState::Monitoring && answers_for(tables, release, service));
+    let since = match judged {
+        Some(release) => release.since,
+        None => reverted_for_probe_at(tables, service)?,
+    };
+    Some(since + RELEASE_VERDICT_WAIT)
+}
+
+/// Returns when the revert began, or else ended, if a probe has failed the last release of the service's stack.
+pub(super) fn reverted_for_probe_at(tables: &Tables, service: &Service) -> Option<Timestamp> {
+    let revision = tables.stack_revisions(service.spec.stack()?).pop()?;
+    probe_failure(revision.failure.as_ref()?)?;
+    matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted).then_some(revision.since)
 }
 
 fn latest_phase<'a>(check: &Check<'_>, services: impl Iterator<Item = &'a Service>) -> Option<MaintenancePhase> {

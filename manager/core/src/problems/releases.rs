@@ -8,13 +8,14 @@ use shoal_proto::model::{
 };
 
 use super::check::{Check, stack_subject};
-use super::rollbacks::{MIGRATION_STAYS, has_left_migration, revision_name, suspected_release};
+use super::rollbacks::{MIGRATION_STAYS, Suspicion, has_left_migration, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
-use super::spec_changes::changes;
+use super::spec_changes::{changes, risky_changes, serves_differently};
 use crate::explain::remedies::up_command;
-use crate::limits::{RELEASE_FAILURE_SHOWN, SLOW_START};
+use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, SLOW_START};
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
+use crate::releases::probed_sites::probe_failure;
 use crate::store::Tables;
 
 /// A lower bound on a task's creation time that excludes no task.
@@ -61,6 +62,10 @@ fn is_reported_by_tasks(check: &mut Check<'_>, service: &Service, revision: &Sta
     // A revert ends the symptoms that have not been announced yet.
     if revision.state != RevisionState::Failed {
         return false;
+    }
+    // The site still fails, which its route reports as critical.
+    if revision.failure.as_ref().and_then(probe_failure).is_some() {
+        return true;
     }
     let Some(finding) = check.availability() else {
         return false;
@@ -192,31 +197,54 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     if !is_new_failure(check, at) || is_acknowledged(check, revision) {
         return;
     }
+    let (mut cause, fix) = match probe_failure(failure) {
+        Some(finding) => describe_broken_site(check.tables, revision, &failure.service, finding),
+        None => describe_failed_service(check.tables, revision, failure),
+    };
+    if has_left_migration(check.tables, revision) {
+        cause = format!("{cause} {MIGRATION_STAYS}");
+    }
+    let rollback = missing_revert(check, revision, &failure.service);
+    let title = format!("Revision {number} of stack {stack} {outcome}");
+    let finding = check.add(Rule::ReleaseFailed, &title, &cause, &fix);
+    finding.problem.since = at;
+    finding.not_before = revision.meta.created_at;
+    if let Some(rollback) = rollback {
+        finding.add_likely_cause("", &rollback.fix);
+    }
+    if *state == RevisionState::Failed {
+        // The failed spec stays in place, so wait a minute: the same trouble may turn into a crash loop, which says
+        // more.
+        finding.delay = Duration::from_mins(1);
+    }
+}
+
+/// Returns the rollback of a failed release that has left its change of the service's tasks in place.
+fn missing_revert(check: &Check<'_>, revision: &StackRevision, name: &str) -> Option<Suspicion> {
+    let entry = check.tables.entry_named(revision.id, name)?;
+    let changes_tasks = entry.before.as_ref()?.task != entry.after.as_ref()?.task;
+    if revision.state != RevisionState::Failed || !entry.is_applied() || !changes_tasks {
+        return None;
+    }
+    suspected_release(check.tables, check.tables.service_named(name)?, check.now).filter(|release| release.has_command)
+}
+
+/// Returns the cause and the fix for a release in which a service has not become stable.
+fn describe_failed_service(tables: &Tables, revision: &StackRevision, failure: &ReleaseFailure) -> (String, String) {
     let name = &failure.service;
-    let mut cause = describe_reason(check.tables, failure);
-    let mut rollback = None;
-    if let Some(entry) = check.tables.entry_named(revision.id, name)
+    let entry = tables.entry_named(revision.id, name);
+    let mut cause = describe_reason(tables, failure);
+    if let Some(entry) = entry
         && let (Some(before), Some(after)) = (&entry.before, &entry.after)
         && before.task != after.task
     {
         cause = format!("{cause} Its release: {}.", changes(before, after));
-        // Nothing has reverted such a release.
-        if *state == RevisionState::Failed
-            && entry.is_applied()
-            && let Some(service) = check.tables.service_named(name)
-        {
-            rollback = suspected_release(check.tables, service, check.now).filter(|release| release.has_command);
-        }
-    }
-    if has_left_migration(check.tables, revision) {
-        cause = format!("{cause} {MIGRATION_STAYS}");
     }
     // The revert removes a service that the release has created.
-    let logs = match check.tables.service_named(name) {
+    let logs = match tables.service_named(name) {
         Some(_) => format!(", and `shoal service logs --since 24h {name}` the program's output"),
         None => String::new(),
     };
-    let entry = check.tables.entry_named(revision.id, name);
     let up = entry
         .and_then(|entry| entry.after.as_deref())
         .map_or("shoal up", up_command);
@@ -233,20 +261,33 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     };
     let fix = format!(
         "{correction}, and deploy again, as with `{up}` in the project's directory. \
-         `shoal stack history {stack}` shows how it failed{logs}."
+         `shoal stack history {}` shows how it failed{logs}.",
+        revision.stack
     );
-    let title = format!("Revision {number} of stack {stack} {outcome}");
-    let finding = check.add(Rule::ReleaseFailed, &title, &cause, &fix);
-    finding.problem.since = at;
-    finding.not_before = revision.meta.created_at;
-    if let Some(rollback) = rollback {
-        finding.add_likely_cause("", &rollback.fix);
+    (cause, fix)
+}
+
+/// Returns the cause and the fix for a release that the probe of `site` has failed. Any of its changes may be to blame.
+fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, finding: &str) -> (String, String) {
+    let mut cause = format!("A site failed after it: {finding}.");
+    for entry in tables.entries_of(revision.id).iter().take(CHANGES_NAMED_MAX) {
+        let change = match (&entry.before, &entry.after) {
+            (Some(before), Some(after)) if serves_differently(before, after) => {
+                risky_changes(tables, before, after).join("; ")
+            }
+            (Some(before), Some(after)) => changes(before, after),
+            (None, Some(_)) => "added".to_owned(),
+            // A service is removed only once the release has succeeded.
+            (_, None) => continue,
+        };
+        cause += &format!(" {}: {change}.", entry.name);
     }
-    if *state == RevisionState::Failed {
-        // The failed spec stays in place, so wait a minute: the same trouble may turn into a crash loop, which says
-        // more.
-        finding.delay = Duration::from_mins(1);
-    }
+    let fix = format!(
+        "Correct or undo that change in the project's files, and deploy again, as with `shoal up` in its directory. \
+         `shoal service logs --since 24h {site}` shows the site's errors. If it only needs longer to start, give it a \
+         health check, or raise --monitor."
+    );
+    (cause, fix)
 }
 
 /// Reports a failed release whose service has been removed by the revert.

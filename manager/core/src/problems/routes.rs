@@ -145,6 +145,9 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     }
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));
+    if is_watched && let Some(until) = excuses::for_released_site(tables, service) {
+        finding.expected_until = until;
+    }
     let has_failing_probe = fault.is_some() && !is_slow;
     if let Some(until) = maintenance_until {
         finding.add_texts("A node's maintenance may explain that.", "");
@@ -207,7 +210,11 @@ fn relate_to_nodes(
 /// Returns whether to ignore the rate of a route whose probe, if it has one, reports no fault.
 fn is_outdated(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate) -> bool {
     let has_probe = is_watched(check.tables, service, url);
-    (has_probe && is_left_over(check, service, url, rate)) || follows_ended_outage(check, service, url, rate)
+    let reverted_at = excuses::reverted_for_probe_at(check.tables, service);
+    let follows_revert = !rate.is_down && reverted_at.is_some_and(|at| check.now.since(at) < ERROR_RATE_LINGERS);
+    follows_revert
+        || (has_probe && is_left_over(check, service, url, rate))
+        || follows_ended_outage(check, service, url, rate)
 }
 
 /// Returns whether the rate may only count the errors of an outage during which the service was changed. A node
