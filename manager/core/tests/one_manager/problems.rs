@@ -6,6 +6,7 @@ mod causes;
 mod coincidences;
 mod fixes;
 mod incidents;
+mod probed_releases;
 mod rejoined;
 mod reverts;
 mod surroundings;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use shoal_cluster_tests::{Client, CommandOutput, HttpPoller, Swarm, in_netns, run, run_ok, wait_for, wait_until_eq};
 
-use super::releases::assert_has;
+use super::releases::{Project, assert_has};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -235,4 +235,35 @@ fn the_commands_say_where_a_route_is_served_and_why_not() {
     ));
     swarm.wait_responses(1, 80, 1);
     wait_until_eq("the proxies", TIMEOUT, &0, || swarm.hosts[1].proxies().len());
+}
+
+const PROBED_SITE: &str = "
+services:
+  web:
+    image: IMAGE
+    stop_grace_period: 1s
+    environment: {ERROR_PERCENT: '${ERRORS:-0}', DELAY_MS: '${DELAY:-0}'}
+    deploy:
+      labels: {shoal.route: 'http://shop.test:80', shoal.route.probe: /}
+";
+
+#[test]
+fn a_release_that_breaks_a_probed_site_is_reverted() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let project = Project::new(&swarm);
+    let image = registry.push_flaky("site", "v1");
+    project.write("compose.yaml", &PROBED_SITE.replace("IMAGE", &image));
+    project.shoal("up --monitor 1s").ok();
+
+    for (setting, finding) in [("ERRORS=100", "gets status 500"), ("DELAY=60000", "gets no answer")] {
+        let output = project.shell(&format!("{setting} shoal up"));
+        assert_eq!(output.code, 1, "{}", output.out);
+        assert_has(
+            &output.err,
+            &["failed and was reverted", "the probe of http://shop.test/", finding],
+        );
+        wait_serves(&swarm, 0, "http://shop.test");
+    }
+    project.shell("DELAY=1 shoal up --monitor 5s").ok();
 }

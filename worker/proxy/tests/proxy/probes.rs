@@ -93,6 +93,27 @@ async fn tasks_take_turns_until_one_fails() {
 }
 
 #[tokio::test]
+async fn an_urgent_probe_does_not_wait_for_its_turn() {
+    let spec = "shop.test probe=/";
+    let mut proxy = start(spec, &[1]).await;
+    let (_, mut task) = next_probe(&mut proxy).await;
+    task.head().await;
+    task.write("HTTP/1.0 200 OK\nContent-Length: 0\n\n").await;
+    task.rest().await;
+
+    let urgent = ServiceRecord {
+        has_urgent_probes: true,
+        ..probed(&proxy, spec, &[1])
+    };
+    proxy.put(1, urgent).await;
+    // The usual pause is 29 ticks.
+    tick(&mut proxy).await;
+    tick(&mut proxy).await;
+    let (_, mut task) = proxy.accept().await;
+    assert_has(&task.head().await, "shoal-probe\n");
+}
+
+#[tokio::test]
 async fn a_route_is_not_probed_while_it_sleeps_or_is_paused() {
     let spec = "shop.test probe=/";
     let mut proxy = start(spec, &[3]).await;
