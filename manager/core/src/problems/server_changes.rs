@@ -9,7 +9,7 @@ use shoal_syntax::label::STOPPED;
 use super::dependencies::{Dependencies, names_host};
 use super::other_changes::{describe_scaling, is_shortly_before};
 use super::rollbacks::was_removed;
-use super::task_fixes::logs_command;
+use super::task_fixes::{logs_command, restart_command};
 use crate::limits::ROUTE_RELEASE_PROVEN;
 use crate::named_hosts::{hosts, resolves_to};
 use crate::names::utc;
@@ -33,17 +33,12 @@ pub(super) fn recreated_server(
         is_recent && is_in_stack && spec.stack().is_some_and(|stack| was_removed(tables, stack, &spec.name))
     };
     let server = dependencies.all().find(is_recreated)?;
-    let cause = format!(
-        "Service {} was created again at {}, with a new address. A program that looks names up only when it starts, as \
-         nginx does, still uses the old one.",
+    let change = format!(
+        "Service {} was created again at {}, with a new address.",
         server.spec.name,
         utc(server.meta.created_at)
     );
-    let fix = format!(
-        "Restart the site with `shoal service update --force {}`.",
-        service.spec.name
-    );
-    Some((cause, fix))
+    Some(stale_address(service, &change))
 }
 
 /// Returns the cause and the fix if a backend without a virtual IP got a new task shortly before `onset`, while the site
@@ -62,20 +57,26 @@ pub(super) fn readdressed_server(
         }
         let mut tasks = running_tasks(tables, server).map(|task| task.meta.created_at);
         if tasks.any(|at| started_at < at && is_shortly_before(at, onset)) {
-            let cause = format!(
-                "Service {} has endpoint mode dnsrr, so its new task has a new address. A program that looks names up \
-                 only when it starts, as nginx does, still uses the old one.",
-                spec.name
-            );
-            let fix = format!(
-                "Restart the site with `shoal service update --force {}`. With endpoint mode vip, {} would keep its \
-                 address.",
-                service.spec.name, spec.name
-            );
-            return Some((cause, fix));
+            let name = &spec.name;
+            let change = format!("Service {name} has endpoint mode dnsrr, so its new task has a new address.");
+            let (cause, fix) = stale_address(service, &change);
+            return Some((
+                cause,
+                format!("{fix} With endpoint mode vip, {name} would keep its address."),
+            ));
         }
     }
     None
+}
+
+/// Returns the cause and the fix for a site whose backend has a new address.
+fn stale_address(site: &Service, change: &str) -> (String, String) {
+    let cause =
+        format!("{change} A program that looks names up only when it starts, as nginx does, still uses the old one.");
+    (
+        cause,
+        format!("Restart the site with {}.", restart_command(&site.spec.name)),
+    )
 }
 
 /// Returns the cause and the fix if a host name in the site's settings belongs to two services of other stacks, one of
