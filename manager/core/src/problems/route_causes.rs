@@ -91,8 +91,10 @@ pub(super) fn likely_cause(
             leads.extend(sign_in_release(tables, service, url, since));
         } else if fault == Some(ProbeFault::Slow) {
             leads.push((String::new(), slowness_advice(tables, service, dependencies)));
-        } else if matches!(fault, Some(ProbeFault::Status(403 | 404))) && !has_rollback {
-            leads.extend(mounted_files(tables, service));
+        } else if let Some(ProbeFault::Status(status @ (403 | 404))) = fault
+            && !has_rollback
+        {
+            leads.extend(mounted_files(tables, service, status));
         }
         leads.push((String::new(), advice));
     } else {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{NodeId, ProbeFault, Service};
-use shoal_syntax::label::{ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_REDIRECT};
+use shoal_syntax::label::{ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_REDIRECT, ROUTE_TASK_TLS};
 
 use super::check::sentence;
 use super::dependencies::{Dependencies, needed_in_stack};
@@ -22,6 +22,8 @@ use crate::volumes::advice::for_damaged_files;
 
 /// The highest value that `shoal.route.probe-slow` accepts.
 const PROBE_SLOW_SECONDS_MAX: u64 = 300;
+
+const FORBIDDEN: u16 = 403;
 
 /// Returns the advice for a fault that a restart of the site would not repair.
 pub(super) fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault) -> Option<String> {
@@ -44,6 +46,11 @@ pub(super) fn label_advice(tables: &Tables, service: &Service, url: &str, fault:
             ))
         }
         ProbeFault::Status(300..=399) => Some(loop_advice(service)),
+        ProbeFault::Status(400) if !has_task_tls(tables, service, url) => Some(format!(
+            "{} may show why the program refuses the request, as for a host name that it does not allow. If it expects \
+             HTTPS on that port, set the label {ROUTE_TASK_TLS} to a name in its certificate.",
+            logs_command(name)
+        )),
         ProbeFault::Status(400..=499) if probe.target == "/" => Some(format!(
             "{} may show why the program refuses it, as for a host name that it does not allow. {restart} If the site \
              has no page at /, set the label {ROUTE_PROBE} to a path that it serves.",
@@ -86,7 +93,7 @@ fn loop_advice(service: &Service) -> String {
 }
 
 /// Returns the cause and the fix for a site that may serve files from a host's directory, which a restart leaves as it is.
-pub(super) fn mounted_files(tables: &Tables, service: &Service) -> Option<(String, String)> {
+pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> Option<(String, String)> {
     let mut paths: Vec<&str> = file_paths(&service.spec.task).map(|path| path.source).collect();
     paths.retain(|path| is_safe_to_paste(path));
     paths.truncate(DEPENDENCIES_NAMED_MAX);
@@ -99,12 +106,13 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service) -> Option<(Strin
         Some(node) if nodes.len() == 1 => node_name(tables, *node),
         Some(_) | None => "each of its nodes".to_owned(),
     };
-    Some((
-        format!("Its files may be missing from {paths}, which it mounts from the host."),
-        format!(
-            "On {place}, check that they are there and readable, and put them back if not. A restart restores no such file."
-        ),
-    ))
+    let mut cause = format!("Its files may be missing from {paths}, which it mounts from the host.");
+    let mut fix = format!("On {place}, check that they are there, and put them back if not.");
+    if status == FORBIDDEN {
+        cause += " Or its user lacks the permission to read them.";
+        fix += " Also check the owners and modes of the files and of their directories.";
+    }
+    Some((cause, fix))
 }
 
 pub(super) fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {
@@ -195,6 +203,9 @@ fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) ->
             vec![read, reset]
         }
         Some(ProbeFault::Timeout | ProbeFault::Slow) => {
+            if fault == Some(ProbeFault::Timeout) {
+                causes.push("The program hangs, is overloaded, or waits for a lock or another server.".to_owned());
+            }
             let wait = format!(
                 "If it waits for a lock, a name server or an outside service, {} may show which.",
                 logs.join(" or ")
