@@ -156,9 +156,14 @@ pub(super) fn relate_to_overlay(tables: &Tables, finding: &mut Finding, services
         let cause = format!("Node {} gets {fault}.", display_name(reporter));
         let fix = open_port_advice(tables, port);
         let record = tables.newest_problem_record(&format!("{}:{}", Rule::NodeFault, reporter.id));
-        let has_worked_despite_it =
-            record.is_some_and(|record| record.end.is_none() && record.problem.since + ROUTE_RELEASE_SUSPECTED < since);
-        if has_worked_despite_it || repair(finding).is_some() {
+        let open = record.filter(|record| record.end.is_none());
+        let has_worked_despite_it = open.is_some_and(|record| record.problem.since + ROUTE_RELEASE_SUSPECTED < since);
+        // A change is the likelier cause only if the port was already blocked when it was made.
+        let is_older_than_change = open.is_some_and(|record| {
+            let blocked_at = record.problem.since;
+            services.iter().any(|service| blocked_at < service.meta.updated_at)
+        });
+        if has_worked_despite_it || (repair(finding).is_some() && is_older_than_change) {
             finding.add_texts(&cause, &fix);
         } else {
             finding.add_likely_cause(&cause, &fix);

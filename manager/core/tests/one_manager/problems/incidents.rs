@@ -46,21 +46,28 @@ fn report_throttled(swarm: &mut Swarm, fault: ProbeFault) {
 }
 
 #[test]
-fn a_missing_page_names_the_mounted_directory_and_its_node() {
-    let mut swarm = Swarm::new();
-    let mut spec = on_worker(probed(service("web", 1)));
-    let kind = MountKind::Bind {
-        source: "/srv/site".to_owned(),
-        options: Default::default(),
-    };
-    spec.task.container.mounts.push(Mount::new(kind, "/www"));
-    swarm.create(spec);
-    swarm.wait(30);
-    report_throttled(&mut swarm, ProbeFault::Status(404));
-    swarm.wait(100);
-    swarm.assert_outage("may be missing from /srv/site");
-    let fix = &swarm.announced()[0].problem.fix;
-    assert!(fix.starts_with("On two, check"), "{fix}");
+fn a_refused_request_has_the_advice_for_its_status() {
+    for (status, cause, advice) in [
+        (404, "may be missing from /srv/site", "On two, check"),
+        (403, "lacks the permission", "owners and modes"),
+        (400, "gets status 400", "shoal.route.task-tls"),
+    ] {
+        let mut swarm = Swarm::new();
+        let mut spec = on_worker(probed(service("web", 1)));
+        let kind = MountKind::Bind {
+            source: "/srv/site".to_owned(),
+            options: Default::default(),
+        };
+        spec.task.container.mounts.push(Mount::new(kind, "/www"));
+        swarm.create(spec);
+        swarm.wait(30);
+        report_throttled(&mut swarm, ProbeFault::Status(status));
+        swarm.wait(100);
+        swarm.assert_outage(cause);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert!(fix.contains(advice), "{fix}");
+        assert_eq!(fix.starts_with("On two, check"), status != 400, "{fix}");
+    }
 }
 
 #[test]
@@ -197,6 +204,27 @@ fn a_blocked_port_that_breaks_a_site_is_one_critical_problem() {
         },
     });
     swarm.wait(45);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(120);
+    swarm.assert_outage("reports a fault in its link to ");
+}
+
+#[test]
+fn a_port_that_is_blocked_after_a_release_is_blamed_instead() {
+    let mut swarm = shop();
+    swarm.set_label("shoal.alert-delay", "30s").unwrap();
+    swarm.wait(200);
+    swarm.release(on_worker(in_stack("shop", "db", service("db:2", 1))), false);
+    swarm.wait(120);
+    swarm.host.input(Input::PathFaults {
+        node: worker(),
+        session: WORKER_SESSION,
+        faults: PathFaults {
+            unreachable: [node()].into(),
+            ..PathFaults::default()
+        },
+    });
+    swarm.wait(10);
     swarm.fail_routes(&[SITE]);
     swarm.wait(120);
     swarm.assert_outage("reports a fault in its link to ");
