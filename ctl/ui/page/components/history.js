@@ -51,7 +51,7 @@ const CHARTS = {
   node: [
     {
       title: 'CPU',
-      unit: { format: (cores) => `${number(cores)} cores`, least: 0.1 },
+      unit: { format: (cores) => `${number(cores)} ${cores === 1 ? 'core' : 'cores'}`, least: 0.1 },
       series: [{ label: 'Busy', value: (point) => point.CPU, style: 'busy' }],
     },
     {
