@@ -58,7 +58,7 @@ pub(super) fn find(tables: &Tables, revision: &StackRevision, entries: &[Arc<Rev
         };
         let name = &entry.name;
         kept.reasons.push(format!(
-            "{name} was not reverted, because the new image of {writer} has written to {data}"
+            "{name} was not reverted, because the new image of {writer} may have written to {data}"
         ));
         kept.services.insert(name.clone());
         needed.push(writer.to_owned());
