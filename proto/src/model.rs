@@ -153,7 +153,7 @@ pub use release::{
 pub use route::{
     PRIVATE_DOMAINS, PausedHost, ProxySettings, Route, RouteSpec, SwarmRoutes, is_host_name, normalize_path,
 };
-pub use route_probe::{ProbeFault, ProbeFinding, RouteProbe};
+pub use route_probe::{ProbeFault, ProbeFinding, ProbeVerdict, RouteProbe};
 pub use route_table::{
     CanaryRoute, HostRecord, RouteBackend, RouteDiff, RouteKey, RouteRecord, RouteTable, ServiceRecord,
 };

@@ -18,10 +18,10 @@ use shoal_history::{ContainerReading, Frame, Grid, ProxyReading, Reading, Record
 use shoal_network::BlockedPorts;
 use shoal_network::FloatingProbes;
 use shoal_proto::model::{
-    AssignmentSet, DiskFault, HealthReport, ProbeFinding, RestartCondition, ServiceId, ShippingFailure, TaskState,
-    Timestamp, Workload,
+    AssignmentSet, DiskFault, HealthReport, RestartCondition, ServiceId, ShippingFailure, TaskState, Timestamp,
+    Workload,
 };
-use shoal_proxy::control::{ProxyRequest, Traffic};
+use shoal_proxy::control::{ProbeResults, ProxyRequest, Traffic};
 use shoal_spawn::spawn_blocking;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast, watch};
@@ -134,7 +134,7 @@ pub(crate) struct HistorySampler {
     pub(crate) disks: watch::Receiver<Vec<Disk>>,
     pub(crate) floating_error: watch::Receiver<Option<String>>,
     pub(crate) floating_probes: watch::Receiver<FloatingProbes>,
-    pub(crate) route_probes: watch::Receiver<Vec<ProbeFinding>>,
+    pub(crate) route_probes: watch::Receiver<ProbeResults>,
     /// `None` until the previous daemon's report has been read.
     pub(crate) health: watch::Sender<Option<HealthReport>>,
 }
@@ -322,7 +322,9 @@ impl HistorySampler {
             let probes = floating_probes.borrow_and_update().clone();
             report.floating_conflicts = probes.conflicts;
             report.floating_free = probes.free;
-            report.route_probes.clone_from(&route_probes.borrow_and_update());
+            let results = route_probes.borrow_and_update().clone();
+            report.route_probes = results.findings;
+            report.probe_verdicts = results.verdicts;
             // Every sample wakes this loop, so the shippers need not.
             report.shipping_failure = self.shipping_failure().map(Box::new);
             if self.health.borrow().as_ref() != Some(&report) {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ProbeFinding, ServiceId, Timestamp};
+use super::{ProbeFinding, ProbeVerdict, ServiceId, Timestamp};
 
 /// The complete current state. Apart from the results of probes, it lists only what has crossed a threshold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,9 @@ pub struct HealthReport {
     /// The routes that this node probes and finds failing or slow.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub route_probes: Vec<ProbeFinding>,
+    /// The verdicts of this node's probes for releases. Added in format version 17.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub probe_verdicts: Vec<ProbeVerdict>,
     /// One of the running containers whose log does not reach its collector. Added in format version 17.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shipping_failure: Option<Box<ShippingFailure>>,

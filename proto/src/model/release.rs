@@ -36,6 +36,9 @@ pub struct StackRevision {
     /// When `state` began.
     pub since: Timestamp,
     pub failure: Option<ReleaseFailure>,
+    /// The services whose routes must pass their probes for the release to succeed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub probed_services: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::{RevisionId, ServiceId};
+
 /// The `probe` options of a route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteProbe {
@@ -34,6 +36,16 @@ pub struct ProbeFinding {
     /// `SERVICE.SLOT` of the last task that was tried. It is empty if none was.
     pub task: String,
     pub fault: ProbeFault,
+}
+
+/// What the probes of a service's routes have shown to a release that waits for them. There is none while they are
+/// undecided.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProbeVerdict {
+    pub release: RevisionId,
+    pub service: ServiceId,
+    /// `None` if all routes have passed.
+    pub failure: Option<ProbeFinding>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{HostPause, NodeId, ProxySettings, RouteSpec, SensitiveBytes, ServiceId, Share, TaskId, Version};
+use super::{
+    HostPause, NodeId, ProxySettings, RevisionId, RouteSpec, SensitiveBytes, ServiceId, Share, TaskId, Version,
+};
 
 /// Everything that a proxy needs: the swarm's settings, and a record for each routed service and each host. The table
 /// is empty unless a route exists.
@@ -68,9 +70,9 @@ pub struct ServiceRecord {
     /// The node that sends the probes of these routes, if they have any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prober: Option<NodeId>,
-    /// A release waits for the results of these probes, so they are sent without a pause.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_urgent_probes: bool,
+    /// The release that waits for a verdict of these probes, which are then sent without a pause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probed_release: Option<RevisionId>,
 }
 
 impl ServiceRecord {

@@ -17,7 +17,7 @@ use rustix::net::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shoal_proto::codec;
-use shoal_proto::model::{LoadReport, NodeId, ProbeFinding, RouteDiff, ServiceId, TaskId};
+use shoal_proto::model::{LoadReport, NodeId, ProbeFinding, ProbeVerdict, RouteDiff, ServiceId, TaskId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
@@ -42,7 +42,7 @@ pub enum ProxyRequest {
     Sample,
     /// Reads the access log in memory after this sequence number, into `log`.
     Log(u64),
-    /// Advances the probes that are assigned to this node by one tick, and reads their findings into `probes`.
+    /// Advances the probes that are assigned to this node by one tick, and reads their results into `probes`.
     Probe(NodeId),
 }
 
@@ -60,10 +60,17 @@ pub struct Reply {
     pub service_routes: Vec<(ServiceId, Traffic)>,
     pub log: Vec<LogEntry>,
     pub load: LoadReport,
-    pub probes: Vec<ProbeFinding>,
+    pub probes: ProbeResults,
     /// The proxy asked for a sample during the call.
     #[serde(skip)]
     pub is_urgent: bool,
+}
+
+/// What a node's probes of routes have found.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProbeResults {
+    pub findings: Vec<ProbeFinding>,
+    pub verdicts: Vec<ProbeVerdict>,
 }
 
 /// One end of the control connection.

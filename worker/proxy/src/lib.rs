@@ -33,6 +33,7 @@ mod path;
 mod pause;
 mod probe;
 mod probe_url;
+mod probe_verdict;
 mod prober;
 mod proxy_protocol;
 mod rate_limit;

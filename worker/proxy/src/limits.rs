@@ -173,6 +173,13 @@ pub const ROUTE_PROBE_TICK: Duration = Duration::from_secs(2);
 pub(crate) const ROUTE_PROBE_TICKS: u64 = 29;
 pub(crate) const ROUTE_PROBE_RETRY_TICKS: u64 = 4;
 
+/// The probes in a row that a route must pass for a release. One is too few for a site that fails every other request.
+pub(crate) const RELEASE_PROBE_PASSES: u32 = 3;
+
+/// For how many ticks a route may fail before it fails a release: 30 seconds. A new task may answer with errors until it
+/// has warmed up, and a server that it needs may be away for a moment.
+pub(crate) const RELEASE_PROBE_PATIENCE_TICKS: u64 = 15;
+
 /// The probes that start in one tick. With their timeout, this also bounds those that are open.
 pub(crate) const ROUTE_PROBES_PER_TICK: usize = 100;
 

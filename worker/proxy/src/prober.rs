@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use shoal_proto::model::{NodeId, ProbeFault, ProbeFinding};
+use shoal_proto::model::{NodeId, ProbeFault, ProbeFinding, ProbeVerdict, RevisionId};
 use tokio::sync::oneshot;
 
+use crate::control::ProbeResults;
 use crate::limits::{
     ROUTE_PROBE_FINDINGS_MAX, ROUTE_PROBE_RETRY_TICKS, ROUTE_PROBE_TICKS, ROUTE_PROBES_PER_SERVICE,
     ROUTE_PROBES_PER_TICK,
 };
 use crate::probe;
+use crate::probe_verdict::{Progress, ReleaseProbes};
 use crate::table::{Rule, Table};
 
 #[derive(Debug, Default)]
@@ -33,23 +35,26 @@ struct ProbedRoute {
     running: Option<oneshot::Receiver<Option<ProbeFinding>>>,
     latest: Option<ProbeFinding>,
     reported: Option<ProbeFinding>,
+    for_release: Option<ReleaseProbes>,
 }
 
 impl Prober {
-    /// Collects the probes that have ended, starts those that are due, and returns the findings to report.
-    pub(crate) fn tick(&mut self, table: &Arc<Table>, node: NodeId) -> Vec<ProbeFinding> {
+    /// Collects the probes that have ended, starts those that are due, and returns the results to report.
+    pub(crate) fn tick(&mut self, table: &Arc<Table>, node: NodeId) -> ProbeResults {
         self.tick += 1;
         let now = self.tick;
         let mut due = Vec::new();
-        for rule in table.rules_probed_by(node).filter(|rule| should_probe(table, rule)) {
+        let rules = table.services_probed_by(node).flat_map(|(_, _, rules)| rules);
+        for rule in rules.filter(|rule| should_probe(table, rule)) {
             let route = self.routes.entry(rule.counters.name.clone()).or_default();
             route.seen_at = now;
+            route.set_release(rule.service.probed_release, now);
             if let Some(running) = &mut route.running
                 && let Ok(outcome) = running.try_recv()
             {
                 route.finish(outcome, now);
             }
-            let is_due = route.due_at <= now || rule.service.has_urgent_probes;
+            let is_due = route.due_at <= now || route.for_release.is_some();
             if route.running.is_none() && is_due {
                 due.push((route.due_at, rule));
             }
@@ -66,7 +71,31 @@ impl Prober {
         // If there are too many, the failures are kept.
         findings.sort_by_key(|finding| finding.fault == ProbeFault::Slow);
         findings.truncate(ROUTE_PROBE_FINDINGS_MAX);
-        findings
+        ProbeResults {
+            findings,
+            verdicts: self.verdicts(table, node),
+        }
+    }
+
+    /// Judges each service for which a release waits by its worst route. A route that gets no probes has passed.
+    fn verdicts(&self, table: &Table, node: NodeId) -> Vec<ProbeVerdict> {
+        let mut verdicts = Vec::new();
+        for (service, record, rules) in table.services_probed_by(node) {
+            let Some(release) = record.probed_release else { continue };
+            let worst = rules
+                .iter()
+                .filter(|rule| should_probe(table, rule))
+                .filter_map(|rule| self.routes.get(&rule.counters.name)?.for_release.as_ref())
+                .max_by_key(|probes| probes.progress());
+            if worst.is_none_or(|probes| probes.progress() != Progress::Undecided) {
+                verdicts.push(ProbeVerdict {
+                    release,
+                    service,
+                    failure: worst.and_then(ReleaseProbes::failure).cloned(),
+                });
+            }
+        }
+        verdicts
     }
 
     /// Starts as many probes as one tick allows. The others stay due.
@@ -94,9 +123,18 @@ impl Prober {
 }
 
 impl ProbedRoute {
+    fn set_release(&mut self, release: Option<RevisionId>, now: u64) {
+        if self.for_release.as_ref().map(|probes| probes.release) != release {
+            self.for_release = release.map(|release| ReleaseProbes::new(release, now));
+        }
+    }
+
     /// Takes a probe's outcome. Of two faults in a row, the milder one is reported, so a single failure never is.
     fn finish(&mut self, outcome: Option<ProbeFinding>, now: u64) {
         self.running = None;
+        if let Some(probes) = &mut self.for_release {
+            probes.add(outcome.as_ref(), now);
+        }
         if outcome.is_some() {
             self.due_at = now + ROUTE_PROBE_RETRY_TICKS;
         } else {

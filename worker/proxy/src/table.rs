@@ -263,12 +263,15 @@ impl Table {
         }
     }
 
-    /// Returns all routes of the services whose prober is this node.
-    pub(crate) fn rules_probed_by(&self, node: NodeId) -> impl Iterator<Item = &Arc<Rule>> {
+    /// Returns the services whose prober is this node, each with all its routes.
+    pub(crate) fn services_probed_by(
+        &self,
+        node: NodeId,
+    ) -> impl Iterator<Item = (ServiceId, &ServiceRecord, &[Arc<Rule>])> {
         self.services
-            .values()
-            .filter(move |service| service.record.prober == Some(node))
-            .flat_map(|service| &service.rules)
+            .iter()
+            .filter(move |(_, service)| service.record.prober == Some(node))
+            .map(|(id, service)| (*id, &*service.record, service.rules.as_slice()))
     }
 
     pub(crate) fn upstreams(&self) -> impl Iterator<Item = &Arc<Upstream>> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use shoal_network::{SwarmConfig, release_floating_addresses};
 use shoal_proto::model::{HealthReport, LoadReport, NodeDescription, NodeId};
+use shoal_proxy::control::ProbeResults;
 use shoal_spawn::boxed;
 use shoal_worker_core::CoreConfig;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
@@ -290,8 +291,8 @@ impl Membership {
             reports: load,
         };
         tasks.spawn(boxed(sampler.run()));
-        let (findings, route_probes) = watch::channel(Vec::new());
-        tasks.spawn(boxed(drive_probes(self.parts.proxy.clone(), node, findings)));
+        let (results, route_probes) = watch::channel(ProbeResults::default());
+        tasks.spawn(boxed(drive_probes(self.parts.proxy.clone(), node, results)));
         let disks = watch::Sender::default();
         let sampler = HistorySampler {
             history: self.parts.history.clone(),

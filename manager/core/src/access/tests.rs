@@ -113,6 +113,7 @@ impl Swarm {
             &mut self.1,
             &Default::default(),
             &Default::default(),
+            Default::default(),
             request,
         )
     }

@@ -16,6 +16,7 @@ use crate::objects::networks::create_network;
 use crate::objects::{check_version, conflict_diff, not_found, secrets, unused_id, with_fields};
 use crate::random::Random;
 use crate::reconcile::membership::MembersView;
+use crate::releases::probed_sites::ProbeReports;
 use crate::releases::{admit, direct, history, one_off, services};
 use crate::store::{PendingState, required};
 use crate::versions::{check_managers, check_new_manager, in_use};
@@ -28,12 +29,13 @@ pub(crate) fn write(
     random: &mut Random,
     members: &MembersView,
     reports: &ReportedVolumes,
+    probes: ProbeReports<'_>,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
     let format_in_use = in_use(pending_state.tables());
     let required_format = required::for_request(pending_state.tables(), &request);
     check_managers(pending_state.tables(), format_in_use, required_format)?;
-    let reply = apply(pending_state, random, members, reports, request)?;
+    let reply = apply(pending_state, random, members, reports, probes, request)?;
     // Record the newer format in the cluster object. `check_new_manager` then refuses to make a manager of any node
     // that does not support that format, even if the node could decode what this request wrote.
     if required_format > format_in_use {
@@ -47,6 +49,7 @@ fn apply(
     random: &mut Random,
     members: &MembersView,
     reports: &ReportedVolumes,
+    probes: ProbeReports<'_>,
     request: ControlRequest,
 ) -> Result<ControlReply, ControlError> {
     match request {
@@ -108,7 +111,7 @@ fn apply(
         ControlRequest::Recover { action } => held_restore::requests::apply(pending_state, random, &action),
         ControlRequest::Access { request } => users::apply(pending_state, random, *request),
         ControlRequest::Alert { request } => alerts::requests::apply(pending_state, random, *request),
-        ControlRequest::Release { release } => admit::release(pending_state, random, reports, &release),
+        ControlRequest::Release { release } => admit::release(pending_state, random, reports, probes, &release),
         ControlRequest::RunTask {
             reference,
             suffix,

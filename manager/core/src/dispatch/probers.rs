@@ -1,10 +1,10 @@
-//! Chooses the node that probes each service's routes, and finds the probes that are urgent.
+//! Chooses the node that probes each service's routes, and finds the release that waits for those probes.
 //!
 //! The choice is not stored. It follows from the nodes and the tasks, so a new leader makes the same one.
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{NodeId, NodeState, RevisionState, ServiceId, StackRevision};
+use shoal_proto::model::{NodeId, NodeState, RevisionId, RevisionState, ServiceId, StackRevision};
 
 use crate::routes::probing_nodes;
 use crate::store::Tables;
@@ -28,14 +28,14 @@ impl Probers {
         self.is_current = false;
     }
 
-    /// Notes that a release has changed, which may make the probes of its stack urgent.
+    /// Notes that a release has changed, and so may begin or cease to wait for the probes of its stack.
     pub(super) fn on_release(&mut self, revision: &StackRevision) {
         if !self.services.is_empty() {
             self.released.insert(revision.stack.clone());
         }
     }
 
-    /// Returns the services whose prober may have changed with the nodes, or whose probes' urgency with a release.
+    /// Returns the services whose prober may have changed with the nodes, and those whose stack's release has changed.
     pub(super) fn stale_services(&mut self, tables: &Tables, suspects: &BTreeSet<NodeId>) -> BTreeSet<ServiceId> {
         let released = std::mem::take(&mut self.released);
         if !self.services.is_empty() && self.refresh(tables, suspects) {
@@ -85,10 +85,10 @@ impl Probers {
     }
 }
 
-/// Returns whether a release waits for the results of the service's probes: to judge it, or to see its revert work.
-pub(super) fn is_awaited(tables: &Tables, service: ServiceId) -> bool {
-    let release = tables
-        .service(service)
-        .and_then(|service| tables.watching_release(&service.spec));
-    release.is_some_and(|release| matches!(release.state, RevisionState::Monitoring | RevisionState::Reverting))
+/// Returns the release that waits for the service's probes: for their verdict, or to see its revert work.
+pub(super) fn probed_release(tables: &Tables, service: ServiceId) -> Option<RevisionId> {
+    let spec = &tables.service(service)?.spec;
+    let release = tables.watching_release(spec)?;
+    let is_waiting = matches!(release.state, RevisionState::Monitoring | RevisionState::Reverting);
+    (is_waiting && release.probed_services.contains(&spec.name)).then_some(release.id)
 }

@@ -14,7 +14,7 @@ use shoal_proto::model::{
 use shoal_syntax::text;
 
 use super::assignments::{backends, exclude_suspects, task_addresses};
-use super::probers::{Probers, is_awaited};
+use super::probers::{Probers, probed_release};
 use crate::limits::ROUTE_SECRET_BYTES;
 use crate::names::task_name;
 use crate::routes::{
@@ -126,7 +126,7 @@ impl Routes {
         let prober = self.probers.choose(tables, suspects, id);
         let after = service_record(tables, suspects, id).map(|record| ServiceRecord {
             prober,
-            has_urgent_probes: prober.is_some() && is_awaited(tables, id),
+            probed_release: probed_release(tables, id),
             ..record
         });
         let before = match self.table.0.get(&RouteKey::Service(id)) {

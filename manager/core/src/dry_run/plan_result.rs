@@ -298,6 +298,7 @@ fn submit(sandbox: &mut Sandbox, members: &MembersView, request: ControlRequest)
         &mut sandbox.random,
         members,
         &Default::default(),
+        Default::default(),
         request,
     )?;
     Ok(())

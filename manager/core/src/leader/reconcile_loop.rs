@@ -203,7 +203,7 @@ impl LeaderState {
         for revision in active {
             // Each step gets its own log entry, as the request for a release does.
             self.prepare_command();
-            let reports = self.problems.reports();
+            let reports = self.problems.probe_reports();
             let pause = advance_release(&mut self.pending_state, &mut self.random, reports, revision);
             pauses.push(pause);
         }
@@ -214,7 +214,7 @@ impl LeaderState {
     fn advance_woken_releases(&mut self) {
         while let Some(revision) = self.woken_releases.pop_first() {
             self.prepare_command();
-            let reports = self.problems.reports();
+            let reports = self.problems.probe_reports();
             advance_woken_release(&mut self.pending_state, &mut self.random, reports, revision);
         }
         // Mark what the releases have changed as dirty, so that the coming round reconciles it.

@@ -98,6 +98,7 @@ impl LeaderState {
             &mut self.random,
             members,
             &self.cache.volumes,
+            self.problems.probe_reports(),
             request,
         );
         self.pending_state.author = None;

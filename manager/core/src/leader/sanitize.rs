@@ -119,7 +119,12 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
         truncate_text(&mut route.url);
     }
     report.route_probes.truncate(HEALTH_ENTRIES_MAX);
-    for finding in report.route_probes.iter_mut() {
+    report.probe_verdicts.truncate(HEALTH_ENTRIES_MAX);
+    let failures = report
+        .probe_verdicts
+        .iter_mut()
+        .filter_map(|verdict| verdict.failure.as_mut());
+    for finding in report.route_probes.iter_mut().chain(failures) {
         truncate_text(&mut finding.url);
         truncate_text(&mut finding.task);
     }

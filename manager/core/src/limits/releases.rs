@@ -20,13 +20,13 @@ pub(crate) const RELEASE_POLL: Duration = Duration::from_millis(200);
 /// A release with many tasks is polled less often: every `RELEASE_POLL * (1 + tasks / RELEASE_POLL_TASKS)`.
 pub(crate) const RELEASE_POLL_TASKS: usize = 2000;
 
-/// How long a site's probe may fail after all services are ready, even if the release's monitor period is shorter. A
-/// finding from the time of the update must not fail the release, and a probe that hangs takes 10 seconds.
-pub(crate) const RELEASE_PROBE_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a release waits for the verdict of a site's probes after its monitor period, or after an election. The
+/// verdict on a site that hangs takes about 40 seconds.
+pub(crate) const RELEASE_VERDICT_WAIT: Duration = Duration::from_secs(90);
 
-/// How long a site's errors wait for a release's probes to fail it, and again for its revert to take effect. It exceeds
-/// `RELEASE_PROBE_PATIENCE`, and bounds the wait if the monitor period is longer.
-pub(crate) const RELEASE_VERDICT_WAIT: Duration = Duration::from_secs(60);
+/// How long after a revert a site's probes may still report the failure that it has undone. They are repeated every 10
+/// seconds, and one that hangs takes as long.
+pub(crate) const REVERT_SETTLE: Duration = Duration::from_secs(30);
 
 /// How long a revert waits for the earlier specs to run. They stay in place afterwards.
 pub(crate) const REVERT_WAIT: Duration = Duration::from_secs(300);

@@ -25,6 +25,7 @@ use crate::plan::Step;
 use crate::predicates::is_in_maintenance;
 use crate::random::Random;
 use crate::reconcile::membership::MembersView;
+use crate::releases::probed_sites::ProbeReports;
 use crate::store::{Change, Difference, Tables};
 use crate::versions::can_store;
 
@@ -100,9 +101,11 @@ impl Controller {
         &self.observed.unreachable
     }
 
-    /// Returns the last health report of each connected node.
-    pub(crate) fn reports(&self) -> &BTreeMap<NodeId, HealthReport> {
-        &self.observed.reports
+    pub(crate) fn probe_reports(&self) -> ProbeReports<'_> {
+        ProbeReports {
+            by_node: Some(&self.observed.reports),
+            since: self.tracker.elected_at,
+        }
     }
 
     /// Notes the subjects that a change concerns, and the event that it completes.

@@ -6,9 +6,11 @@
 use shoal_proto::model::{NodeId, RevisionState, Service, TaskState, Timestamp};
 
 use super::check::{Check, Maintenance, MaintenancePhase};
-use crate::limits::{ERROR_RATE_LINGERS, MAINTENANCE_RECOVERY, MAINTENANCE_REPORT_LAG, RELEASE_VERDICT_WAIT};
+use crate::limits::{
+    ERROR_RATE_LINGERS, MAINTENANCE_RECOVERY, MAINTENANCE_REPORT_LAG, RELEASE_VERDICT_WAIT, REVERT_SETTLE,
+};
 use crate::predicates::{has_run_for, is_lost};
-use crate::releases::probed_sites::{answers_for, probe_failure};
+use crate::releases::probed_sites::probe_failure;
 use crate::store::Tables;
 
 /// Returns until when a route's errors are excused. `services` are its own and those that it may need. `is_current`
@@ -42,24 +44,26 @@ pub(super) fn for_tasks<'a>(
     Some(phase.expires_at())
 }
 
-/// Returns until when the errors of a site wait for its stack's release to fail, or for the revert to take effect. The
+/// Returns until when a site's errors wait for its stack's release to fail, or for the revert to take effect. The
 /// failed release then gives the only message.
-pub(super) fn for_released_site(tables: &Tables, service: &Service) -> Option<Timestamp> {
-    let judged = tables
-        .watching_release(&service.spec)
-        .filter(|release| release.state == RevisionState::Monitoring && answers_for(tables, release, service));
-    let since = match judged {
-        Some(release) => release.since,
-        None => reverted_for_probe_at(tables, service)?,
-    };
-    Some(since + RELEASE_VERDICT_WAIT)
+pub(super) fn for_released_site(check: &Check<'_>, service: &Service) -> Option<Timestamp> {
+    let tables = check.tables;
+    let onset = check.route_symptom.map_or(check.now, |(_, since)| since);
+    let judged = tables.watching_release(&service.spec).filter(|release| {
+        release.state == RevisionState::Monitoring && release.probed_services.contains(&service.spec.name)
+    });
+    let verdict_due = judged.map(|release| release.since.max(onset) + RELEASE_VERDICT_WAIT);
+    let revert_seen = reverted_for_probe_at(tables, service).map(|at| at + REVERT_SETTLE);
+    verdict_due.max(revert_seen)
 }
 
-/// Returns when the revert began, or else ended, if a probe has failed the last release of the service's stack.
+/// Returns when the revert began, or else ended, of the stack's last release that a probe has failed.
 pub(super) fn reverted_for_probe_at(tables: &Tables, service: &Service) -> Option<Timestamp> {
-    let revision = tables.stack_revisions(service.spec.stack()?).pop()?;
-    probe_failure(revision.failure.as_ref()?)?;
-    matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted).then_some(revision.since)
+    let revisions = tables.stack_revisions(service.spec.stack()?);
+    let failed = revisions
+        .iter()
+        .rfind(|revision| revision.failure.as_ref().and_then(probe_failure).is_some())?;
+    matches!(failed.state, RevisionState::Reverting | RevisionState::Reverted).then_some(failed.since)
 }
 
 fn latest_phase<'a>(check: &Check<'_>, services: impl Iterator<Item = &'a Service>) -> Option<MaintenancePhase> {

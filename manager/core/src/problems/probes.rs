@@ -12,7 +12,7 @@ use crate::store::Tables;
 use crate::store::mounts::writes_local_data;
 
 /// A route whose probe fails or is slow.
-pub(super) struct ProbeVerdict {
+pub(super) struct FailingProbe {
     pub(super) fault: ProbeFault,
     pub(super) cause: String,
     /// The last resort, in sentences that each begin with a space. It is empty unless the service runs on several nodes.
@@ -20,7 +20,7 @@ pub(super) struct ProbeVerdict {
 }
 
 /// Returns `None` if the route has no probe, or no ready node reports a fault.
-pub(super) fn verdict(check: &mut Check<'_>, service: &Service, url: &str) -> Option<ProbeVerdict> {
+pub(super) fn failing(check: &mut Check<'_>, service: &Service, url: &str) -> Option<FailingProbe> {
     let tables = check.tables;
     let routes = tables.route_spec(service.id)?;
     let (_, probe) = routes.probes().find(|(route, _)| route.to_string() == url)?;
@@ -48,7 +48,7 @@ pub(super) fn verdict(check: &mut Check<'_>, service: &Service, url: &str) -> Op
             cause += &format!(" That task runs on {}.", node_name(tables, suspect));
             node_advice = advice_for_node(tables, service, suspect);
         }
-        return Some(ProbeVerdict {
+        return Some(FailingProbe {
             fault: finding.fault,
             cause,
             node_advice,

@@ -12,7 +12,7 @@ use super::rollbacks::{MIGRATION_STAYS, Suspicion, has_left_migration, revision_
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
 use crate::explain::remedies::up_command;
-use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, SLOW_START};
+use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, ROUTE_DOWN_DELAY, SLOW_START};
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
 use crate::releases::probed_sites::probe_failure;
@@ -62,10 +62,6 @@ fn is_reported_by_tasks(check: &mut Check<'_>, service: &Service, revision: &Sta
     // A revert ends the symptoms that have not been announced yet.
     if revision.state != RevisionState::Failed {
         return false;
-    }
-    // The site still fails, which its route reports as critical.
-    if revision.failure.as_ref().and_then(probe_failure).is_some() {
-        return true;
     }
     let Some(finding) = check.availability() else {
         return false;
@@ -184,7 +180,10 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         since,
         ..
     } = revision;
+    let entries = check.tables.entries_of(revision.id);
     let outcome = match state {
+        // It ends as failed once the other services are back.
+        RevisionState::Reverting if entries.iter().any(|entry| entry.is_kept) => return,
         RevisionState::Reverting | RevisionState::Reverted => "failed and was reverted",
         // A change outside a deploy, such as `service update`, creates a `Recorded` revision. If that change starts a
         // canary that fails, the revision gets a failure but keeps its state.
@@ -216,6 +215,10 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         // The failed spec stays in place, so wait a minute: the same trouble may turn into a crash loop, which says
         // more.
         finding.delay = Duration::from_mins(1);
+        // So does the problem of a site that still fails.
+        if probe_failure(failure).is_some() {
+            finding.expected_until = *since + ROUTE_DOWN_DELAY;
+        }
     }
 }
 
@@ -285,7 +288,7 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
     let fix = format!(
         "Correct or undo that change in the project's files, and deploy again, as with `shoal up` in its directory. \
          `shoal service logs --since 24h {site}` shows the site's errors. If it only needs longer to start, give it a \
-         health check, or raise --monitor."
+         health check."
     );
     (cause, fix)
 }

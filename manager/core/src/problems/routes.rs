@@ -69,7 +69,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         ..subject(SubjectKind::Route, &url, url)
     });
     let mut error_rate = highest_error_rate(check, url);
-    let mut probe = probes::verdict(check, service, url);
+    let mut probe = probes::failing(check, service, url);
     // No probe is sent to a service without tasks, so the leader finds those outages itself.
     let is_watched = is_watched(tables, service, url);
     if probe.is_none() && error_rate.is_some_and(|rate| is_outdated(check, service, url, rate)) {
@@ -119,6 +119,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     });
     check.work += tables.problem_records().count();
     let since = failing_since(check, url, fault);
+    let release_until = excuses::for_released_site(check, service);
     let is_slow = fault == Some(ProbeFault::Slow);
     let finding = if is_slow {
         check.add(Rule::RouteSlow, &format!("Requests to {url} are slow"), &cause, &fix)
@@ -145,9 +146,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     }
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));
-    if is_watched && let Some(until) = excuses::for_released_site(tables, service) {
-        finding.expected_until = until;
-    }
+    finding.expected_until = release_until.unwrap_or_default();
     let has_failing_probe = fault.is_some() && !is_slow;
     if let Some(until) = maintenance_until {
         finding.add_texts("A node's maintenance may explain that.", "");

@@ -131,6 +131,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
             before.task.resources.reservations != after.task.resources.reservations,
         ),
         ("restart policy", before.task.restart != after.task.restart),
+        ("probe", before.labels.get(ROUTE_PROBE) != after.labels.get(ROUTE_PROBE)),
         ("logging", before.task.log_driver != after.task.log_driver),
     ];
     for (name, differs) in shown_by_name {

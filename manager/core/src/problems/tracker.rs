@@ -76,7 +76,7 @@ pub(super) struct Tracker {
     entries: BTreeMap<Key, Entry>,
     /// The records that the next call of `settle` ends.
     dismissed: Vec<Written>,
-    elected_at: Timestamp,
+    pub(super) elected_at: Timestamp,
 }
 
 impl Tracker {

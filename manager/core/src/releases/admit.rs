@@ -17,7 +17,7 @@ use shoal_proto::model::{
 use super::apply::{self, Direction};
 use super::canary::UpdateKind;
 use super::internal_networks::egress_warning;
-use super::probed_sites::Reports;
+use super::probed_sites::{self, ProbeReports};
 use super::replaced_volumes::replaced_volume_warnings;
 use super::second_writers::{self, RestoredSpecs, second_writer};
 use super::services::{create_service, update_service};
@@ -40,6 +40,7 @@ pub(crate) fn release(
     pending: &mut PendingState,
     random: &mut Random,
     reports: &ReportedVolumes,
+    probes: ProbeReports<'_>,
     release: &Release,
 ) -> Result<ControlReply, ControlError> {
     if let Some(known) = pending.tables().revision(release.id) {
@@ -48,11 +49,12 @@ pub(crate) fn release(
     dry_run(pending.fork(), random.clone(), reports, release)?;
     let mut admitted = store(pending, random, release)?;
     homes::settle(pending, random, reports, release, &mut admitted)?;
+    let failing_sites = probed_sites::choose_services(pending, probes, release.id);
+    admitted.warnings.extend(failing_sites);
     for (entry, _) in &admitted.entries {
         admitted.warnings.extend(create_held(pending, random, entry));
     }
-    // The first step never ends the monitoring, so it needs no results of probes.
-    advance::advance_release(pending, random, &Reports::new(), admitted.revision.id);
+    advance::advance_release(pending, random, probes, admitted.revision.id);
     Ok(ControlReply::Revisions(vec![admitted]))
 }
 

@@ -17,9 +17,9 @@ use shoal_proto::model::{
 
 use super::apply::{self, Direction};
 use super::history::{abandon, end_revert, set_state};
-use super::probed_sites::{Reports, broken_site};
+use super::probed_sites::{self, ProbeReports};
 use super::{canary, newer_data, one_off, progress};
-use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_PROBE_PATIENCE, RELEASE_STALLED_AFTER, REVERT_WAIT};
+use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
 use crate::random::Random;
 use crate::reconcile::readiness::{Readiness, failure, last_failed_task, readiness};
@@ -30,7 +30,7 @@ use crate::store::{Change, PendingState, Tables};
 pub(crate) fn advance_release(
     pending: &mut PendingState,
     random: &mut Random,
-    reports: &Reports,
+    reports: ProbeReports<'_>,
     id: RevisionId,
 ) -> Duration {
     let tables = pending.tables();
@@ -91,7 +91,7 @@ pub(crate) fn release_to_wake(tables: &Tables, change: &Change) -> Option<Revisi
 pub(crate) fn advance_woken_release(
     pending: &mut PendingState,
     random: &mut Random,
-    reports: &Reports,
+    reports: ProbeReports<'_>,
     id: RevisionId,
 ) {
     let tables = pending.tables();
@@ -121,7 +121,7 @@ pub(super) fn reverted_secrets<'a>(
 struct ReleaseStep<'a> {
     pending: &'a mut PendingState,
     random: &'a mut Random,
-    reports: &'a Reports,
+    reports: ProbeReports<'a>,
     revision: &'a StackRevision,
     entries: &'a [Arc<RevisionEntry>],
     /// The time that the revision has been in its state.
@@ -262,6 +262,10 @@ impl ReleaseStep<'_> {
         {
             return self.record_failure(failure);
         }
+        let sites = probed_sites::judge(tables, self.reports, self.revision, self.pending.now());
+        if let Readiness::Failed(failure) = sites {
+            return self.record_failure(failure);
+        }
         if policy.is_atomic
             && let Some(service) = progress::recovering(tables, self.revision, self.pending.now()).cloned()
         {
@@ -277,18 +281,10 @@ impl ReleaseStep<'_> {
                     .service_named(&entry.name)
                     .is_some_and(|service| service.is_updating())
         };
-        if self.elapsed < policy.monitor || self.entries.iter().any(is_updating) {
-            return;
+        if self.elapsed >= policy.monitor && sites == Readiness::Ready && !self.entries.iter().any(is_updating) {
+            self.prune();
+            set_state(self.pending, self.revision.id, RevisionState::Succeeded);
         }
-        // Only the last result of a probe counts, because a new task may answer with errors until it has warmed up.
-        if let Some(failure) = broken_site(tables, self.reports, self.revision) {
-            if self.elapsed >= RELEASE_PROBE_PATIENCE {
-                self.record_failure(failure);
-            }
-            return;
-        }
-        self.prune();
-        set_state(self.pending, self.revision.id, RevisionState::Succeeded);
     }
 
     /// Removes the services that the release drops from the stack.

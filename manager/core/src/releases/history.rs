@@ -42,6 +42,7 @@ pub(super) fn next_revision(pending: &PendingState, id: RevisionId, stack: &str)
         state: RevisionState::Recorded,
         since: pending.now(),
         failure: None,
+        probed_services: Vec::new(),
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use shoal_proto::model::{
-    HostPause, HostRecord, Id, NodeId, ProbeFault, ProbeFinding, RouteKey, RouteRecord, ServiceRecord,
+    HostPause, HostRecord, Id, NodeId, ProbeFault, ProbeFinding, RevisionId, RouteKey, RouteRecord, ServiceRecord,
 };
 use shoal_proxy::control::ProxyRequest;
 
@@ -29,7 +29,7 @@ async fn start(spec: &str, tasks: &[u8]) -> Proxy {
 
 async fn tick(proxy: &mut Proxy) -> Vec<ProbeFinding> {
     let request = ProxyRequest::Probe(NodeId::from_random(1));
-    proxy.channel.call(&request).await.unwrap().probes
+    proxy.channel.call(&request).await.unwrap().probes.findings
 }
 
 async fn next_probe(proxy: &mut Proxy) -> (u8, Wire) {
@@ -93,24 +93,31 @@ async fn tasks_take_turns_until_one_fails() {
 }
 
 #[tokio::test]
-async fn an_urgent_probe_does_not_wait_for_its_turn() {
-    let spec = "shop.test probe=/";
-    let mut proxy = start(spec, &[1]).await;
-    let (_, mut task) = next_probe(&mut proxy).await;
-    task.head().await;
-    task.write("HTTP/1.0 200 OK\nContent-Length: 0\n\n").await;
-    task.rest().await;
-
-    let urgent = ServiceRecord {
-        has_urgent_probes: true,
-        ..probed(&proxy, spec, &[1])
-    };
-    proxy.put(1, urgent).await;
-    // The usual pause is 29 ticks.
-    tick(&mut proxy).await;
-    tick(&mut proxy).await;
-    let (_, mut task) = proxy.accept().await;
-    assert_has(&task.head().await, "shoal-probe\n");
+async fn a_release_gets_its_verdict_after_three_probes() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    for release in [1, 2].map(RevisionId::from_random) {
+        let record = ServiceRecord {
+            probed_release: Some(release),
+            ..probed(&proxy, "shop.test probe=/", &[1])
+        };
+        proxy.put(1, record).await;
+        let mut answers = 0;
+        let start = Instant::now();
+        let verdict = loop {
+            assert!(start.elapsed() < TIMEOUT, "no verdict arrived");
+            let request = ProxyRequest::Probe(NodeId::from_random(1));
+            if let Some(verdict) = proxy.channel.call(&request).await.unwrap().probes.verdicts.pop() {
+                break verdict;
+            }
+            if proxy.has_connection() {
+                let (_, mut task) = proxy.accept().await;
+                task.head().await;
+                task.write("HTTP/1.0 200 OK\n\n").await;
+                answers += 1;
+            }
+        };
+        assert_eq!((verdict.release, verdict.failure, answers), (release, None, 3));
+    }
 }
 
 #[tokio::test]

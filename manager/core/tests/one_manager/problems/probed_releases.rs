@@ -1,6 +1,8 @@
 //! An atomic release that breaks a probed site fails, and gives one message.
 
-use shoal_proto::model::{FailingRoute, HealthReport, ProbeFault, ProbeFinding, RevisionState, Rule, ServiceSpec};
+use shoal_proto::model::{
+    FailingRoute, HealthReport, ProbeFault, ProbeFinding, ProbeVerdict, RevisionId, RevisionState, Rule, ServiceSpec,
+};
 
 use super::advice::probed;
 use super::causes::expect;
@@ -20,35 +22,61 @@ fn running(spec: ServiceSpec) -> Swarm {
     swarm
 }
 
-/// Releases the spec, and lets the site's probe find the fault once the services are ready.
-fn release_with(swarm: &mut Swarm, spec: ServiceSpec, fault: ProbeFault) {
+/// Releases the spec, and waits until its services are ready.
+fn release(swarm: &mut Swarm, spec: ServiceSpec) {
     swarm.release(spec, true);
     for _ in 0..30 {
         if state(swarm) == RevisionState::Applying {
             swarm.wait(1);
         }
     }
-    assert_eq!(state(swarm), RevisionState::Monitoring);
-    report_fault(swarm, fault);
 }
 
-fn report_fault(swarm: &mut Swarm, fault: ProbeFault) {
+fn finding() -> ProbeFinding {
+    ProbeFinding {
+        url: SITE.to_owned(),
+        task: "shop_web.1".to_owned(),
+        fault: ProbeFault::Status(500),
+    }
+}
+
+/// Reports that the probe fails, without a verdict.
+fn report_finding(swarm: &mut Swarm) {
     swarm.report(HealthReport {
-        route_probes: vec![ProbeFinding {
-            url: SITE.to_owned(),
-            task: "shop_web.1".to_owned(),
-            fault,
-        }],
+        route_probes: vec![finding()],
         ..HealthReport::default()
     });
+}
+
+fn report_verdict(swarm: &mut Swarm, failure: Option<ProbeFinding>) {
+    let verdict = ProbeVerdict {
+        release: probed_release(swarm).unwrap(),
+        service: swarm.host.plane.tables().service_named("shop_web").unwrap().id,
+        failure: failure.clone(),
+    };
+    swarm.report(HealthReport {
+        route_probes: failure.into_iter().collect(),
+        probe_verdicts: vec![verdict],
+        ..HealthReport::default()
+    });
+}
+
+/// Releases the spec, and lets the probe fail until the release has failed too.
+fn release_broken(swarm: &mut Swarm, spec: ServiceSpec) {
+    release(swarm, spec);
+    report_finding(swarm);
+    swarm.wait(30);
+    assert_eq!(state(swarm), RevisionState::Monitoring);
+    report_verdict(swarm, Some(finding()));
+    swarm.wait(15);
 }
 
 fn state(swarm: &Swarm) -> RevisionState {
     swarm.host.plane.tables().stack_revisions("shop").pop().unwrap().state
 }
 
-fn has_urgent_probes(swarm: &Swarm) -> bool {
-    swarm.host.routes.services().any(|record| record.has_urgent_probes)
+fn probed_release(swarm: &Swarm) -> Option<RevisionId> {
+    swarm.host.routes.services().find_map(|record| record.probed_release)
 }
 
 fn image(swarm: &Swarm) -> &str {
@@ -59,17 +87,12 @@ fn image(swarm: &Swarm) -> &str {
 #[test]
 fn a_release_that_breaks_its_site_is_reverted() {
     let mut swarm = running(site("web:1"));
-    assert!(!has_urgent_probes(&swarm));
     let mut broken = site("web:2");
     broken.task.container.env.push("PASSWORD=hunter2".to_owned());
-    release_with(&mut swarm, broken, ProbeFault::Status(500));
-    swarm.wait(25);
-    assert_eq!(state(&swarm), RevisionState::Monitoring);
-    assert!(has_urgent_probes(&swarm));
-    swarm.wait(20);
+    release_broken(&mut swarm, broken);
     assert_eq!(state(&swarm), RevisionState::Reverted);
     assert_eq!(image(&swarm), "web:1");
-    assert!(!has_urgent_probes(&swarm));
+    assert_eq!(probed_release(&swarm), None);
 
     // The visitors' errors stay in the nodes' reports for some minutes.
     swarm.report(HealthReport {
@@ -96,10 +119,16 @@ fn a_release_that_breaks_its_site_is_reverted() {
 fn a_release_of_the_database_answers_for_the_site() {
     let database = |image| in_stack("shop", "db", service(image, 1));
     let mut swarm = running(site("web"));
-    swarm.release(database("db:1"), true);
-    swarm.wait(30);
-    release_with(&mut swarm, database("db:2"), ProbeFault::Timeout);
-    swarm.wait(45);
+    release(&mut swarm, database("db:1"));
+    report_verdict(&mut swarm, None);
+    swarm.wait(10);
+    assert_eq!(state(&swarm), RevisionState::Succeeded);
+
+    // That verdict is still in the node's report, but belongs to the earlier release.
+    release(&mut swarm, database("db:2"));
+    swarm.wait(20);
+    report_verdict(&mut swarm, Some(finding()));
+    swarm.wait(15);
     assert_eq!(state(&swarm), RevisionState::Reverted);
     swarm.report(HealthReport::default());
     expect(&mut swarm, "shop_db: changed image from db:1 to db:2", "shoal up");
@@ -108,8 +137,8 @@ fn a_release_of_the_database_answers_for_the_site() {
 #[test]
 fn a_site_that_the_revert_does_not_repair_is_critical() {
     let mut swarm = running(site("web:1"));
-    release_with(&mut swarm, site("web:2"), ProbeFault::Status(500));
-    swarm.wait(130);
+    release_broken(&mut swarm, site("web:2"));
+    swarm.wait(40);
     assert_eq!(
         swarm.recorded(),
         [(Rule::ReleaseFailed, true), (Rule::RouteErrors, true)]
@@ -117,42 +146,61 @@ fn a_site_that_the_revert_does_not_repair_is_critical() {
 }
 
 #[test]
+fn a_release_right_after_a_revert_is_judged_and_raises_no_outage() {
+    let mut swarm = running(site("web:1"));
+    release_broken(&mut swarm, site("web:2"));
+    release(&mut swarm, site("web:3"));
+    report_verdict(&mut swarm, None);
+    swarm.wait(60);
+    assert_eq!(state(&swarm), RevisionState::Succeeded);
+    assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, false)]);
+}
+
+#[test]
 fn a_site_with_data_keeps_its_newer_image() {
     let mut swarm = running(with_volume(site("web:1")));
-    release_with(&mut swarm, with_volume(site("web:2")), ProbeFault::Status(500));
+    release_broken(&mut swarm, with_volume(site("web:2")));
     swarm.wait(200);
     assert_eq!(state(&swarm), RevisionState::Failed);
     assert_eq!(image(&swarm), "web:2");
+    assert_eq!(swarm.recorded(), [(Rule::RouteErrors, true)]);
     swarm.assert_outage("revision 2 of stack shop");
 }
 
 #[test]
-fn a_site_may_warm_up_or_be_slow() {
+fn a_new_leader_waits_for_the_verdict_but_not_forever() {
     let mut swarm = running(site("web:1"));
-    release_with(&mut swarm, site("web:2"), ProbeFault::Status(503));
-    swarm.wait(20);
+    release(&mut swarm, site("web:2"));
+    swarm.wait(80);
+    swarm.change_leader();
+    swarm.wait(80);
     assert_eq!(state(&swarm), RevisionState::Monitoring);
-    report_fault(&mut swarm, ProbeFault::Slow);
-    swarm.wait(2);
+    swarm.wait(15);
     assert_eq!(state(&swarm), RevisionState::Succeeded);
 }
 
 #[test]
-fn a_new_probe_does_not_fail_the_release() {
+fn a_new_probe_does_not_judge_the_release() {
     let mut swarm = running(with_routes(&[SITE], in_stack("shop", "web", service("web:1", 1))));
-    release_with(&mut swarm, site("web:2"), ProbeFault::Status(404));
-    swarm.wait(60);
-    assert_eq!(state(&swarm), RevisionState::Succeeded);
-    swarm.assert_outage("gets status 404");
-}
-
-#[test]
-fn an_attempted_repair_is_not_reverted() {
-    let mut swarm = running(site("web:1"));
-    report_fault(&mut swarm, ProbeFault::Status(500));
+    release(&mut swarm, site("web:2"));
+    report_finding(&mut swarm);
     swarm.wait(30);
-    release_with(&mut swarm, site("web:2"), ProbeFault::Status(500));
-    swarm.wait(60);
     assert_eq!(state(&swarm), RevisionState::Succeeded);
     swarm.assert_outage("gets status 500");
+}
+
+#[test]
+fn only_a_site_that_still_fails_is_not_judged() {
+    for has_recovered in [false, true] {
+        let mut swarm = running(site("web:1"));
+        report_finding(&mut swarm);
+        swarm.wait(30);
+        if has_recovered {
+            swarm.report(HealthReport::default());
+        }
+        release(&mut swarm, site("web:2"));
+        swarm.wait(20);
+        assert_eq!(probed_release(&swarm).is_some(), has_recovered);
+        assert_eq!(state(&swarm) == RevisionState::Monitoring, has_recovered);
+    }
 }
