@@ -20,12 +20,15 @@ else
     disabled=(--customize-hook='chroot "$1" systemctl --quiet disable postgresql keepalived')
 fi
 
+# Two builds at once would delete each other's files.
+mkdir -p "$(dirname "$root")"
+exec 9>"$root.lock"
+flock 9
 if [ ! -d "$root" ]; then
     if ! command -v mmdebstrap >/dev/null; then
         apt-get update -qq >&2
         DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends mmdebstrap debian-archive-keyring >/dev/null
     fi
-    mkdir -p "$(dirname "$root")"
     rm -rf --one-file-system "$root.new"
     # shellcheck disable=SC2016 # mmdebstrap passes the directory.
     mmdebstrap --quiet --variant=minbase --format=directory --include=$packages "${disabled[@]}" \
