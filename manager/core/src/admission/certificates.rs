@@ -46,6 +46,11 @@ pub(crate) fn check_certificates<'a>(
                     .or_insert_with(|| valid_leaf(new_secret, now));
                 let problem = match leaf {
                     Err(problem) => problem.clone(),
+                    Ok(leaf) if old_secret.is_some_and(|old_secret| drops_intermediate(old_secret, leaf)) => {
+                        "it lacks the intermediate certificate that the present chain has, so clients would reject it: \
+                         add that after the host's certificate, as in fullchain.pem"
+                            .to_owned()
+                    }
                     Ok(leaf) => {
                         // This fails if the certificate does not cover the host.
                         let Err(problem) = leaf.expiry_for(host) else { continue };
@@ -62,6 +67,10 @@ pub(crate) fn check_certificates<'a>(
         }
     }
     problems.into_result()
+}
+
+fn drops_intermediate(old_secret: &SecretOrConfig, leaf: &Leaf) -> bool {
+    Leaf::without_key(old_secret.spec.data.reveal()).is_ok_and(|old| leaf.drops_intermediate_of(&old))
 }
 
 /// Groups a service's routes by the name of their certificate's secret. Routes without one are left out.

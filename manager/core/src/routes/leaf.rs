@@ -27,6 +27,10 @@ pub struct Leaf {
     /// A public CA issued it, and the chain lacks the issuer's certificate. Public CAs never sign with a root, so
     /// clients need that certificate. A private CA may do so, and its chains are not judged.
     pub(crate) lacks_intermediate: bool,
+    /// The issuer's name in DER.
+    issuer: Vec<u8>,
+    /// The chain has the issuer's certificate, and that is no root.
+    has_intermediate: bool,
     pub(crate) is_for_servers: bool,
 }
 
@@ -55,11 +59,13 @@ impl Leaf {
         let (_, parsed) = parse_x509_certificate(der).map_err(|error| format!("invalid certificate: {error}"))?;
         let timestamp = |time: ASN1Time| Timestamp(time.timestamp().saturating_mul(1_000_000_000));
         let mut issuer_not_after = None;
+        let mut has_intermediate = false;
         for other in &chain {
             if let Ok((_, other)) = parse_x509_certificate(other)
                 && other.subject().as_raw() == parsed.issuer().as_raw()
             {
                 issuer_not_after = issuer_not_after.max(Some(timestamp(other.validity().not_after)));
+                has_intermediate |= other.issuer().as_raw() != other.subject().as_raw();
             }
         }
         let lacks_intermediate = is_public(&parsed) && issuer_not_after.is_none();
@@ -82,6 +88,8 @@ impl Leaf {
             not_after,
             issuer_not_after,
             lacks_intermediate,
+            issuer: parsed.issuer().as_raw().to_vec(),
+            has_intermediate,
             is_for_servers: is_for_servers(&parsed),
         })
     }
@@ -109,6 +117,12 @@ impl Leaf {
         };
         ParsedCertificate::try_from(&self.der)
             .is_ok_and(|leaf| rustls::client::verify_server_name(&leaf, &name).is_ok())
+    }
+
+    /// Returns whether the chain lacks an intermediate certificate that the earlier one had for the same issuer. That
+    /// shows the need for it even if the CA is private.
+    pub(crate) fn drops_intermediate_of(&self, earlier: &Self) -> bool {
+        earlier.has_intermediate && self.issuer == earlier.issuer && self.issuer_not_after.is_none()
     }
 
     /// Returns whether the certificate of its issuer expires first.

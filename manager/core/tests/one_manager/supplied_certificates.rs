@@ -190,6 +190,42 @@ fn a_public_certificate_without_its_intermediate_has_a_problem() {
 }
 
 #[test]
+fn a_renewal_may_drop_a_root_but_not_an_intermediate() {
+    let authority = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        (params, KeyPair::generate().unwrap())
+    };
+    for is_root in [true, false] {
+        let (ca, ca_key) = authority("issuer");
+        let (root, root_key) = authority("root");
+        let ca_certificate = if is_root {
+            ca.self_signed(&ca_key)
+        } else {
+            ca.signed_by(&ca_key, &Issuer::new(root, root_key))
+        };
+        let chain = ca_certificate.unwrap().pem();
+        let issuer = Issuer::new(ca, ca_key);
+        let issue = |chain: &str| {
+            let key = KeyPair::generate().unwrap();
+            let mut params = CertificateParams::new(["a.com".to_owned()]).unwrap();
+            params.not_after = date_time_ymd(2030, 1, 1);
+            params.signed_by(&key, &issuer).unwrap().pem() + chain + &key.serialize_pem()
+        };
+        let mut host = swarm();
+        put(&mut host, "tls", &issue(&chain)).unwrap();
+        create(&mut host, "web", "a.com:80 shoal.route.certificate=tls").unwrap();
+        put(&mut host, "tls", &issue(&chain)).unwrap();
+        let outcome = put(&mut host, "tls", &issue(""));
+        if is_root {
+            outcome.unwrap();
+        } else {
+            assert_refused(outcome, "lacks the intermediate certificate");
+        }
+    }
+}
+
+#[test]
 fn a_certificate_expires_with_its_intermediate() {
     let mut ca = CertificateParams::default();
     ca.distinguished_name.push(DnType::CommonName, "intermediate");
