@@ -4,6 +4,7 @@
 //! A reading is the raw counters at one time. A frame is what the recorder makes of it: the usage during one period.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -135,6 +136,8 @@ pub(crate) struct HistorySampler {
     pub(crate) floating_error: watch::Receiver<Option<String>>,
     pub(crate) floating_probes: watch::Receiver<FloatingProbes>,
     pub(crate) route_probes: watch::Receiver<ProbeResults>,
+    /// From the proxy's last answer.
+    pub(crate) headerless_peer: watch::Sender<Option<IpAddr>>,
     /// `None` until the previous daemon's report has been read.
     pub(crate) health: watch::Sender<Option<HealthReport>>,
 }
@@ -223,6 +226,7 @@ impl HistorySampler {
             return ProxyReading::Unknown;
         }
         if !self.proxy.is_wanted() {
+            self.headerless_peer.send_replace(None);
             return ProxyReading::Routes(Vec::new());
         }
         let Ok(reply) = timeout(SAMPLE_GAP, self.proxy.query(ProxyRequest::RouteStats)).await else {
@@ -230,6 +234,7 @@ impl HistorySampler {
         };
         match reply {
             Ok(reply) => {
+                self.headerless_peer.send_replace(reply.headerless_peer);
                 let routes = reply.service_routes.into_iter();
                 ProxyReading::Routes(
                     routes
@@ -325,7 +330,8 @@ impl HistorySampler {
             let results = route_probes.borrow_and_update().clone();
             report.route_probes = results.findings;
             report.probe_verdicts = results.verdicts;
-            // Every sample wakes this loop, so the shippers need not.
+            // Every sample wakes this loop, so the proxy and the shippers need not.
+            report.headerless_peer = *self.headerless_peer.borrow();
             report.shipping_failure = self.shipping_failure().map(Box::new);
             if self.health.borrow().as_ref() != Some(&report) {
                 self.health.send_replace(Some(report));

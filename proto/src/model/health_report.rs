@@ -40,6 +40,9 @@ pub struct HealthReport {
     /// The ports of the node's proxy that another program's NAT rule sends elsewhere. Added in format version 17.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub diverted_route_ports: Vec<u16>,
+    /// A trusted peer whose connections the proxy closes, because they lack the PROXY header. Added in format version 17.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headerless_peer: Option<IpAddr>,
     /// The routes that this node probes and finds failing or slow.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub route_probes: Vec<ProbeFinding>,

@@ -28,10 +28,10 @@ use crate::batch::Batched;
 use crate::limits::{
     BUSY_TIME, HEADER_BYTES_MAX, HEADER_TIME, IDLE_TIME, LINGER_TIME, STREAM_WINDOW, STREAMS_MAX, WATCH_INTERVAL,
 };
+use crate::request;
 use crate::state::{Origin, Peer, ProxyState};
 use crate::tls::Acceptors;
 use crate::watched::{Stream, Watched};
-use crate::{proxy_protocol, request};
 
 /// A connection that has just been accepted, and the thread that will serve it.
 pub(crate) struct Accepted {
@@ -58,7 +58,7 @@ pub(crate) async fn open(proxy: Arc<ProxyState>, accepted: Accepted) -> Option<(
     if settings.proxy_protocol && settings.trusts(address.to_canonical()) {
         address = timeout_at(
             first_request_deadline,
-            proxy_protocol::read_client(&mut stream, address),
+            proxy.missing_headers.read_client(&mut stream, address),
         )
         .await
         .ok()??;

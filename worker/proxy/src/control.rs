@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
+use std::net::IpAddr;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
 use rustix::net::{
@@ -36,7 +37,7 @@ pub enum ProxyRequest {
     Apply(RouteDiff),
     /// Reads the counters of all routes and tasks, into `routes` and `tasks`.
     Stats,
-    /// Reads only the counters of routes, into `service_routes`.
+    /// Reads only the counters of routes, into `service_routes`, and `headerless_peer`.
     RouteStats,
     /// Takes a sample for the leader, into `load`: the open requests of autoscaled services and the counts of canaries.
     Sample,
@@ -61,6 +62,8 @@ pub struct Reply {
     pub log: Vec<LogEntry>,
     pub load: LoadReport,
     pub probes: ProbeResults,
+    /// A load balancer that does not send the PROXY header, although the swarm requires it.
+    pub headerless_peer: Option<IpAddr>,
     /// The proxy asked for a sample during the call.
     #[serde(skip)]
     pub is_urgent: bool,

@@ -165,6 +165,12 @@ pub(crate) const MESSAGE_BYTES_MAX: u32 = 128 << 20;
 /// The descriptors at the start of a connection. The tunnel has the most: four queues and four sockets.
 pub(crate) const DESCRIPTORS_MAX: usize = 8;
 
+/// The connections in a row from trusted peers that must lack the PROXY header before that is reported.
+pub(crate) const HEADERLESS_CONNECTIONS_MIN: u32 = 3;
+
+/// The report ends this long after the last such connection.
+pub(crate) const HEADERLESS_REPORT_TIME: Duration = Duration::from_secs(45);
+
 /// How often the daemon lets the proxy collect and start the probes of routes.
 pub const ROUTE_PROBE_TICK: Duration = Duration::from_secs(2);
 

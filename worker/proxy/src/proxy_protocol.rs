@@ -1,8 +1,14 @@
-//! Reads the header of the PROXY protocol, versions 1 and 2, and no byte beyond it.
+//! Reads the header of the PROXY protocol, versions 1 and 2, and no byte beyond it. It also notices a load balancer
+//! that sends none, whose connections end before they name a route.
 
 use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::TcpStream;
+
+use crate::limits::{HEADERLESS_CONNECTIONS_MIN, HEADERLESS_REPORT_TIME};
 
 /// The start of a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
@@ -18,8 +24,50 @@ const UNSPECIFIED: u8 = 0;
 const TCP_OVER_IPV4: u8 = 0x11;
 const TCP_OVER_IPV6: u8 = 0x21;
 
+/// The latest connections from trusted peers, for as long as all of them lack the header.
+#[derive(Debug, Default)]
+pub(crate) struct MissingHeaders(Mutex<Option<Series>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Series {
+    connections: u32,
+    last_peer: IpAddr,
+    last_at: Instant,
+}
+
+impl MissingHeaders {
+    /// Like [`read_client`], and notes the outcome. A connection without data, as of a TCP health check, does not count.
+    pub(crate) async fn read_client(&self, stream: &mut TcpStream, peer: IpAddr) -> Option<IpAddr> {
+        if stream.peek(&mut [0]).await.ok()? == 0 {
+            return None;
+        }
+        let client = read_client(stream, peer).await;
+        let mut series = self.lock();
+        let earlier = series.take().map_or(0, |series| series.connections);
+        if client.is_none() {
+            *series = Some(Series {
+                connections: earlier.saturating_add(1),
+                last_peer: peer.to_canonical(),
+                last_at: Instant::now(),
+            });
+        }
+        client
+    }
+
+    /// Returns a peer that keeps connecting without the header.
+    pub(crate) fn peer(&self) -> Option<IpAddr> {
+        let series = (*self.lock())?;
+        let is_recent = series.last_at.elapsed() < HEADERLESS_REPORT_TIME;
+        (is_recent && series.connections >= HEADERLESS_CONNECTIONS_MIN).then_some(series.last_peer)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Series>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// Returns the client's address, or `peer` for the load balancer's own connections. `None` means an invalid header.
-pub(crate) async fn read_client(stream: &mut (impl AsyncRead + Unpin), peer: IpAddr) -> Option<IpAddr> {
+async fn read_client(stream: &mut (impl AsyncRead + Unpin), peer: IpAddr) -> Option<IpAddr> {
     let mut header = vec![0; SIGNATURE.len()];
     stream.read_exact(&mut header).await.ok()?;
     if header == SIGNATURE {

@@ -81,6 +81,7 @@ pub async fn serve(
         table: Default::default(),
         log: AccessLog::new(),
         is_stopping: Default::default(),
+        missing_headers: Default::default(),
     });
     let logged = Arc::clone(&proxy);
     let logging = std::thread::Builder::new().spawn(move || logged.log.copy_to(&mut log))?;
@@ -180,7 +181,10 @@ impl Server {
                     ..Reply::default()
                 },
                 ProxyRequest::Stats => proxy.table.load().stats(),
-                ProxyRequest::RouteStats => proxy.table.load().route_stats(),
+                ProxyRequest::RouteStats => Reply {
+                    headerless_peer: proxy.headerless_peer(),
+                    ..proxy.table.load().route_stats()
+                },
                 ProxyRequest::Log(after) => Reply {
                     log: proxy.log.read(after),
                     ..Reply::default()

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::access_log::AccessLog;
 use crate::activity::Activity;
+use crate::proxy_protocol::MissingHeaders;
 use crate::table::Table;
 
 /// What all connections share.
@@ -17,6 +18,16 @@ pub(crate) struct ProxyState {
     pub(crate) table: ArcSwap<Table>,
     pub(crate) log: AccessLog,
     pub(crate) is_stopping: watch::Sender<bool>,
+    pub(crate) missing_headers: MissingHeaders,
+}
+
+impl ProxyState {
+    /// Returns a peer that must send the PROXY header, but keeps connecting without it.
+    pub(crate) fn headerless_peer(&self) -> Option<IpAddr> {
+        let settings = Arc::clone(&self.table.load().settings);
+        let peer = self.missing_headers.peer()?;
+        (settings.proxy_protocol && settings.trusts(peer)).then_some(peer)
+    }
 }
 
 /// One connection of a client, as its requests see it.

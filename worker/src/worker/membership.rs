@@ -303,6 +303,7 @@ impl Membership {
             floating_error: endpoints.floating_error(),
             floating_probes: endpoints.floating_probes(),
             route_probes,
+            headerless_peer: watch::Sender::default(),
             health,
         };
         tasks.spawn(boxed(sampler.run(self.parts.events.subscribe().live)));

@@ -206,6 +206,8 @@ pub(super) enum SharedCause {
     NetworkError(String),
     /// The ports of routes that the hosts' own firewalls close.
     ClosedRoutePorts(Vec<u16>),
+    /// The swarm requires the PROXY header, but its load balancer sends none.
+    MissingProxyHeader,
     /// The swarm's default backups fail in this way.
     DefaultBackups(BackupFailure),
 }

@@ -383,4 +383,13 @@ fn check_report(check: &mut Check<'_>, node: NodeId, report: &HealthReport, name
             fix,
         );
     }
+    if let Some(peer) = report.headerless_peer {
+        let title = format!("Node {name} refuses the requests from {peer} to all sites");
+        let cause =
+            "The swarm has --proxy-protocol and trusts that address, but its connections lack the PROXY header.";
+        let fix = "Run `shoal swarm update --proxy-protocol=false`, or turn the PROXY protocol on in the load balancer. If \
+                   that address is no load balancer, take it out of --proxy-trusted instead.";
+        let finding = check.add(Rule::ProxyDown, &title, cause, fix);
+        finding.shared = Some(SharedCause::MissingProxyHeader);
+    }
 }

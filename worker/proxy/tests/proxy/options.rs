@@ -236,6 +236,29 @@ async fn the_proxy_protocol_is_required_of_trusted_peers_and_refused_from_others
 }
 
 #[tokio::test]
+async fn a_load_balancer_without_the_proxy_header_is_reported() {
+    async fn reported(proxy: &mut Proxy) -> Option<String> {
+        let reply = proxy.channel.call(&ProxyRequest::RouteStats).await.unwrap();
+        reply.headerless_peer.map(|peer| peer.to_string())
+    }
+
+    let mut proxy = Proxy::start("http://shop.test").await;
+    proxy.configure("protocol=true trusted=127.0.0.1").await;
+    for _ in 0..3 {
+        // A TCP health check sends nothing.
+        drop(proxy.send("").await);
+        assert_eq!(reported(&mut proxy).await, None);
+        proxy.send(&get("/", "")).await.rest().await;
+    }
+    assert_eq!(reported(&mut proxy).await.unwrap(), "127.0.0.1");
+    proxy.configure("trusted=127.0.0.1").await;
+    assert_eq!(reported(&mut proxy).await, None);
+    proxy.configure("protocol=true trusted=127.0.0.1").await;
+    proxy.forwarded(&format!("PROXY UNKNOWN\n{}", get("/", ""))).await;
+    assert_eq!(reported(&mut proxy).await, None);
+}
+
+#[tokio::test]
 async fn requests_are_counted_and_logged_without_their_query() {
     let mut proxy = Proxy::start("http://shop.test").await;
     proxy.forwarded(&get("/a?token=1", "")).await;

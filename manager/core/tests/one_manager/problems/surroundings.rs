@@ -526,6 +526,24 @@ fn a_node_that_cannot_create_a_network_is_not_blamed_on_a_firewall() {
 }
 
 #[test]
+fn a_missing_proxy_header_on_all_nodes_is_one_problem() {
+    let mut swarm = Swarm::new();
+    for (node, session) in [(node(), SESSION), (worker(), WORKER_SESSION)] {
+        let report = HealthReport {
+            headerless_peer: Some([192, 0, 2, 1].into()),
+            ..HealthReport::default()
+        };
+        swarm.host.input(Input::Health { node, session, report });
+    }
+    expect(
+        &mut swarm,
+        "lack the PROXY header",
+        "shoal swarm update --proxy-protocol=false",
+    );
+    swarm.assert_outage("requests from 192.0.2.1");
+}
+
+#[test]
 fn a_nat_rule_on_a_port_of_the_routes_is_reported() {
     let mut swarm = Swarm::new();
     swarm.report(HealthReport {
