@@ -8,6 +8,7 @@
 
 mod affected;
 mod due;
+mod excerpt;
 mod message;
 mod outage;
 mod planner;
@@ -20,6 +21,7 @@ mod tests;
 pub(crate) use affected::{affected_subjects, with_recoveries};
 pub(crate) use due::{causes, end_release_failures};
 pub use due::{delay_cap, is_due, silenced_until, skip_unheard};
+pub use excerpt::{Excerpt, LogSource};
 pub use message::{Item, Message, Purpose};
 pub use outage::DescribeOutage;
 pub use planner::{Due, FailureScope, Planner, SendError, Standing};

@@ -42,6 +42,9 @@ pub struct AlertChannelSpec {
     /// How often the channel is reminded of open critical problems.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reminder_interval: Option<Duration>,
+    /// A message about a failing program quotes its last output.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub quotes_logs: bool,
 }
 
 /// A channel's current series of failed deliveries: the time of the first, and the error of the latest.

@@ -7,6 +7,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::SWARM_NAME;
 
+use super::excerpt::Excerpt;
 use crate::cron::format_duration;
 use crate::limits::{MESSAGE_TITLE_BYTES, PROBLEM_TEXT_BYTES, SWARM_NAME_BYTES};
 use crate::names::{name_list, truncate_middle, utc};
@@ -53,6 +54,8 @@ pub struct Item {
     pub end: Option<ProblemEnd>,
     /// The names of the subjects whose problems this one causes. A long list is capped.
     pub affected: String,
+    /// Empty unless the channel asks for logs.
+    pub excerpt: Excerpt,
 }
 
 impl Item {
@@ -70,6 +73,7 @@ impl Item {
             problem,
             end,
             affected: one_line(&name_list(affected)),
+            excerpt: Excerpt::default(),
         }
     }
 
@@ -167,7 +171,8 @@ impl Message {
     }
 
     /// Returns plain text of at most `limit` bytes, in which `escape` has been applied to everything that users can
-    /// influence. Later items are left out first, then the first item's cause is shortened, and only then its fix.
+    /// influence. Later items are left out first, then the first item's log lines. Then its cause is shortened, and only
+    /// then its fix.
     #[must_use]
     pub fn text(&self, limit: usize, escape: fn(&str) -> String) -> String {
         let footer = |shown: usize| match self.records.len().saturating_sub(shown) {
@@ -203,6 +208,7 @@ impl Message {
             }
             let details = shorten(details, details_room);
             text += &shorten(head + &details + &fix, room);
+            text += &item.excerpt.text(room.saturating_sub(text.len()), escape);
             text += "\n\n";
             shown += 1;
         }
@@ -235,7 +241,7 @@ fn line(label: &str, text: &str) -> String {
 }
 
 /// Cuts the text to at most `bytes` bytes, including an ellipsis that marks the cut.
-fn shorten(text: String, bytes: usize) -> String {
+pub(super) fn shorten(text: String, bytes: usize) -> String {
     if text.len() <= bytes {
         return text;
     }
@@ -251,7 +257,7 @@ pub(super) fn one_line(text: &str) -> String {
 }
 
 /// Replaces the characters that start a line, control a terminal or reorder text.
-fn without_controls(text: &str) -> String {
+pub(super) fn without_controls(text: &str) -> String {
     let is_special = |character: char| {
         character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };

@@ -18,6 +18,7 @@ use shoal_proto::model::{
 
 use super::affected::{affected_subjects, with_recoveries};
 use super::due::{causes, delay_cap, is_in_stacks, news};
+use super::excerpt;
 use super::message::{Item, Message, Purpose};
 use super::outage::{DescribeOutage, Outage, speaks_at};
 use super::reminders::Reminders;
@@ -575,7 +576,11 @@ fn item(tables: &Tables, channel: &AlertChannel, record: &ProblemRecord) -> Item
     let subjects = affected(tables, channel, record);
     let problem = with_recoveries(tables, &record.problem, &subjects);
     let names = subjects.into_iter().map(|subject| subject.name).collect();
-    Item::new(&problem, record.end, names)
+    let mut item = Item::new(&problem, record.end, names);
+    if channel.spec.quotes_logs && record.end.is_none() {
+        item.excerpt = excerpt::choose(tables, record).unwrap_or_default();
+    }
+    item
 }
 
 /// Returns the subjects of the problems that this occurrence has caused, as far as the channel may know of them.

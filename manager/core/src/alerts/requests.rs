@@ -221,13 +221,14 @@ fn check_channel(tables: &Tables, spec: &AlertChannelSpec) -> Result<(), Control
         );
         return Err(ControlError::new(ControlErrorKind::Conflict, text));
     }
-    let has_filters = spec.releases || !spec.stacks.is_empty() || spec.severity != Severity::default();
+    let has_filters =
+        spec.releases || spec.quotes_logs || !spec.stacks.is_empty() || spec.severity != Severity::default();
     let problem = if tables.alert_channels().count() >= CHANNELS_MAX {
         format!("a swarm can have at most {CHANNELS_MAX} channels: remove one")
     } else if !codec::encode(spec).is_ok_and(|bytes| bytes.len() <= CHANNEL_BYTES) {
         format!("a channel can take at most {CHANNEL_BYTES} bytes: give only the root certificates that it needs")
     } else if spec.kind == ChannelKind::Heartbeat && has_filters {
-        "a heartbeat gets no messages: leave out its stacks, severity and releases".to_owned()
+        "a heartbeat gets no messages: leave out its stacks, severity, releases and logs".to_owned()
     } else if spec.kind == ChannelKind::PagerDuty && spec.releases {
         "each release would open an incident in PagerDuty: send releases to another channel".to_owned()
     } else if spec.reminder_interval.is_some() && matches!(spec.kind, ChannelKind::Heartbeat | ChannelKind::PagerDuty) {

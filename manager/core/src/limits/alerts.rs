@@ -72,3 +72,12 @@ pub(crate) const OUTAGE_DELAY_MIN: Duration = Duration::from_secs(5);
 /// The time between the managers' announcements of a lost quorum. Managers that cannot reach each other all announce
 /// it, and must together stay within the receiver's rate limit.
 pub(crate) const OUTAGE_STAGGER: Duration = Duration::from_secs(1);
+
+/// The log lines that a message quotes. An error is often followed by the access log's line for its request.
+pub(crate) const EXCERPT_LINES: usize = 5;
+
+/// The length of each quoted line.
+pub(crate) const EXCERPT_LINE_BYTES: usize = 240;
+
+/// A task that failed longer than this before a problem began has nothing to do with it.
+pub(crate) const EXCERPT_LEAD: Duration = Duration::from_mins(5);

@@ -328,10 +328,10 @@ fn for_stored_cluster(cluster: &Cluster) -> FormatVersion {
     }
 }
 
-/// An older manager would drop the reminders, and refuse a mail URL with OAuth.
+/// An older manager would drop the reminders and the logs, and refuse a mail URL with OAuth.
 fn for_channel(spec: &AlertChannelSpec) -> FormatVersion {
     let uses_oauth = spec.kind == ChannelKind::Email && spec.url.0.contains("token_url=");
-    if uses_oauth || spec.reminder_interval.is_some() {
+    if uses_oauth || spec.reminder_interval.is_some() || spec.quotes_logs {
         V17
     } else {
         V14

@@ -142,7 +142,7 @@ checked_fields! {
     ProblemRecord { id, meta, problem, end, announced }
     Problem { rule, subject, severity, since, title, cause, fix, caused_by }
     AlertChannel { id, meta, spec, failure }
-    AlertChannelSpec { name, kind, url, secret, destination, ca_pem, stacks, severity, releases, reminder_interval }
+    AlertChannelSpec { name, kind, url, secret, destination, ca_pem, stacks, severity, releases, reminder_interval, quotes_logs }
     Silence { id, meta, scope, until, author, comment }
     SilenceScope { problem, stack, service, node }
     FloatingAddress { id, meta, address, holder, previous, terms, has_other_owner, is_released }

@@ -1,0 +1,166 @@
+//! Chooses the output that a message quotes, for a channel that asks for logs. Only a program knows why it fails, but its
+//! output may hold secrets. It is therefore read for each message, and never becomes part of a problem.
+
+use shoal_proto::model::{
+    Activity, DrillPlan, LogOptions, Problem, ProblemRecord, Rule, Service, ServiceId, Task, TaskId, TaskState,
+    Timestamp,
+};
+
+use super::message::{shorten, without_controls};
+use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES};
+use crate::names::task_name;
+use crate::predicates::{has_failed, is_live};
+use crate::store::Tables;
+
+/// The last lines of a program's output.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Excerpt {
+    /// Whose output it is, such as `shop_web.1`.
+    pub name: String,
+    /// The log that the shell has yet to read into it.
+    pub source: Option<LogSource>,
+    lines: Vec<String>,
+}
+
+/// The end of a task's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogSource {
+    pub service: ServiceId,
+    pub task: TaskId,
+    /// When the problem was recorded, so that a repeated message has the same lines.
+    until: Timestamp,
+}
+
+impl LogSource {
+    #[must_use]
+    pub fn options(&self) -> LogOptions {
+        LogOptions {
+            stdout: true,
+            stderr: true,
+            until: Some(self.until),
+            // Blank and repeated lines are left out, so more are read than kept.
+            tail: Some(EXCERPT_LINES as u64 * 4),
+            ..LogOptions::default()
+        }
+    }
+}
+
+impl Excerpt {
+    /// Appends a line, made safe and short, and drops the oldest if there are too many.
+    pub fn push(&mut self, text: &str) {
+        let line = shorten(without_controls(text).trim().to_owned(), EXCERPT_LINE_BYTES);
+        if line.is_empty() {
+            return;
+        }
+        self.lines.retain(|earlier| *earlier != line);
+        if self.lines.len() == EXCERPT_LINES {
+            self.lines.remove(0);
+        }
+        self.lines.push(line);
+    }
+
+    #[must_use]
+    pub fn lines(&self) -> &[String] {
+        &self.lines
+    }
+
+    /// Returns as many of the last lines as fit in `bytes`, under a heading. A bar marks each, so that none can pass for
+    /// a line of the message.
+    pub(super) fn text(&self, bytes: usize, escape: fn(&str) -> String) -> String {
+        let heading = escape(&format!("\nLog of {}:", self.name));
+        let mut quoted = String::new();
+        for line in self.lines.iter().rev() {
+            let line = escape(&format!("\n| {line}"));
+            if heading.len() + line.len() + quoted.len() > bytes {
+                break;
+            }
+            quoted.insert_str(0, &line);
+        }
+        if quoted.is_empty() { quoted } else { heading + &quoted }
+    }
+}
+
+/// Returns the excerpt for the message about an open problem. Returns `None` if no output would explain it.
+pub(super) fn choose(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt> {
+    let problem = &record.problem;
+    if problem.rule == Rule::DrillFailed {
+        return of_drill(tables, problem);
+    }
+    let service = tables.service_named(&problem.subject.service)?;
+    // A service with that name may since have been created in another stack.
+    if service.spec.stack() != problem.subject.stack.as_deref() {
+        return None;
+    }
+    let task = if [Rule::RouteErrors, Rule::RouteSlow].contains(&problem.rule) {
+        serving_task(tables, service, problem)?
+    } else if (Rule::OutOfMemory..=Rule::JobFailed).contains(&problem.rule) {
+        task_of_release(tables, service, problem).or_else(|| failed_task(tables, service, record))?
+    } else {
+        return None;
+    };
+    Some(Excerpt {
+        name: task_name(task),
+        source: Some(LogSource {
+            service: service.id,
+            task: task.id,
+            until: record.meta.created_at,
+        }),
+        lines: Vec::new(),
+    })
+}
+
+/// Returns the running task that the probe has asked, or else any.
+fn serving_task<'a>(tables: &'a Tables, service: &Service, problem: &Problem) -> Option<&'a Task> {
+    let is_named = |task: &Task| {
+        let mut words = problem.cause.split([' ', ',']);
+        words.any(|word| word.trim_end_matches('.') == task_name(task))
+    };
+    let running = tables
+        .service_tasks(service.id)
+        .filter(|task| is_live(task) && task.status.state == TaskState::Running);
+    running.max_by_key(|task| is_named(task)).map(AsRef::as_ref)
+}
+
+/// Returns the task that has failed a release. It need not have exited, and the revert has replaced it.
+fn task_of_release<'a>(tables: &'a Tables, service: &Service, problem: &Problem) -> Option<&'a Task> {
+    if problem.rule != Rule::ReleaseFailed {
+        return None;
+    }
+    let revisions = tables.stack_revisions(service.spec.stack()?);
+    let failure = revisions.iter().rev().find_map(|revision| revision.failure.as_ref())?;
+    let task = tables.task(failure.task?)?;
+    (task.service == service.id).then_some(task)
+}
+
+/// Returns the last task that has run and failed before the problem was recorded.
+fn failed_task<'a>(tables: &'a Tables, service: &Service, record: &ProblemRecord) -> Option<&'a Task> {
+    let is_related = |task: &Task| {
+        let ended_at = task.status.timestamp;
+        ended_at + EXCERPT_LEAD >= record.problem.since && task.meta.created_at <= record.meta.created_at
+    };
+    let failed = tables
+        .service_tasks(service.id)
+        .filter(|task| has_failed(task) && task.status.state != TaskState::Rejected && is_related(task));
+    failed.max_by_key(|task| task.status.timestamp).map(AsRef::as_ref)
+}
+
+/// A drill's container is gone, but its outcome has the end of its output.
+fn of_drill(tables: &Tables, problem: &Problem) -> Option<Excerpt> {
+    let mut records = tables.service_backup_records(&problem.subject.service);
+    let record = records.find(|record| record.subject() == problem.subject.name)?;
+    let (reason, output) = record
+        .outcomes
+        .get(&Activity::Drill)?
+        .message
+        .split_once(DrillPlan::OUTPUT)?;
+    // The problem withholds the reason if the data is shared with another stack.
+    if !problem.cause.contains(reason) {
+        return None;
+    }
+    let mut excerpt = Excerpt {
+        name: "the drill".to_owned(),
+        ..Excerpt::default()
+    };
+    output.lines().for_each(|line| excerpt.push(line));
+    Some(excerpt)
+}
