@@ -4,6 +4,7 @@
 //! A channel's URL and secret appear in no error and no log.
 
 mod channel;
+mod excerpts;
 mod formats;
 mod http;
 mod mail;
@@ -82,7 +83,7 @@ pub async fn maintain(manager: &ManagerHandle, memory: &Memory) {
             return;
         };
         for message in due.messages {
-            jobs.spawn(boxed(deliver(message)));
+            jobs.spawn(boxed(deliver(manager.clone(), message)));
         }
         for request in due.reports {
             jobs.spawn(boxed(report(manager.clone(), request)));
@@ -168,7 +169,8 @@ async fn plan(
     Some(planner.plan(&tables, &standing, clock.now()))
 }
 
-async fn deliver(message: Message) -> Finished {
+async fn deliver(manager: ManagerHandle, mut message: Message) -> Finished {
+    excerpts::read(&manager, &mut message).await;
     let result = send(&message).await;
     if let Err(error) = &result {
         tracing::warn!(

@@ -351,6 +351,9 @@ pub(crate) const ALERT_PASS_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout for sending a notification. The Standard Webhooks specification recommends 15 to 30 seconds.
 pub(crate) const ALERT_SEND_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long a notification waits for the log lines that it quotes. The failing task's node may be the one that is down.
+pub(crate) const ALERT_LOG_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The size of a receiver's response body, which fits an OAuth token, and how long it may take after the status. A
 /// larger or slower body is ignored.
 pub(crate) const ALERT_RESPONSE_BYTES_MAX: usize = 32 << 10;

@@ -174,6 +174,8 @@ fn pager_duty(message: &Message, item: &Item) -> Value {
         Some((record, _)) if problem.rule != Rule::NoLeader => record.to_string(),
         Some(_) | None => problem.key(),
     };
+    let mut details = json!({"cause": problem.cause, "fix": problem.fix, "affected": item.affected});
+    add_logs(&mut details, item);
     json!({
         "routing_key": message.channel.spec.secret.0,
         "event_action": if item.resolution().is_some() { "resolve" } else { "trigger" },
@@ -184,7 +186,7 @@ fn pager_duty(message: &Message, item: &Item) -> Value {
             "severity": problem.severity,
             "timestamp": utc(problem.since),
             "class": problem.rule,
-            "custom_details": {"cause": problem.cause, "fix": problem.fix, "affected": item.affected},
+            "custom_details": details,
         },
     })
 }
@@ -211,7 +213,7 @@ fn webhook(message: &Message, item: &Item) -> Value {
     } else {
         "problem.started"
     };
-    json!({
+    let mut document = json!({
         "type": kind,
         "timestamp": utc(item.end.map_or(*since, |end| end.at)),
         "data": {
@@ -230,7 +232,17 @@ fn webhook(message: &Message, item: &Item) -> Value {
             "ended": item.end.map(|end| utc(end.at)),
             "removed": item.end.is_some_and(|end| end.is_removed),
         },
-    })
+    });
+    add_logs(&mut document["data"], item);
+    document
+}
+
+/// Adds the item's log lines to a JSON object, if it has any.
+fn add_logs(object: &mut Value, item: &Item) {
+    let lines = item.excerpt.lines();
+    if !lines.is_empty() {
+        object["logs"] = json!({"source": item.excerpt.name, "lines": lines});
+    }
 }
 
 /// Returns the signature of the Standard Webhooks specification.

@@ -90,6 +90,33 @@ fn check_block(text: &Value, limit: usize) {
     assert!(!inner.contains("``") && !inner.contains("@everyone"), "{text}");
 }
 
+#[tokio::test]
+async fn log_lines_stay_text_and_take_only_the_room_that_is_left() {
+    for url in ["https://discord.com/api/webhooks/1/a", "https://example.com/hook"] {
+        let mut message = message(url, "");
+        let item = &mut message.items[0];
+        item.problem.cause = "It fails.".to_owned();
+        item.affected.clear();
+        item.excerpt.name = "web.1".to_owned();
+        for number in 0..9 {
+            item.excerpt.push(&format!("{number} {}", HOSTILE.repeat(10)));
+        }
+        item.excerpt.push("Fix: no such table\n");
+        item.excerpt.push("\n");
+        let document = json_of(&message).await;
+        if message.channel.spec.kind == ChannelKind::Discord {
+            check_block(&document["content"], 2000);
+            let text = document["content"].as_str().unwrap();
+            assert!(text.contains("\nLog of web.1:\n| "), "{text}");
+            assert!(text.contains("\n| Fix: no such table\n\n"), "{text}");
+        } else {
+            let lines = document["data"]["logs"]["lines"].as_array().unwrap();
+            assert_eq!(lines.len(), 5);
+            assert_eq!(lines[4], "Fix: no such table");
+        }
+    }
+}
+
 #[test]
 fn the_url_tells_the_kind() {
     for (url, kind, destination) in [
