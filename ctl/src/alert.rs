@@ -26,8 +26,8 @@ use crate::output::{ListFormat, Listing, Row};
 const CHANNELS: &str = "/shoal/alerts/channels";
 const SILENCES: &str = "/shoal/alerts/silences";
 
-/// The first format version whose daemons send reminders. Earlier ones would ignore the setting.
-const REMINDERS_FORMAT: u32 = 17;
+/// The first format version whose daemons send reminders and logs. Earlier ones would ignore those settings.
+const REMINDERS_AND_LOGS_FORMAT: u32 = 17;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum AlertCommand {
@@ -58,7 +58,7 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "kind", value_parser = parse_enum::<ChannelKind>)]
     kind: Option<ChannelKind>,
     /// Send no messages, but request the URL regularly, so that its receiver notices if the swarm is gone
-    #[arg(long, conflicts_with_all = ["kind", "stack", "severity", "releases", "remind"])]
+    #[arg(long, conflicts_with_all = ["kind", "stack", "severity", "releases", "remind", "logs"])]
     heartbeat: bool,
     /// Only the problems of these stacks
     #[arg(long, value_name = "list", value_delimiter = ',')]
@@ -72,6 +72,9 @@ pub(crate) struct AddArgs {
     /// Repeat open critical problems at this interval, such as 30m
     #[arg(long, value_name = "duration", value_parser = parse_with_days)]
     remind: Option<Duration>,
+    /// Quote the last log lines of a failing task; the channel's readers then see whatever it prints
+    #[arg(long)]
+    logs: bool,
     /// Take the password, token or signing secret from STDIN, after the URL if that is there too
     #[arg(long, conflicts_with = "password_file")]
     password_stdin: bool,
@@ -191,11 +194,11 @@ async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
     let url = args.read_url()?;
     check_one_line("URL", url.trim())?;
     let password = args.read_password()?;
-    if args.remind.is_some() {
+    if args.remind.is_some() || args.logs {
         let info: SystemInfo = client.get("/info", "check the daemon's version").fetch().await?;
-        if info.format_version < REMINDERS_FORMAT {
+        if info.format_version < REMINDERS_AND_LOGS_FORMAT {
             return Err(Error::usage(
-                "this daemon is too old for reminders",
+                "this daemon is too old for reminders and logs",
                 "first run `shoal swarm upgrade`",
             ));
         }
@@ -216,6 +219,7 @@ async fn add(args: AddArgs, client: &Client) -> Result<(), Error> {
         reminder_interval: args
             .remind
             .map(|interval| u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX)),
+        logs: args.logs,
     };
     let channel: Channel = client.post(CHANNELS, "add the channel").json(&request).fetch().await?;
     note(&format!(
@@ -271,6 +275,7 @@ async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error
             .with("Severity", channel.severity.to_string())
             .with_flag("Releases", channel.releases)
             .with("Remind", remind.unwrap_or_default())
+            .with_flag("Logs", channel.logs)
             .with("Error", channel.error)
             .with("FailingSince", failing_since.unwrap_or_default())
     };
@@ -284,7 +289,11 @@ async fn list_channels(format: &ListFormat, client: &Client) -> Result<(), Error
             ("Releases", "RELEASES"),
             ("Error", "ERROR"),
         ],
-        extra_columns: vec![("FailingSince", "FAILING SINCE"), ("Remind", "REMIND")],
+        extra_columns: vec![
+            ("FailingSince", "FAILING SINCE"),
+            ("Remind", "REMIND"),
+            ("Logs", "LOGS"),
+        ],
         identifier: "Name",
         rows: channels.into_iter().map(row).collect(),
     })

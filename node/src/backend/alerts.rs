@@ -141,6 +141,7 @@ impl AlertBackend for Alerts {
             severity: request.severity,
             releases: request.releases,
             reminder_interval: request.reminder_interval.map(Duration::from_nanos),
+            quotes_logs: request.logs,
             ..AlertChannelSpec::default()
         };
         let spec = alerts::parse_channel(spec, request.kind).map_err(ApiError::invalid_parameter)?;

@@ -85,6 +85,7 @@ pub(crate) fn channel(channel: AlertChannel) -> types::Channel {
         reminder_interval: spec
             .reminder_interval
             .and_then(|interval| u64::try_from(interval.as_nanos()).ok()),
+        logs: spec.quotes_logs,
         failing_since: failure.as_ref().map(|failure| timestamp(failure.since)),
         error: failure.map(|failure| failure.message).unwrap_or_default(),
         signing_secret: String::new(),

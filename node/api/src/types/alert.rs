@@ -28,6 +28,9 @@ pub struct ChannelRequest {
     /// The nanoseconds between reminders of open critical problems.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reminder_interval: Option<u64>,
+    /// A message about a failing program quotes its last output.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub logs: bool,
 }
 
 /// An entry of `GET /shoal/alerts/channels`, and the response to adding one.
@@ -43,6 +46,8 @@ pub struct Channel {
     pub releases: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reminder_interval: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub logs: bool,
     /// Why deliveries fail, until one succeeds.
     #[serde(skip_serializing_if = "unset")]
     pub error: String,

@@ -53,6 +53,21 @@ fn end_crash_loop(swarm: &Swarm, receivers: &mut Receivers) {
     }
 }
 
+/// Only the channel that asks for logs gets the output of a failed job.
+fn check_logs_in_messages(swarm: &Swarm, receivers: &mut Receivers, image: &str) {
+    let (kind, url, _) = CHANNELS[0];
+    swarm.cli_ok(&format!("alert rm {kind}"));
+    let directory = swarm.directory().display();
+    swarm.cli_ok(&format!("alert add --ca {directory}/ca.pem --logs {kind} {url}"));
+    let create = "service create -d --name report --mode replicated-job --restart-condition none";
+    let mut arguments: Vec<&str> = create.split(' ').collect();
+    arguments.extend([image, "sh", "-c", "echo no such table >&2; exit 1"]);
+    swarm.cli(0, &arguments).ok();
+    receivers.wait_start(kind, "report", &["Log of report.", "\n| no such table"]);
+    let without_logs = receivers.wait("discord", "report", false);
+    assert!(!without_logs.contains("no such table"), "{without_logs}");
+}
+
 #[test]
 fn every_kind_of_channel_gets_a_crash_loop_and_its_end() {
     let mut swarm = Swarm::new(Client::Shoal, 1, 0);
@@ -73,6 +88,7 @@ fn every_kind_of_channel_gets_a_crash_loop_and_its_end() {
         receivers.assert_only(kind, &[CRASH_LOOP]);
     }
     assert!(receivers.heartbeats() > 0);
+    check_logs_in_messages(&swarm, &mut receivers, &image);
 
     let host = &swarm.hosts[0];
     let channels = swarm.cli_ok("alert ls --format json");

@@ -41,6 +41,7 @@ impl AlertBackend for Fake {
             severity,
             releases,
             reminder_interval,
+            logs,
         } = request;
         self.record(format!("add_channel({name}, {url}, {kind:?}, {password}, {ca})"));
         Ok(Channel {
@@ -49,6 +50,7 @@ impl AlertBackend for Fake {
             severity,
             releases,
             reminder_interval,
+            logs,
             ..Channel::default()
         })
     }

@@ -117,7 +117,7 @@ impl Receivers {
     }
 
     #[track_caller]
-    fn wait(&mut self, kind: &str, title: &str, is_end: bool) -> String {
+    pub(super) fn wait(&mut self, kind: &str, title: &str, is_end: bool) -> String {
         let find = |lines: &[String]| {
             notices(lines, kind)
                 .into_iter()
