@@ -43,6 +43,9 @@ pub struct Traffic {
     /// Whether the latest attempt to connect to one of the route's tasks was refused. It is false in a task's counters.
     #[serde(default)]
     pub is_refused: bool,
+    /// The responses with status 429, whether the proxy or a task gave it.
+    #[serde(default)]
+    pub rate_limited: u64,
 }
 
 /// The counters of one route or task. [`Traffic`] describes the fields.
@@ -55,6 +58,7 @@ pub(crate) struct Counters {
     total_micros: AtomicU64,
     abandoned: AtomicU64,
     truncated: AtomicU64,
+    rate_limited: AtomicU64,
     pub(crate) is_refused: AtomicBool,
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
@@ -73,6 +77,9 @@ impl Counters {
         let micros = micros(time);
         let status_class = usize::from(status.as_u16() / 100).clamp(1, 5);
         self.responses[status_class - 1].fetch_add(1, Relaxed);
+        if status == StatusCode::TOO_MANY_REQUESTS {
+            self.rate_limited.fetch_add(1, Relaxed);
+        }
         let bucket = LATENCY_BOUNDS_MS.partition_point(|bound| u64::from(*bound) * 1000 < micros);
         self.latencies[bucket].fetch_add(1, Relaxed);
         self.total_micros.fetch_add(micros, Relaxed);
@@ -122,6 +129,7 @@ impl Counters {
             abandoned: self.abandoned.load(Relaxed),
             truncated: self.truncated.load(Relaxed),
             is_refused: self.is_refused.load(Relaxed),
+            rate_limited: self.rate_limited.load(Relaxed),
             recent_requests: latest.len() as u64,
             recent_errors: latest.iter().filter(|(_, has_failed)| *has_failed).count() as u64,
         })

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use shoal_proto::model::ServiceRecord;
+use shoal_proxy::control::ProxyRequest;
 
 use crate::fixture::{Proxy, assert_has, get};
 
@@ -205,6 +206,8 @@ async fn each_client_has_a_rate_limit_that_outlasts_changes_of_the_tasks() {
     );
     proxy.forwarded(&get("/free", &from("2001:db8::3"))).await;
     proxy.forwarded(&get("/", &from("192.0.2.1"))).await;
+    let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
+    assert_eq!(stats.routes.iter().map(|route| route.rate_limited).sum::<u64>(), 1);
 }
 
 #[tokio::test]
