@@ -446,6 +446,7 @@ fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
         service_name: traffic.service,
         url: traffic.name,
         is_refused: traffic.is_refused,
+        rate_limited: traffic.rate_limited,
         totals,
     }
 }

@@ -24,6 +24,9 @@ pub struct HealthReport {
     /// which it was throttled.
     pub throttled: Vec<(Workload, u8)>,
     pub failing_routes: Vec<FailingRoute>,
+    /// The URLs of the routes on which most requests get status 429, each with the percentage. Added in format version 17.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rate_limited_routes: Vec<(String, u8)>,
     /// Why the node failed to take or announce a floating address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub floating_error: Option<String>,

@@ -1,5 +1,5 @@
 //! Derives the node's health report from the samples: workloads that are near their memory limit, throttled or killed
-//! for lack of memory, routes that fail, and disks that are filling.
+//! for lack of memory, routes that fail or are rate-limited, and disks that are filling.
 //!
 //! A restarted daemon continues from the previous daemon's report. Windows are counted in samples, so a step of the
 //! clock does not matter.
@@ -13,7 +13,7 @@ use shoal_proto::model::{FailingRoute, HealthReport, MemoryKills, Timestamp, Wor
 
 use self::disks::DiskTrends;
 use self::ratios::{Ratio, RatioMonitor};
-use crate::limits::{MEMORY, REPORT_AGE_MAX, REPORT_ENTRIES_MAX, ROUTE_ERRORS, THROTTLING};
+use crate::limits::{MEMORY, RATE_LIMITED, REPORT_AGE_MAX, REPORT_ENTRIES_MAX, ROUTE_ERRORS, THROTTLING};
 use crate::{ProxyReading, Reading, RouteReading, Sample};
 
 /// The current health report, and the recent samples that the next one depends on.
@@ -26,6 +26,8 @@ pub(crate) struct Health {
     throttling: RatioMonitor<Workload>,
     /// Failed requests, against all requests.
     route_errors: RatioMonitor<RouteKey>,
+    /// Requests that got status 429, against all requests, by the route's URL.
+    rate_limited: RatioMonitor<String>,
     disks: DiskTrends,
 }
 
@@ -34,6 +36,7 @@ pub(crate) struct Health {
 pub(crate) struct RouteSample<'a> {
     pub(crate) route: &'a RouteReading,
     pub(crate) sample: Sample,
+    pub(crate) rate_limited: u64,
 }
 
 /// Identifies a route as the report does.
@@ -57,6 +60,7 @@ impl Health {
             memory: RatioMonitor::new(&MEMORY, report.near_memory_limit.clone()),
             throttling: RatioMonitor::new(&THROTTLING, report.throttled.clone()),
             route_errors: RatioMonitor::new(&ROUTE_ERRORS, failing_routes),
+            rate_limited: RatioMonitor::new(&RATE_LIMITED, report.rate_limited_routes.clone()),
             disks: DiskTrends::default(),
             report,
         }
@@ -91,6 +95,7 @@ impl Health {
         self.observe_workloads(workloads);
         if let Some(routes) = routes {
             self.observe_routes(&routes);
+            self.observe_rate_limits(&routes);
         }
         match &reading.proxy {
             ProxyReading::Routes(_) => self.report.proxy_error = None,
@@ -119,7 +124,7 @@ impl Health {
     fn observe_routes(&mut self, routes: &[RouteSample<'_>]) {
         let mut errors = Vec::new();
         let mut refused = BTreeSet::new();
-        for RouteSample { route, sample } in routes {
+        for RouteSample { route, sample, .. } in routes {
             let key = RouteKey {
                 service: route.service_name.clone(),
                 url: route.url.clone(),
@@ -141,6 +146,15 @@ impl Health {
                 is_refused,
             });
         }
+    }
+
+    fn observe_rate_limits(&mut self, routes: &[RouteSample<'_>]) {
+        let mut ratios = Vec::new();
+        for traffic in routes {
+            let ratio = Ratio::new(traffic.rate_limited, traffic.sample.requests());
+            ratios.push((traffic.route.url.clone(), ratio));
+        }
+        self.report.rate_limited_routes = self.rate_limited.observe(ratios);
     }
 
     fn forget_old_kills(&mut self, now: Timestamp) {

@@ -77,6 +77,13 @@ pub(crate) const ROUTE_ERRORS: Threshold = Threshold {
     samples: 12,
     part_min: 3,
 };
+/// A rate limit that refuses a few requests does its job. The window is that of [`ROUTE_ERRORS`], for the same reason.
+pub(crate) const RATE_LIMITED: Threshold = Threshold {
+    start: 50,
+    end: 30,
+    samples: ROUTE_ERRORS.samples,
+    part_min: 10,
+};
 
 /// A route is down if most requests have failed from one sample to another that is this many later, which is at least a
 /// minute.

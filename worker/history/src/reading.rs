@@ -54,5 +54,7 @@ pub struct RouteReading {
     pub url: String,
     /// Whether the latest attempt to connect to a task was refused.
     pub is_refused: bool,
+    /// The running total of the responses with status 429. The history does not store it.
+    pub rate_limited: u64,
     pub totals: Sample,
 }

@@ -23,7 +23,7 @@ pub struct Recorder {
     containers: BTreeMap<String, ContainerTotals>,
     /// The previous totals of each route, by series. After a restart of the daemon, it is `None` until the proxy
     /// answers. That first answer is only a baseline, because the previous daemon may have recorded part of its totals.
-    routes: Option<BTreeMap<String, Sample>>,
+    routes: Option<BTreeMap<String, RouteTotals>>,
     /// The frame in progress. Exits and kills are added to it as they happen.
     next: Frame,
     health: Health,
@@ -33,6 +33,12 @@ pub struct Recorder {
 struct HostTotals {
     read_at: Timestamp,
     totals: Sample,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct RouteTotals {
+    totals: Sample,
+    rate_limited: u64,
 }
 
 #[derive(Debug)]
@@ -158,30 +164,40 @@ impl Recorder {
         let mut samples = Vec::new();
         for route in routes {
             let series = route_series(route.service, &route.url);
-            let sample = route.totals.since(self.route_baseline(&series, route.totals));
+            let latest = RouteTotals {
+                totals: route.totals,
+                rate_limited: route.rate_limited,
+            };
+            let baseline = self.route_baseline(&series, latest);
+            let sample = latest.totals.since(baseline.totals);
             if sample.requests() > 0 {
                 self.next.add(&series, sample);
             }
-            current.insert(series, route.totals);
-            samples.push(RouteSample { route, sample });
+            current.insert(series, latest);
+            samples.push(RouteSample {
+                route,
+                sample,
+                rate_limited: latest.rate_limited.saturating_sub(baseline.rate_limited),
+            });
         }
         self.routes = Some(current);
         samples
     }
 
     /// Returns the part of a route's totals that does not belong to the current interval.
-    fn route_baseline(&self, series: &str, totals: Sample) -> Sample {
+    fn route_baseline(&self, series: &str, latest: RouteTotals) -> RouteTotals {
         let Some(known) = &self.routes else {
-            return totals;
+            return latest;
         };
         let previous = known.get(series).copied().unwrap_or_default();
         // A counter that has decreased means that the proxy has restarted and counts from zero again.
         let is_proxy_new = previous
+            .totals
             .latencies
             .iter()
-            .zip(totals.latencies)
+            .zip(latest.totals.latencies)
             .any(|(before, now)| *before > now);
-        if is_proxy_new { Sample::default() } else { previous }
+        if is_proxy_new { RouteTotals::default() } else { previous }
     }
 }
 

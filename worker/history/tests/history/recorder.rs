@@ -55,6 +55,7 @@ impl TestHost {
                 service_name: "web".into(),
                 url: "http://a".into(),
                 is_refused: false,
+                rate_limited: 0,
                 totals: Sample::default(),
             },
         };
@@ -239,6 +240,24 @@ fn a_route_recovers_soon_after_a_restart() {
         }
         assert_eq!(host.run(2, |host| host.serve(9, 0)), HealthReport::default());
     }
+}
+
+#[test]
+fn a_rate_limit_is_reported_only_while_it_refuses_most_requests() {
+    let mut host = TestHost::new();
+    let serve = |refused: u64| {
+        move |host: &mut TestHost| {
+            host.serve(10, 0);
+            host.route.rate_limited += refused;
+        }
+    };
+    assert_eq!(host.run(14, serve(4)), HealthReport::default());
+    let limited = host.run(14, serve(10));
+    assert!(matches!(&limited.rate_limited_routes[..], [(url, 90..)] if url == "http://a"));
+    assert_eq!(limited.failing_routes, []);
+    host.restart_daemon();
+    assert_eq!(host.run(3, serve(10)), limited);
+    assert_eq!(host.run(2, serve(0)), HealthReport::default());
 }
 
 #[test]
