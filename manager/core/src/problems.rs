@@ -18,6 +18,7 @@ mod full_networks;
 mod nodes;
 mod other_changes;
 mod probes;
+mod rate_limits;
 mod releases;
 mod rollbacks;
 mod route_causes;

@@ -256,6 +256,9 @@ impl Controller {
         for route in &report.failing_routes {
             self.dirty.insert(Subject::Route(route.url.clone()));
         }
+        for (url, _) in &report.rate_limited_routes {
+            self.dirty.insert(Subject::Route(url.clone()));
+        }
     }
 
     pub(crate) fn on_floating(&mut self, status: FloatingStatus) {

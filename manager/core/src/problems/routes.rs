@@ -15,7 +15,7 @@ use super::route_labels::removed_certificate;
 use super::shared_causes::{relate_to_overlay, repair};
 use super::sign_in::{sign_in_of, without_sign_in};
 use super::task_fixes::logs_command;
-use super::{excuses, nodes, probes};
+use super::{excuses, nodes, probes, rate_limits};
 use crate::limits::{
     ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY, ROUTE_DOWN_PERCENT,
     ROUTE_EXPIRY_CRITICAL,
@@ -92,8 +92,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         (Some(probe), _) => probe.cause.clone(),
         (None, Some(rate)) => describe_rate(tables, rate),
         (None, None) if is_known_down => String::new(),
-        (None, None) if is_watched => return probes::check_diverted(check, service, url),
-        (None, None) => return,
+        (None, None) => return check_working_route(check, service, url),
     };
     let fault = probe.as_ref().map(|probe| probe.fault);
     // A paused host answers with its maintenance page.
@@ -157,6 +156,14 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         finding.problem.severity = Severity::Critical;
     } else if error_rate.is_some_and(|rate| rate.percent >= ROUTE_DOWN_PERCENT) {
         finding.problem.severity = Severity::Critical;
+    }
+}
+
+/// Finds the visitors who do not reach a service that works.
+fn check_working_route(check: &mut Check<'_>, service: &Service, url: &str) {
+    rate_limits::check(check, service, url);
+    if is_watched(check.tables, service, url) {
+        probes::check_diverted(check, service, url);
     }
 }
 

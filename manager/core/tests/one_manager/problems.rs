@@ -7,6 +7,7 @@ mod coincidences;
 mod fixes;
 mod incidents;
 mod probed_releases;
+mod rate_limits;
 mod rejoined;
 mod reverts;
 mod surroundings;

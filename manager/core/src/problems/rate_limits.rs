@@ -1,0 +1,96 @@
+//! Reports a route on which most requests get status 429. Either its limit is too low for its visitors, or a client
+//! floods it. The counters cannot tell which, so this is only a warning.
+
+use shoal_proto::model::{NodeId, NodeState, RateLimit, Rule, Service};
+use shoal_syntax::human::counted;
+use shoal_syntax::label::ROUTE_RATE_LIMIT;
+
+use super::check::Check;
+use super::dependencies::route_suspects;
+use super::rollbacks::release_before_errors;
+use super::route_causes::failing_since;
+use super::route_labels::set_option;
+use super::task_fixes::logs_command;
+use crate::names::node_name;
+use crate::store::Tables;
+
+/// The factor by which the advice raises a limit. The rate that the visitors need is unknown.
+const RAISE_FACTOR: u32 = 10;
+
+pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str) {
+    let tables = check.tables;
+    let Some((percent, node)) = highest_share(check, url) else {
+        return;
+    };
+    let symptom = format!(
+        "At the proxy on {}, {percent}% of them get status 429.",
+        node_name(tables, node)
+    );
+    let (reason, mut fix) = match limit_of(tables, service, url) {
+        Some(limit) => for_route_limit(service, url, limit),
+        None => for_program(service),
+    };
+    let mut cause = format!("{symptom} {reason}");
+    let since = failing_since(check, url, None);
+    if let Some(release) = release_before_errors(tables, service, since)
+        && release.has_command
+        && release.explains(since)
+    {
+        cause = format!("{cause} {}", release.cause);
+        fix = format!("If they are ordinary visitors: {} {fix}", release.fix);
+    }
+    let title = format!("Most requests to {url} are refused");
+    let finding = check.add(Rule::RouteErrors, &title, &cause, &fix);
+    // A site with several names gives one message.
+    finding.suspects.extend(route_suspects(tables, service));
+}
+
+/// Returns the highest percentage of refused requests that a ready node reports, and that node.
+fn highest_share(check: &mut Check<'_>, url: &str) -> Option<(u8, NodeId)> {
+    let tables = check.tables;
+    let mut highest = None;
+    for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
+        check.work += 1;
+        let Some(report) = check.report(node.id, &[Rule::RouteErrors]) else {
+            continue;
+        };
+        if let Some((_, percent)) = report.rate_limited_routes.iter().find(|(known, _)| known == url) {
+            highest = highest.max(Some((*percent, node.id)));
+        }
+    }
+    highest
+}
+
+fn limit_of(tables: &Tables, service: &Service, url: &str) -> Option<RateLimit> {
+    let routes = tables.route_spec(service.id)?;
+    let (_, options) = routes.with_options().find(|(route, _)| route.to_string() == url)?;
+    options.middleware.as_ref()?.rate_limit
+}
+
+fn for_route_limit(service: &Service, url: &str, limit: RateLimit) -> (String, String) {
+    let RateLimit { requests, period, .. } = limit;
+    let cause = format!(
+        "The label {ROUTE_RATE_LIMIT} allows each client {} in {period:?}.",
+        counted(requests, "request")
+    );
+    let raised = format!("{}/{period:?}", requests.saturating_mul(RAISE_FACTOR));
+    let fix = format!(
+        "If the limit is too low, raise it {}. `shoal route logs {}` shows the clients. If one of them floods the \
+         site, the limit does its job. If all have your load balancer's address, add that to the swarm's \
+         --proxy-trusted.",
+        set_option(service, url, ROUTE_RATE_LIMIT, &raised),
+        service.spec.name
+    );
+    (cause, fix)
+}
+
+fn for_program(service: &Service) -> (String, String) {
+    let name = &service.spec.name;
+    let cause = "The route has no rate limit, so the program or its sign-in service gives that status.".to_owned();
+    let fix = format!(
+        "{} may show why, and `shoal route logs {name}` shows the clients. If the program limits each address, make it \
+         read the client's from the header X-Forwarded-For, because all requests come from the proxies.",
+        logs_command(name)
+    );
+    (cause, fix)
+}
