@@ -1,0 +1,64 @@
+//! The task whose log a message quotes.
+
+use shoal_manager_core::alerts::{Excerpt, Planner, Standing};
+use shoal_manager_core::problems::without_leader;
+use shoal_proto::model::{AlertChannelSpec, AlertRequest, ControlRequest, Sensitive, TaskState};
+
+use super::{SITE, Swarm, service, shop};
+use crate::host::node;
+
+fn add_channel(swarm: &mut Swarm, quotes_logs: bool) {
+    let spec = AlertChannelSpec {
+        name: "ops".to_owned(),
+        url: Sensitive("http://127.0.0.1:1/".to_owned()),
+        quotes_logs,
+        ..Default::default()
+    };
+    let request = Box::new(AlertRequest::AddChannel(spec));
+    swarm.send(ControlRequest::Alert { request });
+}
+
+/// Returns the excerpt of the first item of the next message.
+fn next_excerpt(swarm: &mut Swarm) -> Excerpt {
+    let mut planner = Planner::new(node(), without_leader, None);
+    for _ in 0..400 {
+        swarm.wait(1);
+        let due = planner.plan(swarm.host.plane.tables(), &Standing::Leader, swarm.host.now);
+        if let Some(message) = due.messages.first() {
+            return message.items[0].excerpt.clone();
+        }
+    }
+    panic!("no message was sent");
+}
+
+fn state_of_source(swarm: &Swarm, excerpt: &Excerpt) -> TaskState {
+    let task = excerpt.source.unwrap().task;
+    swarm.host.plane.tables().task(task).unwrap().status.state
+}
+
+#[test]
+fn a_crash_loop_quotes_a_task_that_has_failed() {
+    let mut swarm = Swarm::new();
+    add_channel(&mut swarm, true);
+    swarm.create(service("crash", 1));
+    let excerpt = next_excerpt(&mut swarm);
+    assert_eq!(state_of_source(&swarm, &excerpt), TaskState::Failed);
+}
+
+#[test]
+fn a_failing_route_quotes_its_running_task() {
+    let mut swarm = shop();
+    add_channel(&mut swarm, true);
+    swarm.fail_routes(&[SITE]);
+    let excerpt = next_excerpt(&mut swarm);
+    assert_eq!(excerpt.name, "shop_web.1");
+    assert_eq!(state_of_source(&swarm, &excerpt), TaskState::Running);
+}
+
+#[test]
+fn no_log_is_read_for_a_channel_that_has_not_asked() {
+    let mut swarm = Swarm::new();
+    add_channel(&mut swarm, false);
+    swarm.create(service("crash", 1));
+    assert_eq!(next_excerpt(&mut swarm), Excerpt::default());
+}
