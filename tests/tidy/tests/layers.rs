@@ -25,7 +25,7 @@ const LAYERS: &[&[&str]] = &[
     &["plan", "lookup", "named_hosts", "versions"],
     &["predicates"],
     &["constraint"],
-    &["names", "raft"],
+    &["names", "probe_findings", "raft"],
     &["config"],
     &["output"],
     &["input"],
