@@ -14,6 +14,8 @@ fn running(spec: ServiceSpec) -> Swarm {
     let mut swarm = Swarm::new();
     swarm.release(spec, false);
     swarm.wait(1000);
+    // A problem ends only if every node has reported.
+    swarm.fail_routes(&[]);
     swarm
 }
 
