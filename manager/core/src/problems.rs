@@ -20,6 +20,7 @@ mod other_changes;
 mod probes;
 mod rate_limits;
 mod releases;
+mod reverts;
 mod rollbacks;
 mod route_causes;
 mod route_labels;

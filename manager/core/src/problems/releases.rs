@@ -8,7 +8,8 @@ use shoal_proto::model::{
 };
 
 use super::check::{Check, stack_subject};
-use super::rollbacks::{MIGRATION_STAYS, Suspicion, has_left_migration, revision_name, suspected_release};
+use super::reverts::{MIGRATION_STAYS, has_left_migration};
+use super::rollbacks::{Suspicion, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
 use crate::explain::remedies::up_command;

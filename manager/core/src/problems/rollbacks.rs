@@ -8,21 +8,19 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     EntryStage, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
-    TaskState, Timestamp, UpdateState,
+    Timestamp, UpdateState,
 };
 
 use super::addresses::unresolved;
 use super::spec_changes::{changes, has_other_tasks, risky_changes, serves_differently};
 use super::task_fixes::is_safe_to_paste;
 use super::undo::{caution_for_update, guard_warning, rotation_reminder, service_rollback, stack_rollback};
-use crate::explain::remedies::up_command;
 use crate::limits::{
     DEPENDENCIES_NAMED_MAX, EXIT_RECENT, INCIDENT_WINDOW, RELEASE_SUSPECTED, ROUTE_RELEASE_PROVEN,
     ROUTE_RELEASE_SUSPECTED,
 };
 use crate::names::utc;
 use crate::predicates::{has_failed, update_state};
-use crate::releases::{data_of_both_images, has_run_job};
 use crate::store::Tables;
 
 const THAT_RELEASE: &str = "that release";
@@ -34,7 +32,7 @@ pub(super) struct Suspicion {
     /// Without a command, the fix comes after all other advice.
     pub(super) has_command: bool,
     /// When the change was fully in effect. `None` if it is not yet, or if more than its time points to it.
-    rolled_out_at: Option<Timestamp>,
+    pub(super) rolled_out_at: Option<Timestamp>,
 }
 
 impl Suspicion {
@@ -194,79 +192,6 @@ fn was_repair(tables: &Tables, service: &Service, released_at: Timestamp) -> boo
         }
     }
     has_recovered
-}
-
-/// Names the stack's last deploy if it was reverted after a migration, shortly before the service began to fail.
-pub(super) fn reverted_migration(tables: &Tables, service: &Service, since: Timestamp) -> Option<Suspicion> {
-    let revisions = tables.stack_revisions(service.spec.stack()?);
-    let revision = revisions
-        .iter()
-        .rfind(|revision| revision.origin != RevisionOrigin::Direct)?;
-    let at = revision.meta.created_at;
-    let is_recent = at <= since && since.since(at) < ROUTE_RELEASE_SUSPECTED;
-    if !is_recent || !has_left_migration(tables, revision) {
-        return None;
-    }
-    Some(Suspicion {
-        cause: format!(
-            "This began after {} at {}. {MIGRATION_STAYS} The earlier version may not work with that data.",
-            revision_name(revision),
-            utc(at)
-        ),
-        fix: format!(
-            "Correct the new version and release it with `{}` in the project's directory, or undo its migration.",
-            up_command(&service.spec)
-        ),
-        has_command: true,
-        rolled_out_at: Some(revision.since),
-    })
-}
-
-/// Names the stack's last revision if it started a newer image on the service's data, and the earlier image has failed
-/// since the revert.
-pub(super) fn reverted_image(tables: &Tables, service: &Service, now: Timestamp) -> Option<Suspicion> {
-    let revision = tables.stack_revisions(service.spec.stack()?).pop()?;
-    let name = &service.spec.name;
-    let entry = tables.entry_named(revision.id, name)?;
-    let was_reverted = revision.failure.is_some() && entry.before.as_deref()?.task == service.spec.task;
-    if revision.origin != RevisionOrigin::Deploy || !was_reverted {
-        return None;
-    }
-    let data = data_of_both_images(entry.after.as_deref()?, &service.spec)?;
-    let at = revision.meta.created_at;
-    // A crash loop soon displaces the first failed tasks from the history, so only its record tells when it began.
-    let record = tables.newest_problem_record(&format!("{}:{}", Rule::CrashLoop, service.id));
-    let open = record.filter(|record| record.end.is_none());
-    let since = open.map_or(now, |record| record.problem.since);
-    let follows_revert = (at..revision.since + INCIDENT_WINDOW).contains(&since);
-    let failed_task = revision.failure.as_ref()?.task.and_then(|id| tables.task(id));
-    let has_run_nothing = failed_task.is_some_and(|task| task.status.state == TaskState::Rejected);
-    if !follows_revert || !entry.is_applied() || has_run_nothing {
-        return None;
-    }
-    Some(Suspicion {
-        cause: format!(
-            "This began with the revert of {}, whose newer image may have converted the files in {data}.",
-            revision_name(&revision)
-        ),
-        fix: format!(
-            "Correct the new version and release it with `{}` in the project's directory, or restore a backup from \
-             before {}.",
-            up_command(&service.spec),
-            utc(at)
-        ),
-        has_command: true,
-        rolled_out_at: None,
-    })
-}
-
-pub(super) const MIGRATION_STAYS: &str = "The revert has not undone what its pre_start step or job did to the data.";
-
-/// Returns whether the revision was reverted after one of its `pre_start` steps or jobs had run.
-pub(super) fn has_left_migration(tables: &Tables, revision: &StackRevision) -> bool {
-    let is_reverted = matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted);
-    let is_rollback = matches!(revision.origin, RevisionOrigin::Rollback(_));
-    is_reverted && !is_rollback && tables.entries_of(revision.id).iter().any(|entry| has_run_job(entry))
 }
 
 /// Names the recent release that changed the service's constraints.

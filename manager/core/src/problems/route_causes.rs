@@ -9,9 +9,10 @@ use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence}
 use super::dependencies::{Dependencies, needed_in_stack, removed_dependency, removed_external, without_tasks};
 use super::disks;
 use super::other_changes::change_before;
+use super::reverts::reverted_migration;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
-    reverted_migration, rollback_before_errors,
+    rollback_before_errors,
 };
 use super::route_labels::set_option;
 use super::route_symptoms::{for_symptom, label_advice, live_nodes, mounted_files, slowness_advice};

@@ -27,7 +27,7 @@ use super::route_causes::absent_external;
 use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
 use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
-use super::{disks, excuses, full_networks, nodes, releases, rollbacks, schedules, shared_causes, task_fixes};
+use super::{disks, excuses, full_networks, nodes, releases, reverts, rollbacks, schedules, shared_causes, task_fixes};
 use crate::explain::{self, remedies};
 use crate::limits::{
     BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, EXIT_RECENT, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, STUCK_UPDATE,
@@ -376,7 +376,7 @@ impl AvailabilityRules<'_> {
             return rollbacks::release_before_errors(tables, service, check.now)
                 .or_else(|| rollbacks::suspected_release(tables, service, check.now));
         }
-        let own = rollbacks::reverted_image(tables, service, check.now)
+        let own = reverts::reverted_image(tables, service, check.now)
             .or_else(|| rollbacks::suspected_release(tables, service, check.now));
         let has_completed = |task: &Task| task.status.state == TaskState::Complete && *task.spec == service.spec.task;
         let has_worked = is_job && tables.service_tasks(service.id).any(|task| has_completed(task));
@@ -401,7 +401,7 @@ impl AvailabilityRules<'_> {
         if !has_run {
             return None;
         }
-        let release = rollbacks::reverted_migration(tables, service, since)
+        let release = reverts::reverted_migration(tables, service, since)
             .or_else(|| rollbacks::release_of_stack(tables, service, since));
         if release.is_some() || self.absent_server(tables).is_some() {
             return release;
