@@ -26,6 +26,13 @@ fn counterpart<'a>(spec: &'a ServiceSpec, reference: &SecretOrConfigRef) -> Opti
     secrets(spec).find(|other| reference.kind == other.kind && other.path() == reference.path())
 }
 
+/// Returns the names of the secrets that `after` mounts in place of others.
+pub(crate) fn rotated_secrets<'a>(before: &'a ServiceSpec, after: &'a ServiceSpec) -> impl Iterator<Item = &'a str> {
+    secrets(after)
+        .filter(|new| counterpart(before, new).is_some_and(|old| old.id != new.id))
+        .map(|new| new.name.as_str())
+}
+
 /// Gives `spec` the secrets that `other` mounts at the same paths.
 fn adopt_secrets(spec: &mut ServiceSpec, other: &ServiceSpec) {
     for reference in &mut spec.task.container.secrets_and_configs {

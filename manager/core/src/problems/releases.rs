@@ -8,7 +8,7 @@ use shoal_proto::model::{
 };
 
 use super::check::{Check, stack_subject};
-use super::reverts::{MIGRATION_STAYS, has_left_migration};
+use super::reverts::describe_leftovers;
 use super::rollbacks::{Suspicion, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
@@ -201,8 +201,8 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         Some(finding) => describe_broken_site(check.tables, revision, &failure.service, finding),
         None => describe_failed_service(check.tables, revision, failure),
     };
-    if has_left_migration(check.tables, revision) {
-        cause = format!("{cause} {MIGRATION_STAYS}");
+    for leftover in describe_leftovers(check.tables, revision) {
+        cause = format!("{cause} {leftover}");
     }
     let rollback = missing_revert(check, revision, &failure.service);
     let title = format!("Revision {number} of stack {stack} {outcome}");

@@ -1,35 +1,60 @@
 //! Finds what the revert of a failed release has left in place, and may keep the earlier version from working.
 
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{RevisionOrigin, RevisionState, Rule, Service, StackRevision, TaskState, Timestamp};
 
 use super::rollbacks::{Suspicion, revision_name};
 use crate::explain::remedies::up_command;
 use crate::limits::{INCIDENT_WINDOW, ROUTE_RELEASE_SUSPECTED};
-use crate::names::utc;
+use crate::names::{name_list, utc};
 use crate::releases::{data_of_both_images, has_run_job};
+use crate::rotation::rotated_secrets;
 use crate::store::Tables;
 
-/// Names the stack's last deploy if it was reverted after a migration, shortly before the service began to fail.
-pub(super) fn reverted_migration(tables: &Tables, service: &Service, since: Timestamp) -> Option<Suspicion> {
+const MIGRATION_STAYS: &str = "The revert has not undone what its pre_start step or job did to the data.";
+
+/// Names the stack's last deploy if its revert has left a migration or a new secret in place, shortly before the
+/// service began to fail.
+pub(super) fn incomplete_revert(tables: &Tables, service: &Service, since: Timestamp) -> Option<Suspicion> {
     let revisions = tables.stack_revisions(service.spec.stack()?);
     let revision = revisions
         .iter()
         .rfind(|revision| revision.origin != RevisionOrigin::Direct)?;
     let at = revision.meta.created_at;
     let is_recent = at <= since && since.since(at) < ROUTE_RELEASE_SUSPECTED;
-    if !is_recent || !has_left_migration(tables, revision) {
+    if !is_recent {
+        return None;
+    }
+    let up = up_command(&service.spec);
+    let mut causes = Vec::new();
+    let mut fixes = Vec::new();
+    if has_left_migration(tables, revision) {
+        causes.push(format!(
+            "{MIGRATION_STAYS} The earlier version may not work with that data."
+        ));
+        fixes.push(format!(
+            "Correct the new version and release it with `{up}` in the project's directory, or undo its migration."
+        ));
+    }
+    // The user has declared that the earlier value no longer works, so no rollback is advised.
+    if let Some(kept) = describe_kept_secrets(tables, revision) {
+        causes.push(kept);
+        fixes.push(format!(
+            "If the secret's new value is wrong, correct it, and run `{up} --keep-secrets` in the project's directory."
+        ));
+    }
+    if causes.is_empty() {
         return None;
     }
     Some(Suspicion {
         cause: format!(
-            "This began after {} at {}. {MIGRATION_STAYS} The earlier version may not work with that data.",
+            "This began after {} at {}. {}",
             revision_name(revision),
-            utc(at)
+            utc(at),
+            causes.join(" ")
         ),
-        fix: format!(
-            "Correct the new version and release it with `{}` in the project's directory, or undo its migration.",
-            up_command(&service.spec)
-        ),
+        fix: fixes.join(" "),
         has_command: true,
         rolled_out_at: Some(revision.since),
     })
@@ -73,11 +98,43 @@ pub(super) fn reverted_image(tables: &Tables, service: &Service, now: Timestamp)
     })
 }
 
-pub(super) const MIGRATION_STAYS: &str = "The revert has not undone what its pre_start step or job did to the data.";
+/// Returns a sentence for each thing that the revision's revert has not undone.
+pub(super) fn describe_leftovers(tables: &Tables, revision: &StackRevision) -> Vec<String> {
+    let mut sentences = Vec::new();
+    if has_left_migration(tables, revision) {
+        sentences.push(MIGRATION_STAYS.to_owned());
+    }
+    sentences.extend(describe_kept_secrets(tables, revision));
+    sentences
+}
 
-/// Returns whether the revision was reverted after one of its `pre_start` steps or jobs had run.
-pub(super) fn has_left_migration(tables: &Tables, revision: &StackRevision) -> bool {
+fn is_reverted_deploy(revision: &StackRevision) -> bool {
     let is_reverted = matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted);
     let is_rollback = matches!(revision.origin, RevisionOrigin::Rollback(_));
-    is_reverted && !is_rollback && tables.entries_of(revision.id).iter().any(|entry| has_run_job(entry))
+    is_reverted && !is_rollback
+}
+
+/// Returns whether the revision was reverted after one of its `pre_start` steps or jobs had run.
+fn has_left_migration(tables: &Tables, revision: &StackRevision) -> bool {
+    is_reverted_deploy(revision) && tables.entries_of(revision.id).iter().any(|entry| has_run_job(entry))
+}
+
+/// Names the secrets that the revision has rotated, if its revert has kept them.
+fn describe_kept_secrets(tables: &Tables, revision: &StackRevision) -> Option<String> {
+    if !is_reverted_deploy(revision) || !revision.policy.keeps_secrets {
+        return None;
+    }
+    let mut names = BTreeSet::new();
+    for entry in tables.entries_of(revision.id) {
+        if let (Some(before), Some(after)) = (&entry.before, &entry.after) {
+            names.extend(rotated_secrets(before, after).map(str::to_owned));
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "Because of --keep-secrets, the revert has kept the new value of {}.",
+        name_list(names.into_iter().collect())
+    ))
 }

@@ -9,7 +9,7 @@ use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence}
 use super::dependencies::{Dependencies, needed_in_stack, removed_dependency, removed_external, without_tasks};
 use super::disks;
 use super::other_changes::change_before;
-use super::reverts::reverted_migration;
+use super::reverts::incomplete_revert;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
     rollback_before_errors,
@@ -70,7 +70,7 @@ pub(super) fn likely_cause(
     let may_blame_change = !awaits_correction && !follows_node_loss(tables, url);
     let mut release = None;
     if may_blame_change {
-        release = reverted_migration(tables, service, since).or_else(|| release_before_errors(tables, service, since));
+        release = incomplete_revert(tables, service, since).or_else(|| release_before_errors(tables, service, since));
     }
     let onset = first_reported(check, fault).min(since);
     if release.is_none() && may_blame_change {

@@ -401,7 +401,7 @@ impl AvailabilityRules<'_> {
         if !has_run {
             return None;
         }
-        let release = reverts::reverted_migration(tables, service, since)
+        let release = reverts::incomplete_revert(tables, service, since)
             .or_else(|| rollbacks::release_of_stack(tables, service, since));
         if release.is_some() || self.absent_server(tables).is_some() {
             return release;

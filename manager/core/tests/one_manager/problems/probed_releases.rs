@@ -1,13 +1,16 @@
 //! An atomic release that breaks a probed site fails, and gives one message.
 
 use shoal_proto::model::{
-    FailingRoute, HealthReport, ProbeFault, ProbeFinding, ProbeVerdict, RevisionId, RevisionState, Rule, ServiceSpec,
+    ControlRequest, FailingRoute, HealthReport, Id, ProbeFault, ProbeFinding, ProbeVerdict, Release, ReleasePolicy,
+    ReleaseTarget, RevisionId, RevisionState, Rule, SecretOrConfigId, SecretOrConfigKind, ServiceSpec, StackSpecs,
 };
 
 use super::advice::probed;
 use super::causes::expect;
 use super::incidents::with_volume;
 use super::{SITE, Swarm, assert_no_output, in_stack, service, with_routes};
+use crate::routes::labels;
+use crate::secrets;
 
 fn site(image: &str) -> ServiceSpec {
     probed(in_stack("shop", "web", service(image, 1)))
@@ -143,6 +146,53 @@ fn a_site_that_the_revert_does_not_repair_is_critical() {
         swarm.recorded(),
         [(Rule::ReleaseFailed, true), (Rule::RouteErrors, true)]
     );
+}
+
+/// Releases the site with this value of its secret, as `up --keep-secrets` does.
+fn release_secret(swarm: &mut Swarm, value: &str) {
+    let kind = SecretOrConfigKind::Secret;
+    let mut web = site("web");
+    let reference = secrets::reference(kind, SecretOrConfigId::from_random(0), "key", "key");
+    web.task.container.secrets_and_configs = vec![reference];
+    let mut secret = secrets::spec("key", value.as_bytes());
+    secret.labels = labels("com.docker.stack.namespace=shop");
+    let release = Box::new(Release {
+        id: RevisionId::from_random(swarm.host.plane.tables().index().into()),
+        stack: "shop".to_owned(),
+        policy: ReleasePolicy {
+            is_atomic: true,
+            keeps_secrets: true,
+            ..ReleasePolicy::default()
+        },
+        target: ReleaseTarget::Specs(StackSpecs {
+            secrets_and_configs: vec![(kind, secret)],
+            services: vec![(web, Vec::new())],
+            ..StackSpecs::default()
+        }),
+    });
+    swarm.host.request(ControlRequest::Release { release }).unwrap();
+    swarm.wait(30);
+}
+
+#[test]
+fn a_secret_that_the_revert_has_kept_is_named_as_the_cause() {
+    let mut swarm = Swarm::new();
+    swarm.set_label("shoal.alert-delay", "10s").unwrap();
+    release_secret(&mut swarm, "right");
+    release_secret(&mut swarm, "wrong");
+    report_verdict(&mut swarm, Some(finding()));
+    swarm.wait(60);
+    assert_eq!(
+        swarm.recorded(),
+        [(Rule::ReleaseFailed, true), (Rule::RouteErrors, true)]
+    );
+    let records = swarm.announced();
+    for record in &records {
+        let cause = &record.problem.cause;
+        assert!(cause.contains("the revert has kept the new value of key."), "{cause}");
+    }
+    let fix = &records[1].problem.fix;
+    assert_eq!(fix.split('`').nth(1), Some("shoal up --keep-secrets"), "{fix}");
 }
 
 #[test]
