@@ -91,8 +91,20 @@ fn a_directory_with_a_pinned_mount_namespace_can_be_bound() {
     let fixture = Fixture::on_v2();
     // This keeper has a mount namespace of its own, which ends with it.
     let keeper = fixture.keeper.info().unwrap().pid.to_string();
-    let script = r#"mkdir "$0" && mount -t tmpfs --make-private tmpfs "$0" && cd "$0" && touch ns &&
-        unshare --mount=ns true && mkdir disk && mount -t tmpfs tmpfs disk && echo found >disk/name"#;
+    // The kernel pins a mount namespace only in one with a lower ID. Linux 6.18 gives each CPU its own range of IDs, so
+    // only the CPU that created the keeper's namespace is sure to give a higher one.
+    let script = r#"set -e
+        mkdir "$0"
+        mount -t tmpfs --make-private tmpfs "$0"
+        cd "$0"
+        touch ns
+        for cpu in $(seq 0 $(($(nproc --all) - 1))); do
+            if taskset --cpu-list "$cpu" unshare --mount=ns true; then break; fi
+        done
+        mountpoint --quiet ns
+        mkdir disk
+        mount -t tmpfs tmpfs disk
+        echo found >disk/name"#;
     let mut command = std::process::Command::new("nsenter");
     command
         .args(["--mount", "--target", &keeper, "sh", "-c", script])
