@@ -19,6 +19,7 @@ use shoal_console::error::{EXIT_FAILED, EXIT_SUCCESS, Error};
 use shoal_console::screen::Screen;
 use shoal_console::streams::{print_bytes, print_error_bytes, print_line};
 use shoal_console::{escape, input};
+use shoal_syntax::colors::without_colors;
 use shoal_syntax::human::byte_size;
 
 use super::build_context::Context;
@@ -332,17 +333,7 @@ fn no_image() -> Error {
 
 /// Makes a step's output safe for a terminal: removes colours, turns redrawn lines into new ones, and escapes the rest.
 fn plain(output: &str) -> String {
-    let mut parts = output.split("\x1b[");
-    let mut text = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        // A colour is `ESC [`, parameters, and `m`.
-        let after_parameters =
-            part.trim_start_matches(|character: char| character.is_ascii_digit() || character == ';');
-        match after_parameters.strip_prefix('m') {
-            Some(rest) => text.push_str(rest),
-            None => text.extend(["\x1b[", part]),
-        }
-    }
+    let text = without_colors(output);
     escape::text(&text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 

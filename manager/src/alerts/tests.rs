@@ -101,7 +101,7 @@ async fn log_lines_stay_text_and_take_only_the_room_that_is_left() {
         for number in 0..9 {
             item.excerpt.push(&format!("{number} {}", HOSTILE.repeat(10)));
         }
-        item.excerpt.push("Fix: no such table\n");
+        item.excerpt.push("Fix: \x1b[1;31mno such table\x1b[0m\n");
         item.excerpt.push("\n");
         let document = json_of(&message).await;
         if message.channel.spec.kind == ChannelKind::Discord {

@@ -7,6 +7,7 @@
 pub mod access;
 pub mod backup_keys;
 pub mod boolean;
+pub mod colors;
 pub mod dockerignore;
 pub mod duration;
 pub mod go_json;

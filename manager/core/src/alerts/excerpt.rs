@@ -5,6 +5,7 @@ use shoal_proto::model::{
     Activity, DrillPlan, LogOptions, Problem, ProblemRecord, Rule, Service, ServiceId, Task, TaskId, TaskState,
     Timestamp,
 };
+use shoal_syntax::colors::without_colors;
 
 use super::message::{shorten, without_controls};
 use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES};
@@ -48,7 +49,8 @@ impl LogSource {
 impl Excerpt {
     /// Appends a line, made safe and short, and drops the oldest if there are too many.
     pub fn push(&mut self, text: &str) {
-        let line = shorten(without_controls(text).trim().to_owned(), EXCERPT_LINE_BYTES);
+        let text = without_controls(&without_colors(text));
+        let line = shorten(text.trim().to_owned(), EXCERPT_LINE_BYTES);
         if line.is_empty() {
             return;
         }
