@@ -24,8 +24,8 @@ pub struct Leaf {
     /// When the certificate of its issuer expires, if the chain has that. Certificates further up may be cross-signatures
     /// that clients do not need.
     pub(crate) issuer_not_after: Option<Timestamp>,
-    /// A public CA issued it, and the chain lacks the issuer's certificate. Public CAs never sign with a root, so
-    /// clients need that certificate. A private CA may do so, and its chains are not judged.
+    /// The chain lacks the issuer's certificate, although it has others or a public CA issued it. Public CAs never sign
+    /// with a root. A private CA may do so, and its certificate alone is therefore not judged.
     pub(crate) lacks_intermediate: bool,
     /// The issuer's name in DER.
     issuer: Vec<u8>,
@@ -62,13 +62,14 @@ impl Leaf {
         let mut has_intermediate = false;
         for other in &chain {
             if let Ok((_, other)) = parse_x509_certificate(other)
-                && other.subject().as_raw() == parsed.issuer().as_raw()
+                && is_issued_by(&parsed, &other)
             {
                 issuer_not_after = issuer_not_after.max(Some(timestamp(other.validity().not_after)));
                 has_intermediate |= other.issuer().as_raw() != other.subject().as_raw();
             }
         }
-        let lacks_intermediate = is_public(&parsed) && issuer_not_after.is_none();
+        let needs_issuer = is_public(&parsed) || chain.iter().any(|other| other != der);
+        let lacks_intermediate = needs_issuer && issuer_not_after.is_none();
         let mut names = Vec::new();
         let alternative_names: &[GeneralName<'_>] = match parsed.subject_alternative_name() {
             Ok(Some(extension)) => extension.value.general_names.as_slice(),
@@ -150,6 +151,28 @@ impl Leaf {
             ))
         }
     }
+}
+
+/// A CA may keep its name when it gets a new key, so the keys' identifiers must match too, if both are stated.
+fn is_issued_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
+    if issuer.subject().as_raw() != certificate.issuer().as_raw() {
+        return false;
+    }
+    let wanted = certificate
+        .extensions()
+        .iter()
+        .find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
+            _ => None,
+        });
+    let offered = issuer
+        .extensions()
+        .iter()
+        .find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier),
+            _ => None,
+        });
+    wanted.zip(offered).is_none_or(|(wanted, offered)| wanted == offered)
 }
 
 /// A certificate without an extended key usage is for any purpose.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rcgen::{CertificateParams, CustomExtension, DnType, Issuer, KeyPair, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use shoal_manager_core::routes::certificates::starting_point;
 use shoal_manager_core::routes::{Leaf, certificate_status};
 use shoal_proto::model::{
@@ -177,6 +177,35 @@ fn a_public_certificate_without_its_intermediate_has_a_problem() {
     ] {
         let mut params = CertificateParams::new(["a.com".to_owned()]).unwrap();
         params.custom_extensions = extensions;
+        params.not_after = date_time_ymd(2030, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        let leaf = params.signed_by(&key, &issuer).unwrap().pem();
+        let mut host = swarm();
+        put(&mut host, "tls", &format!("{leaf}{chain}{}", key.serialize_pem())).unwrap();
+        create(&mut host, "web", "a.com:80 shoal.route.certificate=tls").unwrap();
+        let mut parse = |secret: &SecretOrConfig| Leaf::parse(secret.spec.data.reveal());
+        let status = certificate_status(host.plane.tables(), "a.com", host.now, &mut parse).unwrap();
+        assert_eq!(status.problem.contains("fullchain.pem"), is_incomplete, "{status:?}");
+    }
+}
+
+#[test]
+fn a_chain_from_another_issuer_has_a_problem() {
+    let authority = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().unwrap();
+        (params.self_signed(&key).unwrap().pem(), Issuer::new(params, key))
+    };
+    let (own_chain, issuer) = authority("issuer");
+    for (chain, is_incomplete) in [
+        (own_chain, false),
+        (authority("other").0, true),
+        (authority("issuer").0, true),
+    ] {
+        let mut params = CertificateParams::new(["a.com".to_owned()]).unwrap();
+        params.use_authority_key_identifier_extension = true;
         params.not_after = date_time_ymd(2030, 1, 1);
         let key = KeyPair::generate().unwrap();
         let leaf = params.signed_by(&key, &issuer).unwrap().pem();
