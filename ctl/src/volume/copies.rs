@@ -154,6 +154,8 @@ fn status(volume: &NodeVolume, style: &Style) -> Vec<&'static str> {
         if matches!(style, Style::Table) {
             status.extend(kept_as(&volume.name));
         }
+    } else if matches!(style, Style::Table) && is_dropped_by_service(records) {
+        status.push("no service mounts it");
     }
     if records.iter().any(|record| record.node_removed) {
         status.push("node removed");
@@ -161,6 +163,11 @@ fn status(volume: &NodeVolume, style: &Style) -> Vec<&'static str> {
         status.push("not listed by node");
     }
     status
+}
+
+/// Returns whether services have used the copy, but none does now. The containers of their earlier tasks may remain.
+fn is_dropped_by_service(records: &[VolumeRecord]) -> bool {
+    records.iter().any(|record| !record.user.is_empty()) && !records.iter().any(|record| record.in_use)
 }
 
 /// Describes a copy that a restore or a failover has kept. Only its name marks it, as it does for a prune.
@@ -191,6 +198,23 @@ mod tests {
             };
             assert_eq!(status(&volume, &Style::Table).join(", "), in_table);
             assert_eq!(status(&volume, &Style::Json), ["unused"]);
+        }
+    }
+
+    #[test]
+    fn the_table_marks_a_volume_that_its_service_has_dropped() {
+        for (in_use, in_table) in [(true, ""), (false, "no service mounts it")] {
+            let volume = NodeVolume {
+                containers: vec!["db.1.stopped".to_owned()],
+                records: vec![VolumeRecord {
+                    user: "db.1".to_owned(),
+                    in_use,
+                    ..VolumeRecord::default()
+                }],
+                ..NodeVolume::default()
+            };
+            assert_eq!(status(&volume, &Style::Table).join(", "), in_table);
+            assert!(status(&volume, &Style::Json).is_empty());
         }
     }
 }
