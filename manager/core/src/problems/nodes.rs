@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState, Rule, Service, Severity, SubjectKind};
+use shoal_proto::model::{
+    Availability, HealthReport, Node, NodeId, NodeState, Role, Rule, Service, Severity, SubjectKind,
+};
 
 use super::check::{AVAILABILITY, Check, Key, SharedCause, Subject, Suspect, sentence, subject};
 use super::disks;
@@ -99,10 +101,45 @@ fn is_retired(node: &Node) -> bool {
     node.spec.availability == Availability::Drain && node.manager.is_none()
 }
 
+/// Returns whether the node is a manager that has removed itself from Raft, as it does when it leaves the swarm. A worker
+/// leaves without telling the managers.
+pub(super) fn has_left(node: &Node) -> bool {
+    is_away(node) && node.role == Role::Manager && node.spec.role == Role::Manager && node.manager.is_none()
+}
+
+fn locks_at_restart(tables: &Tables, node: &Node) -> bool {
+    node.manager.is_some() && tables.cluster().is_some_and(|cluster| cluster.spec.autolock_managers)
+}
+
+/// Returns the cause of a node's silence, and the advice that brings the node back.
+fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
+    let name = display_name(node);
+    let rejoin = |role: &str| {
+        format!(
+            "`shoal swarm join-token {role}` prints the command that joins it again. Run that on {name}, and then \
+             `shoal status` for the next step."
+        )
+    };
+    if has_left(node) {
+        let cause = "It has left the managers without being demoted, so `shoal swarm leave` was probably run on it.";
+        return (cause.to_owned(), rejoin("manager"));
+    }
+    let mut cause = format!("The leader receives no heartbeats from it ({}).", node.status.message);
+    let mut fix = daemon_advice(tables, node);
+    if locks_at_restart(tables, node) {
+        cause += " With autolock, a manager that has restarted stays locked.";
+        fix = format!(
+            "If it has restarted, run `shoal swarm unlock` on {name}. `shoal swarm unlock-key` on another manager prints \
+             the key. {fix}"
+        );
+    }
+    let role = if node.manager.is_some() { "manager" } else { "worker" };
+    (cause, format!("{fix} If it has left the swarm, {}", rejoin(role)))
+}
+
 fn daemon_advice(tables: &Tables, node: &Node) -> String {
     let name = display_name(node);
-    let has_autolock = tables.cluster().is_some_and(|cluster| cluster.spec.autolock_managers);
-    let unlock = if has_autolock && node.manager.is_some() {
+    let unlock = if locks_at_restart(tables, node) {
         ", and then `shoal swarm unlock` there"
     } else {
         ""
@@ -173,7 +210,7 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     } else {
         "not connected"
     };
-    let mut cause = format!("The leader receives no heartbeats from it ({}).", status.message);
+    let (mut cause, mut fix) = explain_silence(tables, node);
     let homed_here: Vec<_> = tables
         .backup_records()
         .filter(|record| record.home == Some(node.id))
@@ -184,11 +221,9 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     } else {
         String::new()
     };
-    let mut fix = daemon_advice(tables, node);
     if tables.services().any(|service| tables.route_spec(service.id).is_some()) {
         fix += " If visitors are sent to this node, take it out of DNS or the load balancer meanwhile.";
     }
-    fix += " If it has left the swarm, join it again, and `shoal status` shows the next step.";
     if is_in_maintenance(node) {
         fix += &format!(
             " It is in maintenance, so its tasks with local data wait for it; {}.",

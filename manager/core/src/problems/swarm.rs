@@ -340,6 +340,11 @@ fn check_quorum(check: &mut Check<'_>) {
         let only_unreachable = Key::new(Subject::Node(*id), Rule::ManagerUnreachable);
         nodes::loss(check.tables, *id).unwrap_or(only_unreachable)
     });
+    let departure = || {
+        let node = check.tables.nodes().find(|node| nodes::has_left(node))?;
+        nodes::loss(check.tables, node.id)
+    };
+    let explanation = explanation.or_else(departure);
     let cause = format!(
         "The leader reaches {reachable} of {}, including itself.",
         counted(voters, "manager")

@@ -7,6 +7,7 @@ mod coincidences;
 mod excerpts;
 mod fixes;
 mod incidents;
+mod managers;
 mod probed_releases;
 mod rate_limits;
 mod rejoined;

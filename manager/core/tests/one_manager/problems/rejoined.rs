@@ -43,7 +43,12 @@ fn rejoined(label: &str, volumes: &[&str]) -> Swarm {
     report_volumes(&mut swarm, worker(), WORKER_SESSION, &["data"]);
     swarm.is_worker_up = false;
     swarm.wait(200);
-    assert!(swarm.announced()[0].problem.fix.contains("join it again"));
+    assert!(
+        swarm.announced()[0]
+            .problem
+            .fix
+            .contains("`shoal swarm join-token worker`")
+    );
     swarm.host.input(Input::AdmitNode {
         id: RequestId(902),
         node: new_node(),
