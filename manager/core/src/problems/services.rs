@@ -682,7 +682,7 @@ impl AvailabilityRules<'_> {
         let mut tasks = check.tables.service_tasks(service.id);
         // `slots` has only the failures of the current spec.
         let precedes_update = outcome == Some(RunOutcome::Failed) && self.slots.failed.is_empty();
-        let (title, cause) = match outcome {
+        let (title, mut cause) = match outcome {
             Some(RunOutcome::Failed) if precedes_update => (
                 format!("The last run of job {name} failed"),
                 describe_earlier_failure(check.tables, service),
@@ -721,6 +721,10 @@ impl AvailabilityRules<'_> {
         } else {
             self.failure_advice(check.tables)
         };
+        if let Some((suspicion, cleanup)) = task_fixes::for_interrupted_run(&service.spec, &self.slots.failed) {
+            cause = format!("{cause} {suspicion}");
+            fix = format!("{fix} {cleanup}");
+        }
         if !task_fixes::has_retry(&fix, name) {
             fix = format!("{fix} {}", rerun_advice(name));
         }

@@ -19,6 +19,9 @@ use crate::reconcile::scheduler::evaluate_filters;
 use crate::store::mounts::{data_paths, writes_local_data};
 use crate::store::{Slot, Tables};
 
+/// The exit codes of a program that SIGKILL or SIGTERM has ended.
+const KILLED_CODES: [i32; 2] = [137, 143];
+
 /// Returns the fix for a task that its node's state keeps from starting.
 pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
     if task.status.state != TaskState::Rejected || may_quote_environment(task) {
@@ -259,6 +262,22 @@ pub(super) fn for_slow_start(spec: &ServiceSpec, task: &Task) -> String {
 /// Returns whether the fix already has the command that starts a new task.
 pub(super) fn has_retry(fix: &str, name: &str) -> bool {
     fix.contains(&format!("`shoal service update --force {name}`"))
+}
+
+/// Returns the cause and the fix if a job with data has failed differently since one of its tasks was killed.
+pub(super) fn for_interrupted_run(job: &ServiceSpec, failed: &[&Task]) -> Option<(String, String)> {
+    let was_killed = |task: &Task| task.status.exit.is_some_and(|exit| KILLED_CODES.contains(&exit.code));
+    let last = failed.iter().max_by_key(|task| task.status.timestamp)?;
+    if !writes_local_data(&job.task) || was_killed(last) || !failed.iter().any(|task| was_killed(task)) {
+        return None;
+    }
+    let cause = "An earlier task was killed, and may have left a lock file or unfinished work.".to_owned();
+    let fix = format!(
+        "If the logs show such a leftover, remove it: `shoal service run {} COMMAND` runs a command with the \
+         job's volumes.",
+        job.name
+    );
+    Some((cause, fix))
 }
 
 /// Returns the fix for a constraint that no node meets. A service with mounts gets none, because it might then start

@@ -331,6 +331,16 @@ fn next_status(task: &Task, image: &str, now: Timestamp) -> Option<TaskStatus> {
         }
         TaskState::Running if image.contains("done") => TaskState::Complete,
         _ if image.contains("hang") => TaskState::Preparing,
+        TaskState::Running if image == "leaves-lock" => {
+            let code = if task.failures == 0 { 137 } else { 1 };
+            return Some(TaskStatus {
+                exit: Some(TaskExit {
+                    code,
+                    oom_killed: false,
+                }),
+                ..TaskStatus::new(TaskState::Failed, "", now)
+            });
+        }
         TaskState::Running if image.contains("crash") || image.contains("leak") => {
             let exit = Some(TaskExit {
                 code: 137,

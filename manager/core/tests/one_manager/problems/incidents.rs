@@ -469,3 +469,28 @@ fn a_run_that_the_user_has_stopped_is_described_as_stopped() {
     assert_eq!(records.len(), 1, "{records:#?}");
     assert!(records[0].problem.cause.contains("was stopped"), "{records:#?}");
 }
+
+#[test]
+fn a_job_that_fails_after_a_kill_may_have_left_a_lock() {
+    for (image, has_hint) in [("leaves-lock", true), ("crash", false)] {
+        let mut swarm = Swarm::new();
+        let mut job = with_volume(service(image, 1));
+        job.mode = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 1,
+        };
+        swarm.create(job);
+        swarm.wait(60);
+        let problem = &swarm.announced()[0].problem;
+        assert_eq!(
+            problem.cause.contains("An earlier task was killed"),
+            has_hint,
+            "{problem:?}"
+        );
+        assert_eq!(
+            problem.fix.contains("`shoal service run web COMMAND`"),
+            has_hint,
+            "{problem:?}"
+        );
+    }
+}
