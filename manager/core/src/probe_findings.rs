@@ -15,6 +15,7 @@ pub(crate) fn outcome(probe: &RouteProbe, finding: &ProbeFinding) -> String {
         ProbeFault::Timeout => format!("gets no answer from task {task} in {:?}", probe.timeout()),
         ProbeFault::Status(300..=399) => format!("is redirected in a loop by task {task}"),
         ProbeFault::Status(status) => format!("gets status {status} from task {task}"),
+        ProbeFault::Connection if task.is_empty() => "finds no task that is ready".to_owned(),
         ProbeFault::Connection => format!("cannot connect to task {task}, loses the connection, or gets invalid HTTP"),
         ProbeFault::NoSignInService if !task.is_empty() => {
             "gets 404, a 5xx status or no answer from the sign-in service, so nobody is admitted".to_owned()

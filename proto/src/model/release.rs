@@ -4,7 +4,7 @@
 //! services that it changes, each as a [`RevisionEntry`] with the spec before and after. A release that fails may be
 //! *reverted*, which returns the services to their earlier specs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,9 +36,9 @@ pub struct StackRevision {
     /// When `state` began.
     pub since: Timestamp,
     pub failure: Option<ReleaseFailure>,
-    /// The services whose routes must pass their probes for the release to succeed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub probed_services: Vec<String>,
+    /// The URLs of the routes whose probes must pass for the release to succeed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub judged_routes: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,13 +38,13 @@ pub struct ProbeFinding {
     pub fault: ProbeFault,
 }
 
-/// What the probes of a service's routes have shown to a release that waits for them. There is none while they are
-/// undecided.
+/// What the probes of a route have shown to a release that waits for them. There is none while they are undecided.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeVerdict {
     pub release: RevisionId,
     pub service: ServiceId,
-    /// `None` if all routes have passed.
+    pub url: String,
+    /// `None` if the route has passed.
     pub failure: Option<ProbeFinding>,
 }
 
@@ -53,7 +53,7 @@ pub enum ProbeFault {
     Slow,
     Timeout,
     Status(u16),
-    /// The connection could not be opened, or ended before the answer did.
+    /// The route has no task, or the connection could not be opened or ended before the answer did.
     Connection,
     /// The proxy lacks the service of `forward-auth`, and so admits nobody.
     NoSignInService,

@@ -182,6 +182,9 @@ pub(crate) const ROUTE_PROBE_RETRY_TICKS: u64 = 4;
 /// The probes in a row that a route must pass for a release. One is too few for a site that fails every other request.
 pub(crate) const RELEASE_PROBE_PASSES: u32 = 3;
 
+/// A route with more tasks must pass once for each, but at most this often, which takes 20 seconds.
+pub(crate) const RELEASE_PROBE_PASSES_MAX: u32 = 10;
+
 /// For how many ticks a route may fail before it fails a release: 30 seconds. A new task may answer with errors until it
 /// has warmed up, and a server that it needs may be away for a moment.
 pub(crate) const RELEASE_PROBE_PATIENCE_TICKS: u64 = 15;

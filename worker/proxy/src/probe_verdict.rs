@@ -2,7 +2,7 @@
 
 use shoal_proto::model::{ProbeFault, ProbeFinding, RevisionId};
 
-use crate::limits::{RELEASE_PROBE_PASSES, RELEASE_PROBE_PATIENCE_TICKS};
+use crate::limits::{RELEASE_PROBE_PASSES, RELEASE_PROBE_PASSES_MAX, RELEASE_PROBE_PATIENCE_TICKS};
 
 /// The probes of one route since a release began to wait for them.
 #[derive(Debug)]
@@ -15,8 +15,7 @@ pub(crate) struct ReleaseProbes {
     failure: Option<ProbeFinding>,
 }
 
-/// The worse of two states is the greater.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
     Passed,
     Undecided,
@@ -53,10 +52,12 @@ impl ReleaseProbes {
         }
     }
 
-    pub(crate) fn progress(&self) -> Progress {
+    /// The probes ask the route's `tasks` in turn, and each must have passed.
+    pub(crate) fn progress(&self, tasks: usize) -> Progress {
+        let tasks = u32::try_from(tasks).unwrap_or(u32::MAX);
         if self.failure.is_some() {
             Progress::Failed
-        } else if self.passes >= RELEASE_PROBE_PASSES {
+        } else if self.passes >= tasks.clamp(RELEASE_PROBE_PASSES, RELEASE_PROBE_PASSES_MAX) {
             Progress::Passed
         } else {
             Progress::Undecided
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     /// Each letter is the outcome of one tick's probe: a pass, a slow answer or an error.
-    fn progress_after(outcomes: &str) -> Progress {
+    fn progress_after(outcomes: &str, tasks: usize) -> Progress {
         let mut probes = ReleaseProbes::new(RevisionId::from_random(1), 0);
         for (now, letter) in (1..).zip(outcomes.chars()) {
             let fault = match letter {
@@ -90,7 +91,7 @@ mod tests {
             });
             probes.add(finding.as_ref(), now);
         }
-        probes.progress()
+        probes.progress(tasks)
     }
 
     #[test]
@@ -104,7 +105,14 @@ mod tests {
             ("PEPEPEPEPEPEPEPE", Progress::Failed),
             ("PPPPPPPPPPPPPPEEEE", Progress::Undecided),
         ] {
-            assert_eq!(progress_after(outcomes), expected, "{outcomes}");
+            assert_eq!(progress_after(outcomes, 1), expected, "{outcomes}");
         }
+    }
+
+    #[test]
+    fn each_of_up_to_ten_tasks_must_pass() {
+        assert_eq!(progress_after("PPPPP", 6), Progress::Undecided);
+        assert_eq!(progress_after("PPPPPP", 6), Progress::Passed);
+        assert_eq!(progress_after("PPPPPPPPPP", 100), Progress::Passed);
     }
 }

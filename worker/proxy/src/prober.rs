@@ -46,9 +46,19 @@ impl Prober {
         let mut due = Vec::new();
         let rules = table.services_probed_by(node).flat_map(|(_, _, rules)| rules);
         for rule in rules.filter(|rule| should_probe(table, rule)) {
+            // Outside a release, a route without tasks is left to the leader, which knows whether its service is asleep,
+            // stopped or broken.
+            let has_tasks = !rule.upstream.backends.load().is_empty();
+            if !has_tasks && rule.service.probed_release.is_none() {
+                continue;
+            }
             let route = self.routes.entry(rule.counters.name.clone()).or_default();
             route.seen_at = now;
             route.set_release(rule.service.probed_release, now);
+            if !has_tasks {
+                route.miss(&rule.counters.name, now);
+                continue;
+            }
             if let Some(running) = &mut route.running
                 && let Ok(outcome) = running.try_recv()
             {
@@ -77,24 +87,30 @@ impl Prober {
         }
     }
 
-    /// Judges each service for which a release waits by its worst route. A route that gets no probes has passed.
+    /// Judges each probed route for which a release waits. One that this service does not serve now has passed.
     fn verdicts(&self, table: &Table, node: NodeId) -> Vec<ProbeVerdict> {
         let mut verdicts = Vec::new();
         for (service, record, rules) in table.services_probed_by(node) {
             let Some(release) = record.probed_release else { continue };
-            let worst = rules
-                .iter()
-                .filter(|rule| should_probe(table, rule))
-                .filter_map(|rule| self.routes.get(&rule.counters.name)?.for_release.as_ref())
-                .max_by_key(|probes| probes.progress());
-            if worst.is_none_or(|probes| probes.progress() != Progress::Undecided) {
+            for rule in rules.iter().filter(|rule| rule.options.probe.is_some()) {
+                let url = &rule.counters.name;
+                let route = self.routes.get(url).filter(|_| should_probe(table, rule));
+                let probes = route.and_then(|route| route.for_release.as_ref());
+                let tasks = rule.upstream.backends.load().len();
+                if probes.is_some_and(|probes| probes.progress(tasks) == Progress::Undecided) {
+                    continue;
+                }
                 verdicts.push(ProbeVerdict {
                     release,
                     service,
-                    failure: worst.and_then(ReleaseProbes::failure).cloned(),
+                    url: url.clone(),
+                    failure: probes.and_then(ReleaseProbes::failure).cloned(),
                 });
             }
         }
+        // If there are too many, the failures are kept.
+        verdicts.sort_by_key(|verdict| verdict.failure.is_none());
+        verdicts.truncate(ROUTE_PROBE_FINDINGS_MAX);
         verdicts
     }
 
@@ -129,6 +145,21 @@ impl ProbedRoute {
         }
     }
 
+    /// Counts a tick without a task as a failed probe, but only for the release.
+    fn miss(&mut self, url: &str, now: u64) {
+        self.running = None;
+        self.latest = None;
+        self.reported = None;
+        let finding = ProbeFinding {
+            url: url.to_owned(),
+            task: String::new(),
+            fault: ProbeFault::Connection,
+        };
+        if let Some(probes) = &mut self.for_release {
+            probes.add(Some(&finding), now);
+        }
+    }
+
     /// Takes a probe's outcome. Of two faults in a row, the milder one is reported, so a single failure never is.
     fn finish(&mut self, outcome: Option<ProbeFinding>, now: u64) {
         self.running = None;
@@ -150,8 +181,7 @@ impl ProbedRoute {
     }
 }
 
-/// Returns whether a route has a probe, and a visitor's request would now go to one of its tasks. A route without
-/// tasks is left to the leader, which knows whether its service is asleep, stopped or broken.
+/// Returns whether a route has a probe, and a visitor's request would now go to its service.
 fn should_probe(table: &Table, rule: &Arc<Rule>) -> bool {
     if rule.options.probe.is_none() || rule.options.only_redirects(&rule.route) {
         return false;
@@ -163,7 +193,7 @@ fn should_probe(table: &Table, rule: &Arc<Rule>) -> bool {
     let is_serving = host
         .rule(&format!("{}/", rule.route.path))
         .is_some_and(|serving| Arc::ptr_eq(serving, rule));
-    is_serving && host.pause.is_none() && !rule.upstream.backends.load().is_empty()
+    is_serving && host.pause.is_none()
 }
 
 #[cfg(test)]

@@ -85,10 +85,11 @@ impl Probers {
     }
 }
 
-/// Returns the release that waits for the service's probes: for their verdict, or to see its revert work.
+/// Returns the release that waits for the service's probes: for their verdict, or to see its revert work. One that
+/// does not judge them counts too, so that the next release knows whether it has repaired the site.
 pub(super) fn probed_release(tables: &Tables, service: ServiceId) -> Option<RevisionId> {
     let spec = &tables.service(service)?.spec;
     let release = tables.watching_release(spec)?;
     let is_waiting = matches!(release.state, RevisionState::Monitoring | RevisionState::Reverting);
-    (is_waiting && release.probed_services.contains(&spec.name)).then_some(release.id)
+    is_waiting.then_some(release.id)
 }

@@ -126,7 +126,7 @@ impl Routes {
         let prober = self.probers.choose(tables, suspects, id);
         let after = service_record(tables, suspects, id).map(|record| ServiceRecord {
             prober,
-            probed_release: probed_release(tables, id),
+            probed_release: prober.and_then(|_| probed_release(tables, id)),
             ..record
         });
         let before = match self.table.0.get(&RouteKey::Service(id)) {

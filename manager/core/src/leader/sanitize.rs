@@ -124,6 +124,9 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
     }
     report.route_probes.truncate(HEALTH_ENTRIES_MAX);
     report.probe_verdicts.truncate(HEALTH_ENTRIES_MAX);
+    for verdict in &mut report.probe_verdicts {
+        truncate_text(&mut verdict.url);
+    }
     let failures = report
         .probe_verdicts
         .iter_mut()

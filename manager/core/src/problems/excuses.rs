@@ -10,7 +10,7 @@ use crate::limits::{
     ERROR_RATE_LINGERS, MAINTENANCE_RECOVERY, MAINTENANCE_REPORT_LAG, RELEASE_VERDICT_WAIT, REVERT_SETTLE,
 };
 use crate::predicates::{has_run_for, is_lost};
-use crate::releases::probed_sites::probe_failure;
+use crate::releases::probed_sites::{answers_for, has_outlasted_revert};
 use crate::store::Tables;
 
 /// Returns until when a route's errors are excused. `services` are its own and those that it may need. `is_current`
@@ -49,21 +49,24 @@ pub(super) fn for_tasks<'a>(
 pub(super) fn for_released_site(check: &Check<'_>, service: &Service) -> Option<Timestamp> {
     let tables = check.tables;
     let onset = check.route_symptom.map_or(check.now, |(_, since)| since);
-    let judged = tables.watching_release(&service.spec).filter(|release| {
-        release.state == RevisionState::Monitoring && release.probed_services.contains(&service.spec.name)
-    });
-    let verdict_due = judged.map(|release| release.since.max(onset) + RELEASE_VERDICT_WAIT);
-    let revert_seen = reverted_for_probe_at(tables, service).map(|at| at + REVERT_SETTLE);
-    verdict_due.max(revert_seen)
+    let release = tables.watching_release(&service.spec);
+    if let Some(release) = release.filter(|release| answers_for(tables, release, service))
+        && matches!(release.state, RevisionState::Monitoring | RevisionState::Reverting)
+    {
+        return Some(release.since.max(onset) + RELEASE_VERDICT_WAIT);
+    }
+    repaired_by_revert_at(tables, service).map(|at| at + REVERT_SETTLE)
 }
 
-/// Returns when the revert began, or else ended, of the stack's last release that a probe has failed.
-pub(super) fn reverted_for_probe_at(tables: &Tables, service: &Service) -> Option<Timestamp> {
+/// Returns when the revert began, or else ended, of the last failed release that answered for the site. Returns `None`
+/// if a site still failed after it.
+pub(super) fn repaired_by_revert_at(tables: &Tables, service: &Service) -> Option<Timestamp> {
     let revisions = tables.stack_revisions(service.spec.stack()?);
     let failed = revisions
         .iter()
-        .rfind(|revision| revision.failure.as_ref().and_then(probe_failure).is_some())?;
-    matches!(failed.state, RevisionState::Reverting | RevisionState::Reverted).then_some(failed.since)
+        .rfind(|revision| revision.failure.is_some() && answers_for(tables, revision, service))?;
+    let is_reverted = matches!(failed.state, RevisionState::Reverting | RevisionState::Reverted);
+    (is_reverted && !has_outlasted_revert(failed)).then_some(failed.since)
 }
 
 fn latest_phase<'a>(check: &Check<'_>, services: impl Iterator<Item = &'a Service>) -> Option<MaintenancePhase> {

@@ -13,10 +13,10 @@ use super::rollbacks::{Suspicion, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
 use crate::explain::remedies::up_command;
-use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, ROUTE_DOWN_DELAY, SLOW_START};
+use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_VERDICT_WAIT, ROUTE_DOWN_DELAY, SLOW_START};
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
-use crate::releases::probed_sites::probe_failure;
+use crate::releases::probed_sites::{has_outlasted_revert, probe_failure};
 use crate::store::Tables;
 
 /// A lower bound on a task's creation time that excludes no task.
@@ -216,10 +216,16 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         // The failed spec stays in place, so wait a minute: the same trouble may turn into a crash loop, which says
         // more.
         finding.delay = Duration::from_mins(1);
-        // So does the problem of a site that still fails.
-        if probe_failure(failure).is_some() {
-            finding.expected_until = *since + ROUTE_DOWN_DELAY;
-        }
+    }
+    if probe_failure(failure).is_none() {
+        return;
+    }
+    if *state == RevisionState::Reverting {
+        // The revert shows whether the release was the cause.
+        finding.expected_until = *since + RELEASE_VERDICT_WAIT;
+    } else if *state == RevisionState::Failed || has_outlasted_revert(revision) {
+        // The problem of a site that still fails says more.
+        finding.expected_until = *since + ROUTE_DOWN_DELAY;
     }
 }
 
@@ -285,6 +291,12 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
             (_, None) => continue,
         };
         cause += &format!(" {}: {change}.", entry.name);
+    }
+    if has_outlasted_revert(revision) {
+        cause += " It still failed after the revert, so the cause may be another.";
+        let fix = "`shoal status` shows the site's problem, if it remains. Once the site works, deploy again, as with \
+                   `shoal up` in the project's directory.";
+        return (cause, fix.to_owned());
     }
     let fix = format!(
         "Correct or undo that change in the project's files, and deploy again, as with `shoal up` in its directory. \

@@ -216,11 +216,21 @@ fn relate_to_nodes(
 /// Returns whether to ignore the rate of a route whose probe, if it has one, reports no fault.
 fn is_outdated(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate) -> bool {
     let has_probe = is_watched(check.tables, service, url);
-    let reverted_at = excuses::reverted_for_probe_at(check.tables, service);
-    let follows_revert = !rate.is_down && reverted_at.is_some_and(|at| check.now.since(at) < ERROR_RATE_LINGERS);
-    follows_revert
+    follows_revert(check, service, url, rate)
         || (has_probe && is_left_over(check, service, url, rate))
         || follows_ended_outage(check, service, url, rate)
+}
+
+/// Returns whether the rate may only count the errors of a release that has been reverted. A quiet site stays marked as
+/// down after them, because no request has succeeded since.
+fn follows_revert(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate) -> bool {
+    let tables = check.tables;
+    let record = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
+    if rate.is_down && record.is_some_and(|record| record.end.is_none()) {
+        return false;
+    }
+    let reverted_at = excuses::repaired_by_revert_at(tables, service);
+    reverted_at.is_some_and(|at| check.now.since(at) < ERROR_RATE_LINGERS)
 }
 
 /// Returns whether the rate may only count the errors of an outage during which the service was changed. A node

@@ -49,8 +49,8 @@ pub(crate) fn release(
     dry_run(pending.fork(), random.clone(), reports, release)?;
     let mut admitted = store(pending, random, release)?;
     homes::settle(pending, random, reports, release, &mut admitted)?;
-    let failing_sites = probed_sites::choose_services(pending, probes, release.id);
-    admitted.warnings.extend(failing_sites);
+    let exempt_sites = probed_sites::choose_routes(pending, probes, release.id);
+    admitted.warnings.extend(exempt_sites);
     for (entry, _) in &admitted.entries {
         admitted.warnings.extend(create_held(pending, random, entry));
     }

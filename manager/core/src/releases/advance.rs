@@ -17,7 +17,7 @@ use shoal_proto::model::{
 
 use super::apply::{self, Direction};
 use super::history::{abandon, end_revert, set_state};
-use super::probed_sites::{self, ProbeReports};
+use super::probed_sites::{self, ProbeReports, Recovery};
 use super::{canary, newer_data, one_off, progress};
 use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
@@ -369,7 +369,8 @@ impl ReleaseStep<'_> {
         }
     }
 
-    /// Ends the revert once the reverted services are ready or have failed, or once it has waited long enough.
+    /// Ends the revert once the reverted services are ready and their sites work, once either has failed, or once it has
+    /// waited long enough.
     fn watch_revert(&mut self) {
         let may_wait = self.elapsed < self.revision.policy.timeout.unwrap_or(REVERT_WAIT).min(REVERT_WAIT);
         let mut problems = Vec::new();
@@ -384,6 +385,12 @@ impl ReleaseStep<'_> {
         }
         if let Some(problem) = problems.first() {
             self.add_to_reason(problem);
+        } else {
+            match probed_sites::judge_revert(self.pending.tables(), self.reports, self.revision, self.pending.now()) {
+                Recovery::Unknown if may_wait => return,
+                Recovery::Unknown | Recovery::Recovered => {}
+                Recovery::Failing(clause) => self.add_to_reason(&clause),
+            }
         }
         end_revert(self.pending, self.revision.id);
     }

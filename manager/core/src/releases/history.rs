@@ -3,6 +3,7 @@
 //! A *revision* records one release of a stack. It has an *entry* for each service that the release changes, with the
 //! specs before and after.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
@@ -42,7 +43,7 @@ pub(super) fn next_revision(pending: &PendingState, id: RevisionId, stack: &str)
         state: RevisionState::Recorded,
         since: pending.now(),
         failure: None,
-        probed_services: Vec::new(),
+        judged_routes: BTreeSet::new(),
     }
 }
 

@@ -1,20 +1,20 @@
 //! Judges an atomic release by the probes of its stack's sites. A release can break a site although every task keeps
 //! running, as with a wrong password for its database.
 //!
-//! The release answers only for the sites that had a probe and worked when it began. A new site may need a manual step
+//! The release answers only for the routes that had a probe and worked when it began. A new site may need a manual step
 //! before it works, and a release that tries to repair a site must not be undone for failing to. The node that probes a
-//! service decides when its routes have passed or failed, and reports that as a *verdict*.
+//! route decides when it has passed or failed, and reports that as a *verdict*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    HealthReport, NodeId, ProbeFault, ProbeFinding, ProbeVerdict, ReleaseFailure, RevisionId, RevisionState, Service,
-    StackRevision, TaskState, Timestamp,
+    HealthReport, NodeId, ProbeFault, ProbeFinding, ProbeVerdict, ReleaseFailure, RevisionId, RevisionState,
+    RouteProbe, Service, ServiceId, ServiceSpec, StackRevision, TaskState, Timestamp,
 };
 
 use crate::labels::routes::effective_routes;
-use crate::limits::{RELEASE_VERDICT_WAIT, REVERT_SETTLE};
+use crate::limits::{RELEASE_VERDICT_WAIT, REVERT_PROBE_WAIT, REVERT_SETTLE};
 use crate::names::task_name;
 use crate::predicates::is_live;
 use crate::probe_findings::{outcome, probe_path};
@@ -24,6 +24,9 @@ use crate::versions::can_store;
 
 /// The start of the reason of every failure that this module finds.
 const REASON_START: &str = "the probe of ";
+
+/// Follows a route's URL in the reason of a failure, if the revert has not repaired that route.
+const STILL_FAILS: &str = " still fails after the revert";
 
 /// What the leader has heard from the nodes' probes.
 #[derive(Clone, Copy, Default)]
@@ -39,22 +42,51 @@ impl<'a> ProbeReports<'a> {
         self.by_node.into_iter().flat_map(BTreeMap::values)
     }
 
-    fn is_failing(self, url: &str) -> bool {
-        let mut findings = self.all().flat_map(|report| &report.route_probes);
-        findings.any(|finding| finding.url == url && finding.fault != ProbeFault::Slow)
+    fn failing_urls(self) -> BTreeSet<&'a str> {
+        self.all()
+            .flat_map(|report| &report.route_probes)
+            .filter(|finding| finding.fault != ProbeFault::Slow)
+            .map(|finding| finding.url.as_str())
+            .collect()
     }
 
     /// Two nodes report while the probes move from one to the other. A failure then counts.
-    fn verdict(self, release: RevisionId, service: &Service) -> Option<&'a ProbeVerdict> {
-        self.all()
-            .flat_map(|report| &report.probe_verdicts)
-            .filter(|verdict| verdict.release == release && verdict.service == service.id)
-            .max_by_key(|verdict| verdict.failure.is_some())
+    fn verdicts(self, release: RevisionId) -> BTreeMap<(ServiceId, &'a str), &'a ProbeVerdict> {
+        let mut verdicts = BTreeMap::new();
+        let reported = self.all().flat_map(|report| &report.probe_verdicts);
+        for verdict in reported.filter(|verdict| verdict.release == release) {
+            let key = (verdict.service, verdict.url.as_str());
+            if verdict.failure.is_some() || !verdicts.contains_key(&key) {
+                verdicts.insert(key, verdict);
+            }
+        }
+        verdicts
     }
 }
 
-/// Records the services for which a new release answers. Returns a warning for each site that fails already.
-pub(super) fn choose_services(pending: &mut PendingState, reports: ProbeReports<'_>, id: RevisionId) -> Vec<String> {
+/// Why a route's probe cannot judge a release.
+#[derive(Clone, Copy)]
+enum Exemption {
+    Failing,
+    Down,
+    Asleep,
+    ScaledToZero,
+}
+
+impl Exemption {
+    fn warning(self, url: &str) -> String {
+        let reason = match self {
+            Self::Failing => "has failed its last probes",
+            Self::Down => "has no running task",
+            Self::Asleep => "is asleep",
+            Self::ScaledToZero => "gets 0 replicas",
+        };
+        format!("WARNING: {url} {reason}, so its probe does not judge this release; check the site afterwards")
+    }
+}
+
+/// Records the routes for which a new release answers. Returns a warning for each service with a probe that is exempt.
+pub(super) fn choose_routes(pending: &mut PendingState, reports: ProbeReports<'_>, id: RevisionId) -> Vec<String> {
     let tables = pending.tables();
     let Some(revision) = tables.revision(id).filter(|revision| revision.policy.is_atomic) else {
         return Vec::new();
@@ -62,46 +94,97 @@ pub(super) fn choose_services(pending: &mut PendingState, reports: ProbeReports<
     if !can_store(tables, FormatVersion::V17) {
         return Vec::new();
     }
-    let mut chosen = BTreeSet::new();
-    let mut working_urls = BTreeSet::new();
+    let before = routes_before(tables, reports, revision);
+    if before.is_empty() {
+        return Vec::new();
+    }
+    let mut judged = BTreeSet::new();
     let mut warnings = Vec::new();
-    for service in tables.stack_services(&revision.stack) {
-        let name = &service.spec.name;
-        let routes = tables.route_spec(service.id).into_iter();
-        let urls: Vec<String> = routes
-            .flat_map(|routes| routes.probes())
-            .map(|(route, _)| route.to_string())
-            .collect();
-        let Some(first_url) = urls.first() else { continue };
-        let is_removed = tables.entry_named(id, name).is_some_and(|entry| entry.after.is_none());
-        let is_failing = urls.iter().any(|url| reports.is_failing(url)) || is_down(tables, service);
-        if is_failing && !inherits_failure(tables, revision, name) {
-            if !is_removed {
-                warnings.push(format!(
-                    "WARNING: {first_url} fails already, so its probe does not judge this release; check the site afterwards"
-                ));
+    for spec in released_specs(tables, revision).values() {
+        let current = tables.service_named(&spec.name).map(AsRef::as_ref);
+        let has_worked = current.is_some_and(|service| {
+            probes_of(tables, service).any(|(url, _)| before.get(&url).is_some_and(Option::is_none))
+        });
+        let mut warning = None;
+        for url in effective_routes(spec).to_tasks().map(ToString::to_string) {
+            // A renamed service takes the routes of the old one, and a site that has worked answers for its new names.
+            let exemption = match before.get(&url) {
+                Some(exemption) => *exemption,
+                None if has_worked => None,
+                None => continue,
+            };
+            if let Some(exemption) = exemption.or_else(|| without_tasks_after(current?, spec)) {
+                warning.get_or_insert_with(|| exemption.warning(&url));
+            } else {
+                judged.insert(url);
             }
-            continue;
         }
-        working_urls.extend(urls);
-        if !is_removed {
-            chosen.insert(name.clone());
-        }
+        warnings.extend(warning);
     }
-    // A renamed service takes the routes of the old one.
-    for entry in tables.entries_of(id) {
-        let routes = entry.after.as_deref().map(effective_routes).unwrap_or_default();
-        if routes
-            .probes()
-            .any(|(route, _)| working_urls.contains(&route.to_string()))
-        {
-            chosen.insert(entry.name.clone());
-        }
-    }
-    if !chosen.is_empty() {
-        pending.change(id, |revision| revision.probed_services = chosen.into_iter().collect());
+    if !judged.is_empty() {
+        pending.change(id, |revision| revision.judged_routes = judged);
     }
     warnings
+}
+
+fn probes_of<'a>(tables: &'a Tables, service: &Service) -> impl Iterator<Item = (String, &'a RouteProbe)> + use<'a> {
+    let routes = tables.route_spec(service.id).into_iter();
+    routes
+        .flat_map(|routes| routes.probes())
+        .map(|(route, probe)| (route.to_string(), probe))
+}
+
+/// Returns the URLs of the stack's probed routes, each with `None` if it works.
+fn routes_before(
+    tables: &Tables,
+    reports: ProbeReports<'_>,
+    revision: &StackRevision,
+) -> BTreeMap<String, Option<Exemption>> {
+    let failing = reports.failing_urls();
+    let inherited = inherited_routes(tables, revision);
+    let mut routes = BTreeMap::new();
+    for service in tables.stack_services(&revision.stack) {
+        for (url, _) in probes_of(tables, service) {
+            let exemption = if inherited.contains(&url) {
+                None
+            } else if is_down(tables, service) {
+                Some(Exemption::Down)
+            } else if failing.contains(url.as_str()) {
+                Some(Exemption::Failing)
+            } else {
+                None
+            };
+            routes.insert(url, exemption);
+        }
+    }
+    routes
+}
+
+/// Returns the specs that the stack has once the release has succeeded, except those of stopped services.
+fn released_specs(tables: &Tables, revision: &StackRevision) -> BTreeMap<String, ServiceSpec> {
+    let mut specs = BTreeMap::new();
+    for service in tables.stack_services(&revision.stack) {
+        specs.insert(service.spec.name.clone(), service.spec.clone());
+    }
+    for entry in tables.entries_of(revision.id) {
+        match entry.after.as_deref() {
+            Some(spec) => specs.insert(entry.name.clone(), spec.clone()),
+            None => specs.remove(&entry.name),
+        };
+    }
+    specs.retain(|_, spec| !spec.is_stopped());
+    specs
+}
+
+/// Says why the service will have no task to probe once it has the spec. A change of its tasks wakes it.
+fn without_tasks_after(service: &Service, spec: &ServiceSpec) -> Option<Exemption> {
+    if service.is_asleep() && service.spec.task == spec.task {
+        Some(Exemption::Asleep)
+    } else if service.scale.is_none() && spec.mode.replicas() == Some(0) {
+        Some(Exemption::ScaledToZero)
+    } else {
+        None
+    }
 }
 
 /// Returns whether the service should run, but has no task to probe.
@@ -111,63 +194,112 @@ fn is_down(tables: &Tables, service: &Service) -> bool {
     !is_idle && !tasks.any(|task| is_live(task) && task.status.state == TaskState::Running)
 }
 
-/// Returns whether the site's failure may only be that of the previous release, which this one supersedes, or whose
+/// Returns the routes whose failure may only be that of the previous release, which this one supersedes, or whose
 /// revert the probes have not seen yet.
-fn inherits_failure(tables: &Tables, revision: &StackRevision, service: &str) -> bool {
+fn inherited_routes(tables: &Tables, revision: &StackRevision) -> BTreeSet<String> {
     let revisions = tables.stack_revisions(&revision.stack);
     let Some(previous) = revisions.iter().rfind(|older| older.number < revision.number) else {
-        return false;
+        return BTreeSet::new();
     };
     let is_undone = matches!(previous.state, RevisionState::Superseded | RevisionState::Reverted);
     let is_recent = revision.meta.created_at.since(previous.since) < REVERT_SETTLE;
-    is_undone && is_recent && previous.probed_services.iter().any(|name| name == service)
+    if is_undone && is_recent && !has_outlasted_revert(previous) {
+        previous.judged_routes.clone()
+    } else {
+        BTreeSet::new()
+    }
+}
+
+/// Returns whether the release answers for one of the service's routes.
+pub(crate) fn answers_for(tables: &Tables, revision: &StackRevision, service: &Service) -> bool {
+    !revision.judged_routes.is_empty()
+        && probes_of(tables, service).any(|(url, _)| revision.judged_routes.contains(&url))
 }
 
 /// Judges a release that is being monitored. It is `Ready` if a verdict has not come in time, because
 /// a node's broken proxy must not stop every release.
 pub(super) fn judge(tables: &Tables, reports: ProbeReports<'_>, revision: &StackRevision, now: Timestamp) -> Readiness {
+    if revision.judged_routes.is_empty() {
+        return Readiness::Ready;
+    }
     let waits_from = reports.since.max(revision.since + revision.policy.monitor);
+    let may_wait = now.since(waits_from) < RELEASE_VERDICT_WAIT;
+    let verdicts = reports.verdicts(revision.id);
     let mut state = Readiness::Ready;
-    for name in &revision.probed_services {
-        let Some(service) = tables.service_named(name) else {
+    for service in tables.stack_services(&revision.stack) {
+        // Someone may have taken the service's tasks away on purpose since the release began.
+        if service.spec.is_stopped() || without_tasks_after(service, &service.spec).is_some() {
             continue;
-        };
-        match reports.verdict(revision.id, service) {
-            Some(verdict) => {
-                if let Some(failure) = verdict
-                    .failure
-                    .as_ref()
-                    .and_then(|finding| describe(tables, service, finding))
-                {
-                    return Readiness::Failed(failure);
+        }
+        for (url, probe) in probes_of(tables, service).filter(|(url, _)| revision.judged_routes.contains(url)) {
+            match verdicts.get(&(service.id, url.as_str())) {
+                Some(verdict) => {
+                    if let Some(finding) = &verdict.failure {
+                        return Readiness::Failed(describe(tables, service, probe, finding));
+                    }
                 }
-            }
-            None => {
-                let has_probes = tables.route_spec(service.id).is_some_and(|routes| routes.has_probes());
-                if has_probes && now.since(waits_from) < RELEASE_VERDICT_WAIT {
-                    state = Readiness::Pending(format!("waiting for the probe of {name}"));
-                }
+                None if may_wait => state = Readiness::Pending(format!("waiting for the probe of {url}")),
+                None => {}
             }
         }
     }
     state
 }
 
-fn describe(tables: &Tables, service: &Service, finding: &ProbeFinding) -> Option<ReleaseFailure> {
+fn describe(tables: &Tables, service: &Service, probe: &RouteProbe, finding: &ProbeFinding) -> ReleaseFailure {
     let url = &finding.url;
-    let mut probes = tables.route_spec(service.id)?.probes();
-    let (_, probe) = probes.find(|(route, _)| route.to_string() == *url)?;
     let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
     let task = live.find(|task| task_name(task) == finding.task);
-    Some(ReleaseFailure {
+    ReleaseFailure {
         service: service.spec.name.clone(),
         task: task.map(|task| task.id),
         reason: format!("{REASON_START}{url}{} {}", probe_path(probe), outcome(probe, finding)),
-    })
+    }
+}
+
+/// Whether the sites work again after a revert.
+pub(super) enum Recovery {
+    Recovered,
+    Unknown,
+    /// It has the clause to add to the failure's reason.
+    Failing(String),
+}
+
+/// Judges a revert whose services are ready.
+pub(super) fn judge_revert(
+    tables: &Tables,
+    reports: ProbeReports<'_>,
+    revision: &StackRevision,
+    now: Timestamp,
+) -> Recovery {
+    let mut failing = reports.failing_urls().into_iter();
+    let Some(url) = failing.find(|url| revision.judged_routes.contains(*url)) else {
+        return Recovery::Recovered;
+    };
+    let mut ready_at = revision.since;
+    for entry in tables.entries_of(revision.id) {
+        let Some(service) = tables.service_named(&entry.name) else {
+            continue;
+        };
+        for task in tables.service_tasks(service.id).filter(|task| is_live(task)) {
+            ready_at = ready_at.max(task.status.timestamp);
+        }
+    }
+    if now.since(ready_at) < REVERT_PROBE_WAIT {
+        Recovery::Unknown
+    } else {
+        Recovery::Failing(format!("{url}{STILL_FAILS}"))
+    }
 }
 
 /// Returns what the probe found, if a probe has failed the release. A revert may have added to the reason.
 pub(crate) fn probe_failure(failure: &ReleaseFailure) -> Option<&str> {
     let first_clause = failure.reason.split("; ").next()?;
     first_clause.starts_with(REASON_START).then_some(first_clause)
+}
+
+/// Returns whether a site still failed when the revision's revert ended.
+pub(crate) fn has_outlasted_revert(revision: &StackRevision) -> bool {
+    let failure = revision.failure.as_ref();
+    failure.is_some_and(|failure| failure.reason.ends_with(STILL_FAILS))
 }

@@ -267,7 +267,7 @@ pub(crate) fn for_write(write: &Write) -> FormatVersion {
         Write::Move { object, .. } if object.confinement.is_some() => V12,
         Write::Move { .. } => V5,
         Write::BackupRecord { object, .. } => for_backup_record(object),
-        Write::StackRevision { object, .. } if !object.probed_services.is_empty() => V17,
+        Write::StackRevision { object, .. } if !object.judged_routes.is_empty() => V17,
         Write::StackRevision { object, .. } => for_policy(&object.policy),
         Write::RevisionEntry { object, .. } if object.hooks.iter().any(|step| step.fresh_volumes) => V17,
         Write::RevisionEntry { object, .. } if object.fails_fast || object.is_kept => {

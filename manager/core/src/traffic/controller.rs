@@ -207,6 +207,11 @@ impl Controller {
             let (Some(settings), Some(current)) = (service.autoscale(), &service.scale) else {
                 continue;
             };
+            // A sleeping service gets no probes, and the release would succeed without their verdict.
+            let release = tables.watching_release(&service.spec);
+            if release.is_some_and(|release| !release.judged_routes.is_empty()) {
+                scaler.on_request(now);
+            }
             let load = self.samples.load(tables, service, &settings, now);
             let Some((replicas, reason)) = scaler.decide(&settings, current.replicas, &load, now) else {
                 continue;

@@ -147,7 +147,8 @@ impl Swarm {
         self.wait(2);
     }
 
-    fn release(&mut self, spec: ServiceSpec, is_atomic: bool) {
+    /// Releases the service in the stack `shop`, and returns the warnings.
+    fn release(&mut self, spec: ServiceSpec, is_atomic: bool) -> String {
         let release = Box::new(Release {
             id: RevisionId::from_random(self.host.plane.tables().index().into()),
             stack: "shop".to_owned(),
@@ -161,7 +162,11 @@ impl Swarm {
                 ..StackSpecs::default()
             }),
         });
-        self.host.request(ControlRequest::Release { release }).unwrap();
+        let reply = self.host.request(ControlRequest::Release { release });
+        let Ok(ControlReply::Revisions(views)) = reply else {
+            panic!("{reply:?}")
+        };
+        views[0].warnings.join("\n")
     }
 
     /// Makes the manager's proxy report that every request to these URLs fails.

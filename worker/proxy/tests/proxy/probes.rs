@@ -121,6 +121,25 @@ async fn a_release_gets_its_verdict_after_three_probes() {
 }
 
 #[tokio::test]
+async fn a_route_without_tasks_fails_a_release() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    let record = ServiceRecord {
+        probed_release: Some(RevisionId::from_random(1)),
+        ..probed(&proxy, "shop.test probe=/", &[])
+    };
+    proxy.put(1, record).await;
+    let request = ProxyRequest::Probe(NodeId::from_random(1));
+    // The first tick starts the 30 seconds.
+    for _ in 0..15 {
+        assert!(proxy.channel.call(&request).await.unwrap().probes.verdicts.is_empty());
+    }
+    let mut results = proxy.channel.call(&request).await.unwrap().probes;
+    let failure = results.verdicts.pop().unwrap().failure.unwrap();
+    assert_eq!((failure.fault, failure.task.as_str()), (ProbeFault::Connection, ""));
+    assert!(results.findings.is_empty());
+}
+
+#[tokio::test]
 async fn a_route_is_not_probed_while_it_sleeps_or_is_paused() {
     let spec = "shop.test probe=/";
     let mut proxy = start(spec, &[3]).await;

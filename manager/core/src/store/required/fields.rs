@@ -123,7 +123,7 @@ checked_fields! {
     VolumeRecord { id, meta, name, node, hostname, user, is_written, is_current, device, identity, fault }
     Home { id, meta, service, stack, node, hostname, paths, paths_elsewhere }
     VolumeUser { service, service_name, stack, slot }
-    StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure, probed_services }
+    StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure, judged_routes }
     RevisionEntry { id, meta, revision, name, before, after, hooks, stage, fails_fast, is_kept }
     ReleasePolicy { is_atomic, monitor, timeout, keeps_secrets, keeps_failed, is_compose }
     ReleaseFailure { service, task, reason }

@@ -1,14 +1,19 @@
 //! An atomic release that breaks a probed site fails, and gives one message.
 
+use std::collections::BTreeMap;
+
+use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ControlRequest, FailingRoute, HealthReport, Id, ProbeFault, ProbeFinding, ProbeVerdict, Release, ReleasePolicy,
-    ReleaseTarget, RevisionId, RevisionState, Rule, SecretOrConfigId, SecretOrConfigKind, ServiceSpec, StackSpecs,
+    ControlRequest, FailingRoute, HealthReport, Id, LoadReport, ProbeFault, ProbeFinding, ProbeVerdict, Release,
+    ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rule, SecretOrConfigId, SecretOrConfigKind, ServiceSpec,
+    StackSpecs,
 };
 
 use super::advice::probed;
-use super::causes::expect;
+use super::causes::{expect, labelled};
 use super::incidents::with_volume;
-use super::{SITE, Swarm, assert_no_output, in_stack, service, with_routes};
+use super::{OTHER_SITE, SITE, Swarm, WORKER_SESSION, assert_no_output, in_stack, service, with_routes, worker};
+use crate::host::{SESSION, node};
 use crate::routes::labels;
 use crate::secrets;
 
@@ -55,6 +60,7 @@ fn report_verdict(swarm: &mut Swarm, failure: Option<ProbeFinding>) {
     let verdict = ProbeVerdict {
         release: probed_release(swarm).unwrap(),
         service: swarm.host.plane.tables().service_named("shop_web").unwrap().id,
+        url: SITE.to_owned(),
         failure: failure.clone(),
     };
     swarm.report(HealthReport {
@@ -71,7 +77,20 @@ fn release_broken(swarm: &mut Swarm, spec: ServiceSpec) {
     swarm.wait(30);
     assert_eq!(state(swarm), RevisionState::Monitoring);
     report_verdict(swarm, Some(finding()));
-    swarm.wait(15);
+    swarm.wait(5);
+}
+
+/// Reports that the probe passes again, and waits until the revert has ended.
+fn recover(swarm: &mut Swarm) {
+    swarm.report(HealthReport::default());
+    swarm.wait(10);
+    assert_eq!(state(swarm), RevisionState::Reverted);
+}
+
+/// Returns the URLs for which the last release answers.
+fn judged(swarm: &Swarm) -> Vec<String> {
+    let revision = swarm.host.plane.tables().stack_revisions("shop").pop().unwrap();
+    revision.judged_routes.iter().cloned().collect()
 }
 
 fn state(swarm: &Swarm) -> RevisionState {
@@ -93,17 +112,17 @@ fn a_release_that_breaks_its_site_is_reverted() {
     let mut broken = site("web:2");
     broken.task.container.env.push("PASSWORD=hunter2".to_owned());
     release_broken(&mut swarm, broken);
-    assert_eq!(state(&swarm), RevisionState::Reverted);
+    recover(&mut swarm);
     assert_eq!(image(&swarm), "web:1");
     assert_eq!(probed_release(&swarm), None);
 
-    // The visitors' errors stay in the nodes' reports for some minutes.
+    // The visitors' errors stay in the nodes' reports for some minutes, and a quiet site remains marked as down.
     swarm.report(HealthReport {
         failing_routes: vec![FailingRoute {
             service: "shop_web".to_owned(),
             url: SITE.to_owned(),
-            error_percent: 60,
-            is_down: false,
+            error_percent: 100,
+            is_down: true,
             is_refused: false,
         }],
         ..HealthReport::default()
@@ -131,9 +150,8 @@ fn a_release_of_the_database_answers_for_the_site() {
     release(&mut swarm, database("db:2"));
     swarm.wait(20);
     report_verdict(&mut swarm, Some(finding()));
-    swarm.wait(15);
-    assert_eq!(state(&swarm), RevisionState::Reverted);
-    swarm.report(HealthReport::default());
+    swarm.wait(5);
+    recover(&mut swarm);
     expect(&mut swarm, "shop_db: changed image from db:1 to db:2", "shoal up");
 }
 
@@ -141,11 +159,23 @@ fn a_release_of_the_database_answers_for_the_site() {
 fn a_site_that_the_revert_does_not_repair_is_critical() {
     let mut swarm = running(site("web:1"));
     release_broken(&mut swarm, site("web:2"));
-    swarm.wait(40);
-    assert_eq!(
-        swarm.recorded(),
-        [(Rule::ReleaseFailed, true), (Rule::RouteErrors, true)]
-    );
+    swarm.wait(45);
+    assert_eq!(swarm.recorded(), [(Rule::RouteErrors, true)]);
+    swarm.wait(90);
+    let records = swarm.announced();
+    let failure = records.iter().find(|record| record.problem.rule == Rule::ReleaseFailed);
+    let cause = &failure.unwrap().problem.cause;
+    assert!(cause.ends_with("so the cause may be another."), "{cause}");
+}
+
+#[test]
+fn a_site_that_the_revert_has_not_repaired_does_not_judge_the_next_release() {
+    let mut swarm = running(site("web:1"));
+    release_broken(&mut swarm, site("web:2"));
+    swarm.wait(25);
+    assert_eq!(state(&swarm), RevisionState::Reverted);
+    release(&mut swarm, site("web:3"));
+    assert!(judged(&swarm).is_empty());
 }
 
 /// Releases the site with this value of its secret, as `up --keep-secrets` does.
@@ -181,17 +211,9 @@ fn a_secret_that_the_revert_has_kept_is_named_as_the_cause() {
     release_secret(&mut swarm, "right");
     release_secret(&mut swarm, "wrong");
     report_verdict(&mut swarm, Some(finding()));
-    swarm.wait(60);
-    assert_eq!(
-        swarm.recorded(),
-        [(Rule::ReleaseFailed, true), (Rule::RouteErrors, true)]
-    );
-    let records = swarm.announced();
-    for record in &records {
-        let cause = &record.problem.cause;
-        assert!(cause.contains("the revert has kept the new value of key."), "{cause}");
-    }
-    let fix = &records[1].problem.fix;
+    swarm.wait(200);
+    swarm.assert_outage("the revert has kept the new value of key.");
+    let fix = &swarm.announced()[0].problem.fix;
     assert_eq!(fix.split('`').nth(1), Some("shoal up --keep-secrets"), "{fix}");
 }
 
@@ -200,10 +222,11 @@ fn a_release_right_after_a_revert_is_judged_and_raises_no_outage() {
     let mut swarm = running(site("web:1"));
     release_broken(&mut swarm, site("web:2"));
     release(&mut swarm, site("web:3"));
+    assert_eq!(judged(&swarm), [SITE]);
     report_verdict(&mut swarm, None);
     swarm.wait(60);
     assert_eq!(state(&swarm), RevisionState::Succeeded);
-    assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, false)]);
+    assert_eq!(swarm.recorded(), []);
 }
 
 #[test]
@@ -249,8 +272,66 @@ fn only_a_site_that_still_fails_is_not_judged() {
             swarm.report(HealthReport::default());
         }
         release(&mut swarm, site("web:2"));
+        assert!(
+            probed_release(&swarm).is_some(),
+            "the next release needs a fresh finding"
+        );
         swarm.wait(20);
-        assert_eq!(probed_release(&swarm).is_some(), has_recovered);
         assert_eq!(state(&swarm) == RevisionState::Monitoring, has_recovered);
     }
+}
+
+#[test]
+fn a_failing_route_does_not_exempt_the_other_routes_of_its_service() {
+    let two_names = |image| with_routes(&[OTHER_SITE, SITE], site(image));
+    let mut swarm = running(two_names("web:1"));
+    report_finding(&mut swarm);
+    let warnings = swarm.release(two_names("web:2"), true);
+    assert!(
+        warnings.starts_with(&format!("WARNING: {SITE} has failed")),
+        "{warnings}"
+    );
+    assert_eq!(judged(&swarm), [OTHER_SITE]);
+}
+
+#[test]
+fn a_release_warns_if_it_scales_a_probed_site_to_zero() {
+    let mut swarm = running(site("web"));
+    let warnings = swarm.release(probed(in_stack("shop", "web", service("web", 0))), true);
+    assert!(warnings.contains("gets 0 replicas"), "{warnings}");
+    swarm.wait(20);
+    assert_eq!(state(&swarm), RevisionState::Succeeded);
+}
+
+/// Lets time pass while both nodes report that there are no requests. Returns whether the site then sleeps.
+fn sleeps_after(swarm: &mut Swarm, seconds: u64) -> bool {
+    for _ in 0..seconds {
+        for (node, session) in [(node(), SESSION), (worker(), WORKER_SESSION)] {
+            let tasks = swarm.host.plane.tables().node_tasks(node);
+            let report = LoadReport {
+                requests: Some(BTreeMap::new()),
+                cpu: tasks.map(|task| (task.id, 0)).collect(),
+                ..LoadReport::default()
+            };
+            swarm.host.input(Input::Load { node, session, report });
+        }
+        swarm.wait(1);
+    }
+    let site = swarm.host.plane.tables().service_named("shop_web").unwrap();
+    site.scale.as_ref().unwrap().replicas == 0
+}
+
+#[test]
+fn a_site_stays_awake_until_its_verdict_and_a_sleeping_one_gives_a_warning() {
+    let sleepy = |image| labelled("autoscale", "0-2", labelled("autoscale.idle", "5s", site(image)));
+    let mut swarm = running(sleepy("web:1"));
+    assert!(sleeps_after(&mut swarm, 30));
+
+    release(&mut swarm, sleepy("web:2"));
+    assert!(!sleeps_after(&mut swarm, 30));
+    report_verdict(&mut swarm, None);
+    assert!(sleeps_after(&mut swarm, 30));
+
+    let warnings = swarm.release(in_stack("shop", "db", service("db", 1)), true);
+    assert!(warnings.contains("is asleep"), "{warnings}");
 }
