@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use shoal_manager_core::backups;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, Availability, BackupAction, BackupRecord, ControlError, ControlReply, ControlRequest, DataWork,
@@ -287,6 +288,26 @@ fn the_standby_follows_failure_domains_and_drains_without_a_gap() {
     swarm.wait_until("the copy is deleted", |swarm| {
         standbys(swarm).is_empty() && backup_record(swarm).is_none()
     });
+}
+
+#[test]
+fn a_standby_copy_whose_node_no_longer_meets_a_constraint_is_a_problem() {
+    let mut swarm = start(7, labelled(STANDBY_MANUAL_FAILOVER), "");
+    let problems = |swarm: &Swarm| {
+        let record = backup_record(swarm).unwrap();
+        format!(
+            "{:?}",
+            backups::problems(swarm.tables().unwrap(), record, swarm.world.now())
+        )
+    };
+    assert_eq!(problems(&swarm), "[]");
+    let only_home = format!("node.hostname==h{}", swarm.copies()[0].0);
+    swarm.update(|spec| spec.task.placement.constraints.push(only_home.clone()));
+    swarm.run_for(seconds(10));
+    assert_has(
+        &problems(&swarm),
+        &format!("does not meet the constraint '{only_home}'"),
+    );
 }
 
 #[test]

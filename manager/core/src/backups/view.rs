@@ -15,6 +15,7 @@ use super::assignments::repository;
 use super::risk::{DAMAGE_WARNING, age, has_failed_verification};
 use super::slot::users_of;
 use super::{drill, standby, switch, warnings};
+use crate::constraint::first_unmet;
 use crate::labels::backups::{BackupSettings, StandbySettings, late_after};
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
 use crate::names::{node_name, utc};
@@ -318,8 +319,24 @@ fn snapshot_problem(
     let late = is_late.then(|| format!("the standby copy is late: it is {age} old"));
     failed
         .or(late)
+        .or_else(|| unmet_constraint(slot, record, standby.copy.node))
         .or_else(|| warning(record, Activity::Standby))
         .or_else(|| slot.left_out_of_group())
+}
+
+/// Describes a copy on a node where its task may not run, unless another copy is already being made.
+fn unmet_constraint(slot: &BackedUpSlot<'_>, record: &BackupRecord, node: NodeId) -> Option<String> {
+    if record.next_standby.is_some() {
+        return None;
+    }
+    let node = slot.tables.node(node)?;
+    let mut tasks = slot.slots.next.iter();
+    let constraint = tasks.find_map(|task| first_unmet(&task.spec.placement.constraints, node))?;
+    Some(format!(
+        "a failover would be refused, because the standby copy's node {} does not meet the constraint '{constraint}': \
+         give that node or another what the constraint asks for",
+        node_name(slot.tables, node.id)
+    ))
 }
 
 /// Returns the notes for the explanation of a service.
