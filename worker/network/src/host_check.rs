@@ -332,11 +332,10 @@ fn port_problem(
     let is_denied = !found.is_empty() && found.iter().all(|verdict| verdict.denied);
     let denies_by_default =
         chains.iter().any(|chain| chain.input && chain.drops_by_policy) || tables.iter().any(has_deny_all_rule);
-    let is_accepted = tables
-        .iter()
-        .flat_map(|table| table.chains.values())
-        .flatten()
-        .any(admits);
+    let accepts = |table: &FoundTable| table.chains.values().flatten().any(&admits);
+    // A packet must pass every table, so a rule in one does not open a port that another closes.
+    let closes = |table: &FoundTable| (table.drops_by_policy || has_deny_all_rule(table)) && !accepts(table);
+    let is_accepted = tables.iter().any(accepts) && !tables.iter().filter(|table| !table.is_ipv6).any(closes);
     if is_denied {
         Some("a rule denies the port")
     } else if denies_by_default && !is_accepted {

@@ -388,7 +388,8 @@ fn check_report(check: &mut Check<'_>, node: NodeId, report: &HealthReport, name
         let fix = format!(
             "Allow that on {name}, for example with `ufw allow {ports}/tcp`. With firewalld, run \
              `firewall-cmd {add_ports} && firewall-cmd --permanent {add_ports}`. With iptables, run \
-             `iptables -I INPUT -p tcp -m multiport --dports {ports} -j ACCEPT`, and save the rules. \
+             `iptables -I INPUT -p tcp -m multiport --dports {ports} -j ACCEPT`. With Debian's nftables, run \
+             `nft 'insert rule inet filter input tcp dport {{ {ports} }} accept'`. Save those rules for the next boot. \
              `shoal status` lists any other node that needs the same."
         );
         let title = format!("The firewall of node {name} closes the ports of its routes");

@@ -83,6 +83,10 @@ pub(crate) struct FoundTable {
     pub(crate) chains: BTreeMap<String, Vec<FoundRule>>,
     /// The base chains of the input hook, in evaluation order.
     pub(crate) input: Vec<String>,
+    /// One of those chains has the policy to drop. A legacy table has a last rule instead.
+    pub(crate) drops_by_policy: bool,
+    /// The table sees no IPv4 packets.
+    pub(crate) is_ipv6: bool,
 }
 
 /// The decision on a port for the packets that match `path`.
@@ -417,6 +421,7 @@ mod tests {
         FoundTable {
             chains,
             input: vec!["input".to_owned()],
+            ..FoundTable::default()
         }
     }
 

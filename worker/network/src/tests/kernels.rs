@@ -146,3 +146,22 @@ fn only_a_nat_rule_for_all_clients_diverts_a_port() {
         host.run_nft("delete table ip old");
     }
 }
+
+#[test]
+fn a_rule_in_another_table_does_not_open_a_port() {
+    let fabric = Fabric::new(1);
+    let host = &fabric.hosts[0];
+    let add_table = |name: &str, rules: &str| {
+        host.run_nft(&format!(
+            "table {name} {{ chain input {{ type filter hook input priority 0; {rules}; }}; }}"
+        ));
+    };
+    let closed = || within(&host.namespace, || crate::blocked_ports(&[80])).unwrap().closed;
+    add_table("ip open", "policy accept; tcp dport 80 accept");
+    add_table("ip6 only6", "policy drop; tcp dport 22 accept");
+    assert!(closed().is_empty());
+    add_table("inet filter", "policy drop; tcp dport 22 accept");
+    assert_eq!(closed(), [80]);
+    host.run_nft("insert rule inet filter input tcp dport { 80,443 } accept");
+    assert!(closed().is_empty());
+}

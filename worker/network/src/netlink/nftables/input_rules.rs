@@ -45,11 +45,10 @@ fn foreign_rules(channel: &mut Channel, mut base_chains: Vec<&FoundChain>) -> io
     base_chains.sort_by_key(|chain| chain.priority);
     let mut tables: BTreeMap<(u8, &str), FoundTable> = BTreeMap::new();
     for base in base_chains {
-        tables
-            .entry((base.family, &base.table))
-            .or_default()
-            .input
-            .push(base.name.clone());
+        let table = tables.entry((base.family, &base.table)).or_default();
+        table.input.push(base.name.clone());
+        table.drops_by_policy |= base.drops_by_policy;
+        table.is_ipv6 = base.family == NFPROTO_IPV6;
     }
     for ((family, name), table) in &mut tables {
         for (chain, rule) in rules_of(channel, (*family, name), None)? {

@@ -74,6 +74,7 @@ impl EntryLayout {
         let [input_at, forward_at, _] = built_in_chains;
         let mut table = FoundTable {
             input: vec![input_at.to_string()],
+            is_ipv6: self.family == IpFamily::V6,
             ..FoundTable::default()
         };
         let mut at = 0;
