@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    Availability, HealthReport, Node, NodeId, NodeState, Role, Rule, Service, Severity, SubjectKind,
+    Availability, Departure, HealthReport, Node, NodeId, NodeState, Role, Rule, Service, Severity, SubjectKind,
 };
 
 use super::check::{AVAILABILITY, Check, Key, SharedCause, Subject, Suspect, sentence, subject};
@@ -132,6 +132,9 @@ fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
             "If it has restarted, run `shoal swarm unlock` on {name}. `shoal swarm unlock-key` on another manager prints \
              the key. {fix}"
         );
+    }
+    if node.status.departure == Some(Departure::Restart) {
+        fix += " If the daemon does not start after a change of its settings, `shoald --validate` names the mistake.";
     }
     let role = if node.manager.is_some() { "manager" } else { "worker" };
     (cause, format!("{fix} If it has left the swarm, {}", rejoin(role)))
