@@ -26,12 +26,19 @@ pub(super) async fn warn(client: &Client, stack: &str, changed: &BTreeSet<String
         if RULES_OF_RUNNING_SERVICES.contains(&problem.rule) || changed.contains(&problem.subject.service) {
             continue;
         }
+        // After a release, a site's errors may be older than the change of a server that has ended them.
+        if changed.is_empty() && problem.rule == Rule::RouteErrors && problem.subject.stack == stack {
+            warn_of(&problem.subject.service, &problem.title);
+        }
         let subjects = std::iter::once(&problem.subject).chain(&problem.affected);
         for ProblemSubject { name, .. } in subjects.filter(is_unchanged_service) {
-            note(&escape::line(&format!(
-                "WARNING: {name} is unchanged, and still has a problem: {}; see `shoal explain {name}`",
-                problem.title
-            )));
+            warn_of(name, &problem.title);
         }
     }
+}
+
+fn warn_of(service: &str, title: &str) {
+    note(&escape::line(&format!(
+        "WARNING: {service} is unchanged, and still has a problem: {title}; see `shoal explain {service}`"
+    )));
 }

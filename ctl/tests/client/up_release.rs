@@ -188,6 +188,10 @@ fn a_stack_that_is_up_to_date_names_its_failing_services() {
         crash_loop("shop", "web", "firing"),
         crash_loop("shop", "db", "recovering"),
         crash_loop("blog", "web", "firing"),
+        json!({
+            "Rule": "route_errors", "Severity": "critical", "State": "pending", "Title": "Requests fail",
+            "Subject": {"Kind": "route", "Name": "http://shop.test", "Service": "shop_site", "Stack": "shop"},
+        }),
     ];
     let fake = FakeDaemon::start(move |request| {
         ok(match request.path() {
@@ -209,6 +213,9 @@ fn a_stack_that_is_up_to_date_names_its_failing_services() {
     let warnings: Vec<&str> = stderr.lines().filter(|line| line.contains("has a problem")).collect();
     assert_eq!(
         warnings,
-        ["WARNING: shop_web is unchanged, and still has a problem: It keeps exiting; see `shoal explain shop_web`"]
+        [
+            "WARNING: shop_web is unchanged, and still has a problem: It keeps exiting; see `shoal explain shop_web`",
+            "WARNING: shop_site is unchanged, and still has a problem: Requests fail; see `shoal explain shop_site`"
+        ]
     );
 }
