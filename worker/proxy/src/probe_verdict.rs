@@ -33,11 +33,8 @@ impl ReleaseProbes {
     }
 
     pub(crate) fn add(&mut self, outcome: Option<&ProbeFinding>, now: u64) {
-        let failure = outcome.filter(|finding| match finding.fault {
-            ProbeFault::Timeout | ProbeFault::Status(_) | ProbeFault::Connection => true,
-            // A slow site still works, and a sign-in service may belong to another stack.
-            ProbeFault::Slow | ProbeFault::NoSignInService => false,
-        });
+        // A slow site still works.
+        let failure = outcome.filter(|finding| finding.fault != ProbeFault::Slow);
         if let Some(finding) = failure {
             self.passes = 0;
             if now - self.passed_at >= RELEASE_PROBE_PATIENCE_TICKS {

@@ -28,9 +28,13 @@ pub(crate) const RELEASE_VERDICT_WAIT: Duration = Duration::from_secs(90);
 /// seconds, and one that hangs takes as long.
 pub(crate) const REVERT_SETTLE: Duration = Duration::from_secs(30);
 
-/// How long a revert waits for a failing probe to pass, once the earlier specs run. A probe that hangs takes 10 seconds,
-/// and the next one up to 4 more.
-pub(crate) const REVERT_PROBE_WAIT: Duration = Duration::from_secs(15);
+/// How long a revert waits for the probes to pass, once the earlier specs run. A probe that hangs takes 10 seconds, and
+/// the ten that may have to follow it take 20.
+pub(crate) const REVERT_PROBE_WAIT: Duration = Duration::from_secs(30);
+
+/// How long the messages about a site wait for its release to fail, and again for the revert to end. Either may wait for
+/// `UNCHECKED_START`.
+pub(crate) const RELEASE_MESSAGE_WAIT: Duration = Duration::from_mins(2);
 
 /// How long a revert waits for the earlier specs to run. They stay in place afterwards.
 pub(crate) const REVERT_WAIT: Duration = Duration::from_secs(300);

@@ -7,7 +7,7 @@ use shoal_proto::model::{NodeId, RevisionState, Service, TaskState, Timestamp};
 
 use super::check::{Check, Maintenance, MaintenancePhase};
 use crate::limits::{
-    ERROR_RATE_LINGERS, MAINTENANCE_RECOVERY, MAINTENANCE_REPORT_LAG, RELEASE_VERDICT_WAIT, REVERT_SETTLE,
+    ERROR_RATE_LINGERS, MAINTENANCE_RECOVERY, MAINTENANCE_REPORT_LAG, RELEASE_MESSAGE_WAIT, REVERT_SETTLE,
 };
 use crate::predicates::{has_run_for, is_lost};
 use crate::releases::probed_sites::{answers_for, has_outlasted_revert};
@@ -53,7 +53,7 @@ pub(super) fn for_released_site(check: &Check<'_>, service: &Service) -> Option<
     if let Some(release) = release.filter(|release| answers_for(tables, release, service))
         && matches!(release.state, RevisionState::Monitoring | RevisionState::Reverting)
     {
-        return Some(release.since.max(onset) + RELEASE_VERDICT_WAIT);
+        return Some(release.since.max(onset) + RELEASE_MESSAGE_WAIT);
     }
     repaired_by_revert_at(tables, service).map(|at| at + REVERT_SETTLE)
 }

@@ -13,7 +13,7 @@ use super::rollbacks::{Suspicion, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
 use crate::explain::remedies::up_command;
-use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_VERDICT_WAIT, ROUTE_DOWN_DELAY, SLOW_START};
+use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_MESSAGE_WAIT, ROUTE_DOWN_DELAY, SLOW_START};
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
 use crate::releases::probed_sites::{has_outlasted_revert, probe_failure};
@@ -222,7 +222,7 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     }
     if *state == RevisionState::Reverting {
         // The revert shows whether the release was the cause.
-        finding.expected_until = *since + RELEASE_VERDICT_WAIT;
+        finding.expected_until = *since + RELEASE_MESSAGE_WAIT;
     } else if *state == RevisionState::Failed || has_outlasted_revert(revision) {
         // The problem of a site that still fails says more.
         finding.expected_until = *since + ROUTE_DOWN_DELAY;
@@ -300,8 +300,8 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
     }
     let fix = format!(
         "Correct or undo that change in the project's files, and deploy again, as with `shoal up` in its directory. \
-         `shoal service logs --since 24h {site}` shows the site's errors. If it only needs longer to start, give it a \
-         health check."
+         `shoal service logs --since 24h {site}` shows the site's errors. If the site or a server that it needs \
+         only takes longer to start, give that service a health check."
     );
     (cause, fix)
 }

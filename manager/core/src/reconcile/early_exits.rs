@@ -127,7 +127,7 @@ fn joins(tables: &Tables, joiner: &Service, owner: &Service) -> bool {
 
 /// Returns the time from which the task can be expected to serve, or `None` if it is still starting. A running task
 /// that has passed no health check gets `UNCHECKED_START` to begin listening.
-fn started_at(task: &Task) -> Option<Timestamp> {
+pub(crate) fn started_at(task: &Task) -> Option<Timestamp> {
     let status = &task.status;
     if status.state < TaskState::Running {
         None

@@ -387,8 +387,8 @@ impl ReleaseStep<'_> {
             self.add_to_reason(problem);
         } else {
             match probed_sites::judge_revert(self.pending.tables(), self.reports, self.revision, self.pending.now()) {
-                Recovery::Unknown if may_wait => return,
-                Recovery::Unknown | Recovery::Recovered => {}
+                Recovery::Pending if may_wait => return,
+                Recovery::Pending | Recovery::Over => {}
                 Recovery::Failing(clause) => self.add_to_reason(&clause),
             }
         }

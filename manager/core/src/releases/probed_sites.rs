@@ -6,19 +6,22 @@
 //! route decides when it has passed or failed, and reports that as a *verdict*.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     HealthReport, NodeId, ProbeFault, ProbeFinding, ProbeVerdict, ReleaseFailure, RevisionId, RevisionState,
-    RouteProbe, Service, ServiceId, ServiceSpec, StackRevision, TaskState, Timestamp,
+    RouteProbe, Service, ServiceId, ServiceSpec, StackRevision, Task, TaskState, Timestamp,
 };
 
 use crate::labels::routes::effective_routes;
-use crate::limits::{RELEASE_VERDICT_WAIT, REVERT_PROBE_WAIT, REVERT_SETTLE};
-use crate::names::task_name;
+use crate::limits::{RELEASE_VERDICT_WAIT, REVERT_PROBE_WAIT, REVERT_SETTLE, UNCHECKED_START};
+use crate::names::{name_list, task_name};
 use crate::predicates::is_live;
 use crate::probe_findings::{outcome, probe_path};
+use crate::reconcile::early_exits::started_at;
 use crate::reconcile::readiness::Readiness;
+use crate::routes::named_service;
 use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
 
@@ -71,6 +74,7 @@ enum Exemption {
     Down,
     Asleep,
     ScaledToZero,
+    Paused,
 }
 
 impl Exemption {
@@ -80,6 +84,7 @@ impl Exemption {
             Self::Down => "has no running task",
             Self::Asleep => "is asleep",
             Self::ScaledToZero => "gets 0 replicas",
+            Self::Paused => "is paused",
         };
         format!("WARNING: {url} {reason}, so its probe does not judge this release; check the site afterwards")
     }
@@ -106,14 +111,18 @@ pub(super) fn choose_routes(pending: &mut PendingState, reports: ProbeReports<'_
             probes_of(tables, service).any(|(url, _)| before.get(&url).is_some_and(Option::is_none))
         });
         let mut warning = None;
-        for url in effective_routes(spec).to_tasks().map(ToString::to_string) {
+        for route in effective_routes(spec).to_tasks() {
+            let url = route.to_string();
             // A renamed service takes the routes of the old one, and a site that has worked answers for its new names.
             let exemption = match before.get(&url) {
                 Some(exemption) => *exemption,
                 None if has_worked => None,
                 None => continue,
             };
-            if let Some(exemption) = exemption.or_else(|| without_tasks_after(current?, spec)) {
+            let exemption = exemption
+                .or_else(|| tables.host_pause(&route.host).map(|_| Exemption::Paused))
+                .or_else(|| without_tasks_after(current?, spec));
+            if let Some(exemption) = exemption {
                 warning.get_or_insert_with(|| exemption.warning(&url));
             } else {
                 judged.insert(url);
@@ -122,9 +131,34 @@ pub(super) fn choose_routes(pending: &mut PendingState, reports: ProbeReports<'_
         warnings.extend(warning);
     }
     if !judged.is_empty() {
+        warnings.extend(removal_warning(tables, revision));
         pending.change(id, |revision| revision.judged_routes = judged);
     }
     warnings
+}
+
+/// Warns of the servers that the release removes, which happens only after the probes have passed.
+fn removal_warning(tables: &Tables, revision: &StackRevision) -> Option<String> {
+    let mut names = Vec::new();
+    for entry in tables
+        .entries_of(revision.id)
+        .iter()
+        .filter(|entry| entry.after.is_none())
+    {
+        if let Some(service) = tables.service_named(&entry.name)
+            && !service.spec.mode.is_job()
+            && tables.route_spec(service.id).is_none()
+        {
+            names.push(entry.name.clone());
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "WARNING: the probes run before the removal of {}, so check the sites afterwards",
+        name_list(names)
+    ))
 }
 
 fn probes_of<'a>(tables: &'a Tables, service: &Service) -> impl Iterator<Item = (String, &'a RouteProbe)> + use<'a> {
@@ -216,34 +250,96 @@ pub(crate) fn answers_for(tables: &Tables, revision: &StackRevision, service: &S
         && probes_of(tables, service).any(|(url, _)| revision.judged_routes.contains(&url))
 }
 
-/// Judges a release that is being monitored. It is `Ready` if a verdict has not come in time, because
-/// a node's broken proxy must not stop every release.
-pub(super) fn judge(tables: &Tables, reports: ProbeReports<'_>, revision: &StackRevision, now: Timestamp) -> Readiness {
+/// What the verdicts on a release's routes add up to.
+#[derive(Default)]
+struct Tally {
+    /// The first route that has failed, and the release's failure for it.
+    failed: Option<(String, ReleaseFailure)>,
+    /// A route without a verdict.
+    undecided: Option<String>,
+}
+
+fn tally(tables: &Tables, reports: ProbeReports<'_>, revision: &StackRevision) -> Tally {
+    let mut tally = Tally::default();
     if revision.judged_routes.is_empty() {
-        return Readiness::Ready;
+        return tally;
     }
-    let waits_from = reports.since.max(revision.since + revision.policy.monitor);
-    let may_wait = now.since(waits_from) < RELEASE_VERDICT_WAIT;
     let verdicts = reports.verdicts(revision.id);
-    let mut state = Readiness::Ready;
     for service in tables.stack_services(&revision.stack) {
         // Someone may have taken the service's tasks away on purpose since the release began.
         if service.spec.is_stopped() || without_tasks_after(service, &service.spec).is_some() {
             continue;
         }
         for (url, probe) in probes_of(tables, service).filter(|(url, _)| revision.judged_routes.contains(url)) {
-            match verdicts.get(&(service.id, url.as_str())) {
-                Some(verdict) => {
-                    if let Some(finding) = &verdict.failure {
-                        return Readiness::Failed(describe(tables, service, probe, finding));
-                    }
-                }
-                None if may_wait => state = Readiness::Pending(format!("waiting for the probe of {url}")),
-                None => {}
+            let Some(verdict) = verdicts.get(&(service.id, url.as_str())) else {
+                tally.undecided = Some(url);
+                continue;
+            };
+            if let Some(finding) = &verdict.failure
+                && !is_fault_of_other_stack(tables, revision, service, finding)
+            {
+                tally.failed = Some((url, describe(tables, service, probe, finding)));
+                return tally;
             }
         }
     }
-    state
+    tally
+}
+
+/// Returns whether the probe has failed only at a sign-in service of another stack, and the release has not changed
+/// the labels that name it.
+fn is_fault_of_other_stack(tables: &Tables, revision: &StackRevision, site: &Service, finding: &ProbeFinding) -> bool {
+    if finding.fault != ProbeFault::NoSignInService {
+        return false;
+    }
+    if let Some(entry) = tables.entry_named(revision.id, &site.spec.name)
+        && entry.before.as_ref().map(|spec| &spec.labels) != entry.after.as_ref().map(|spec| &spec.labels)
+    {
+        return false;
+    }
+    let routes = tables.route_spec(site.id).into_iter();
+    let sign_in = routes
+        .flat_map(|routes| routes.with_options())
+        .filter(|(route, _)| route.to_string() == finding.url)
+        .find_map(|(_, options)| options.middleware.as_ref()?.forward_auth.as_ref())
+        .and_then(|auth| named_service(tables, &site.spec, &auth.service));
+    sign_in.is_none_or(|other| other.spec.stack() != site.spec.stack())
+}
+
+/// Returns the running tasks that the release or its revert has started.
+fn new_tasks<'a>(tables: &'a Tables, revision: &'a StackRevision) -> impl Iterator<Item = &'a Arc<Task>> {
+    tables
+        .stack_services(&revision.stack)
+        .filter(|service| tables.entry_named(revision.id, &service.spec.name).is_some())
+        .flat_map(|service| tables.service_tasks(service.id))
+        .filter(|task| is_live(task) && task.meta.created_at >= revision.meta.created_at)
+}
+
+/// Returns whether a server that the sites may need, such as a database without a health check, may still be starting.
+/// A service with routes is ready only once it listens.
+fn awaits_server(tables: &Tables, revision: &StackRevision, now: Timestamp) -> bool {
+    now.since(revision.since) < UNCHECKED_START * 2
+        && new_tasks(tables, revision)
+            .filter(|task| tables.route_spec(task.service).is_none() && task.job_iteration.is_none())
+            .any(|task| started_at(task).is_some_and(|at| now < at))
+}
+
+/// Judges a release that is being monitored. It is `Ready` if a verdict has not come in time, because
+/// a node's broken proxy must not stop every release.
+pub(super) fn judge(tables: &Tables, reports: ProbeReports<'_>, revision: &StackRevision, now: Timestamp) -> Readiness {
+    let waiting_for = |url: String| Readiness::Pending(format!("waiting for the probe of {url}"));
+    let Tally { failed, undecided } = tally(tables, reports, revision);
+    if let Some((url, failure)) = failed {
+        if awaits_server(tables, revision, now) {
+            return waiting_for(url);
+        }
+        return Readiness::Failed(failure);
+    }
+    let waits_from = reports.since.max(revision.since + revision.policy.monitor);
+    match undecided {
+        Some(url) if now.since(waits_from) < RELEASE_VERDICT_WAIT => waiting_for(url),
+        Some(_) | None => Readiness::Ready,
+    }
 }
 
 fn describe(tables: &Tables, service: &Service, probe: &RouteProbe, finding: &ProbeFinding) -> ReleaseFailure {
@@ -259,8 +355,9 @@ fn describe(tables: &Tables, service: &Service, probe: &RouteProbe, finding: &Pr
 
 /// Whether the sites work again after a revert.
 pub(super) enum Recovery {
-    Recovered,
-    Unknown,
+    /// They do, or no verdict has come in time.
+    Over,
+    Pending,
     /// It has the clause to add to the failure's reason.
     Failing(String),
 }
@@ -272,23 +369,17 @@ pub(super) fn judge_revert(
     revision: &StackRevision,
     now: Timestamp,
 ) -> Recovery {
-    let mut failing = reports.failing_urls().into_iter();
-    let Some(url) = failing.find(|url| revision.judged_routes.contains(*url)) else {
-        return Recovery::Recovered;
-    };
-    let mut ready_at = revision.since;
-    for entry in tables.entries_of(revision.id) {
-        let Some(service) = tables.service_named(&entry.name) else {
-            continue;
-        };
-        for task in tables.service_tasks(service.id).filter(|task| is_live(task)) {
-            ready_at = ready_at.max(task.status.timestamp);
-        }
+    let Tally { failed, undecided } = tally(tables, reports, revision);
+    if failed.is_none() && undecided.is_none() {
+        return Recovery::Over;
     }
-    if now.since(ready_at) < REVERT_PROBE_WAIT {
-        Recovery::Unknown
-    } else {
-        Recovery::Failing(format!("{url}{STILL_FAILS}"))
+    let started = new_tasks(tables, revision).map(|task| task.status.timestamp);
+    let ready_at = started.fold(revision.since, Ord::max);
+    match failed {
+        _ if now.since(ready_at) < REVERT_PROBE_WAIT => Recovery::Pending,
+        Some(_) if awaits_server(tables, revision, now) => Recovery::Pending,
+        Some((url, _)) => Recovery::Failing(format!("{url}{STILL_FAILS}")),
+        None => Recovery::Over,
     }
 }
 

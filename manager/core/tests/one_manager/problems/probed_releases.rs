@@ -82,7 +82,7 @@ fn release_broken(swarm: &mut Swarm, spec: ServiceSpec) {
 
 /// Reports that the probe passes again, and waits until the revert has ended.
 fn recover(swarm: &mut Swarm) {
-    swarm.report(HealthReport::default());
+    report_verdict(swarm, None);
     swarm.wait(10);
     assert_eq!(state(swarm), RevisionState::Reverted);
 }
@@ -150,7 +150,10 @@ fn a_release_of_the_database_answers_for_the_site() {
     release(&mut swarm, database("db:2"));
     swarm.wait(20);
     report_verdict(&mut swarm, Some(finding()));
-    swarm.wait(5);
+    // Without a health check, the database may still be starting.
+    swarm.wait(60);
+    assert_eq!(state(&swarm), RevisionState::Monitoring);
+    swarm.wait(15);
     recover(&mut swarm);
     expect(&mut swarm, "shop_db: changed image from db:1 to db:2", "shoal up");
 }
@@ -159,7 +162,7 @@ fn a_release_of_the_database_answers_for_the_site() {
 fn a_site_that_the_revert_does_not_repair_is_critical() {
     let mut swarm = running(site("web:1"));
     release_broken(&mut swarm, site("web:2"));
-    swarm.wait(45);
+    swarm.wait(55);
     assert_eq!(swarm.recorded(), [(Rule::RouteErrors, true)]);
     swarm.wait(90);
     let records = swarm.announced();
@@ -172,7 +175,7 @@ fn a_site_that_the_revert_does_not_repair_is_critical() {
 fn a_site_that_the_revert_has_not_repaired_does_not_judge_the_next_release() {
     let mut swarm = running(site("web:1"));
     release_broken(&mut swarm, site("web:2"));
-    swarm.wait(25);
+    swarm.wait(35);
     assert_eq!(state(&swarm), RevisionState::Reverted);
     release(&mut swarm, site("web:3"));
     assert!(judged(&swarm).is_empty());
@@ -334,4 +337,20 @@ fn a_site_stays_awake_until_its_verdict_and_a_sleeping_one_gives_a_warning() {
 
     let warnings = swarm.release(in_stack("shop", "db", service("db", 1)), true);
     assert!(warnings.contains("is asleep"), "{warnings}");
+}
+
+#[test]
+fn a_sign_in_fault_fails_a_release_only_if_its_stack_may_be_to_blame() {
+    for (stack, expected) in [("shop", RevisionState::Reverting), ("sso", RevisionState::Succeeded)] {
+        let guarded = |image| labelled("route.forward-auth", &format!("{stack}_auth:80/check"), site(image));
+        let mut swarm = Swarm::new();
+        swarm.create(with_routes(&[OTHER_SITE], in_stack(stack, "auth", service("auth", 1))));
+        swarm.release(guarded("web:1"), true);
+        swarm.wait(30);
+        release(&mut swarm, guarded("web:2"));
+        let fault = ProbeFault::NoSignInService;
+        report_verdict(&mut swarm, Some(ProbeFinding { fault, ..finding() }));
+        swarm.wait(20);
+        assert_eq!(state(&swarm), expected, "{stack}");
+    }
 }
