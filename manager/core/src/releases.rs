@@ -18,6 +18,7 @@ pub(crate) mod history;
 mod homes;
 mod image_choice;
 mod internal_networks;
+mod judged_routes;
 mod newer_data;
 pub(crate) mod one_off;
 pub(crate) mod probed_sites;

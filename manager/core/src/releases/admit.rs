@@ -17,7 +17,8 @@ use shoal_proto::model::{
 use super::apply::{self, Direction};
 use super::canary::UpdateKind;
 use super::internal_networks::egress_warning;
-use super::probed_sites::{self, ProbeReports};
+use super::judged_routes;
+use super::probed_sites::ProbeReports;
 use super::replaced_volumes::replaced_volume_warnings;
 use super::second_writers::{self, RestoredSpecs, second_writer};
 use super::services::{create_service, update_service};
@@ -49,7 +50,7 @@ pub(crate) fn release(
     dry_run(pending.fork(), random.clone(), reports, release)?;
     let mut admitted = store(pending, random, release)?;
     homes::settle(pending, random, reports, release, &mut admitted)?;
-    let exempt_sites = probed_sites::choose_routes(pending, probes, release.id);
+    let exempt_sites = judged_routes::choose(pending, probes, release.id);
     admitted.warnings.extend(exempt_sites);
     for (entry, _) in &admitted.entries {
         admitted.warnings.extend(create_held(pending, random, entry));
