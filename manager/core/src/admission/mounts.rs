@@ -3,12 +3,12 @@
 
 use std::path::{Component, Path};
 
-use shoal_proto::model::{ImageDigest, Mount, MountKind, ServiceMode, ServiceSpec, VolumeOptions};
+use shoal_proto::model::{AutoscaleSettings, ImageDigest, Mount, MountKind, ServiceMode, ServiceSpec, VolumeOptions};
 use shoal_syntax::label::{self, ANONYMOUS, FILL_FROM};
 use shoal_syntax::reference::is_reference;
 
 use super::Problems;
-use crate::store::mounts::local_mounts;
+use crate::constraint::Constraint;
 
 /// Where the images of PostgreSQL keep their data.
 const POSTGRES_DIRECTORY: &str = "/var/lib/postgresql";
@@ -17,29 +17,48 @@ const POSTGRES_DIRECTORY: &str = "/var/lib/postgresql";
 /// container, so each server starts and overwrites the others' commits. Other programs may share a volume, and get only
 /// a warning. A service that is already in that state must remain updatable.
 pub(super) fn check_single_postgres(existing: Option<&ServiceSpec>, spec: &ServiceSpec, problems: &mut Problems) {
-    if let Some(volume) = shared_postgres_volume(spec)
-        && existing.and_then(shared_postgres_volume).is_none()
+    if let Some(source) = shared_postgres_data(spec)
+        && existing.and_then(shared_postgres_data).is_none()
     {
         problems.add(format!(
-            "its replicas would run several PostgreSQL servers on volume {volume}, which corrupts the database: keep one \
+            "its replicas would run several PostgreSQL servers on the data in {source}, which corrupts the database: keep one \
              replica"
         ));
     }
 }
 
-fn shared_postgres_volume(spec: &ServiceSpec) -> Option<&str> {
+/// Returns the volume or host directory in which several replicas would keep PostgreSQL's data.
+fn shared_postgres_data(spec: &ServiceSpec) -> Option<&str> {
     let container = &spec.task.container;
-    let has_replicas_on_one_node = spec.has_home() && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
     let is_per_task = |text: &str| text.contains(".Task.");
-    // A template or another entry point may give each replica its own directory.
-    let may_divide_volume = !container.command.is_empty() || container.env.iter().any(|variable| is_per_task(variable));
-    if !has_replicas_on_one_node || may_divide_volume {
+    let has_own_directory = |variable: &String| variable.starts_with("PGDATA=") && is_per_task(variable);
+    // Another entry point may give each replica its own directory too.
+    let may_divide_data = !container.command.is_empty() || container.env.iter().any(has_own_directory);
+    if may_divide_data || !has_replicas_on_one_node(spec) {
         return None;
     }
-    local_mounts(&spec.task)
-        .filter(|mount| mount.is_writable && !is_per_task(mount.source))
-        .find(|mount| Path::new(mount.target).starts_with(POSTGRES_DIRECTORY))
-        .map(|mount| mount.source)
+    container
+        .mounts
+        .iter()
+        .filter(|mount| !mount.read_only && Path::new(&mount.target).starts_with(POSTGRES_DIRECTORY))
+        .filter_map(|mount| match &mount.kind {
+            MountKind::Volume { source, .. } | MountKind::Bind { source, .. } => Some(source.as_str()),
+            MountKind::Image { .. } | MountKind::Cluster { .. } | MountKind::Tmpfs { .. } => None,
+        })
+        .find(|source| !source.is_empty() && !is_per_task(source))
+}
+
+/// Returns whether the service may get several replicas, all of which must run on the same node.
+fn has_replicas_on_one_node(spec: &ServiceSpec) -> bool {
+    let ServiceMode::Replicated { replicas } = spec.mode else {
+        return false;
+    };
+    let autoscale = AutoscaleSettings::from_labels(&spec.labels).ok().flatten();
+    let most_replicas = autoscale.map_or(replicas, |settings| settings.max);
+    let placement = &spec.task.placement;
+    let names_node = |text: &String| Constraint::parse(text).is_ok_and(|constraint| constraint.names_one_node());
+    let is_pinned = spec.has_home() || placement.constraints.iter().any(names_node);
+    most_replicas > 1 && is_pinned && placement.max_replicas != 1
 }
 
 pub(super) fn check_content(mount: &Mount, problems: &mut Problems) {

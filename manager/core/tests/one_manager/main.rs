@@ -20,6 +20,7 @@ mod namespaces;
 mod networks;
 mod node_grace;
 mod port_ranges;
+mod postgres_replicas;
 mod problems;
 mod recovery;
 mod renames;

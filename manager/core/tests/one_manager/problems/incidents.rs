@@ -8,13 +8,11 @@ use shoal_proto::model::{
     Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Rule, ServiceMode, ServiceSpec, StackSpecs,
     VolumeReport, Workload,
 };
-use shoal_syntax::label::HOME;
 
 use super::advice::{edit_web, probed};
 use super::causes::{expect, labelled};
 use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_manager, on_worker, service, shop, with_routes, worker};
-use crate::changes::update;
-use crate::host::{SESSION, get, node};
+use crate::host::{SESSION, node};
 
 fn job(image: &str) -> ServiceSpec {
     let mut spec = labelled("schedule", "* * * * *", service(image, 1));
@@ -493,27 +491,6 @@ fn a_job_that_fails_after_a_kill_may_have_left_a_lock() {
             problem.fix.contains("`shoal service run web COMMAND`"),
             has_hint,
             "{problem:?}"
-        );
-    }
-}
-
-#[test]
-fn postgresql_is_not_scaled_out_on_one_volume() {
-    for (target, is_refused) in [("/var/lib/postgresql/data", true), ("/var/www/uploads", false)] {
-        let mut swarm = Swarm::new();
-        let mut spec = with_volume(service("server", 1));
-        spec.task.container.mounts[0].target = target.to_owned();
-        spec.labels.insert(HOME.to_owned(), "true".to_owned());
-        swarm.create(spec.clone());
-        spec.mode = ServiceMode::Replicated { replicas: 2 };
-        let version = get(&mut swarm.host).service.meta.version;
-        let request = update(&mut swarm.host, spec, version);
-        let outcome = swarm.host.request(request);
-        let error = outcome.err().map(|error| error.message).unwrap_or_default();
-        assert_eq!(
-            error.contains("PostgreSQL servers on volume data"),
-            is_refused,
-            "{error}"
         );
     }
 }
