@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{RevisionId, RevisionState, Service, ServiceSpec, StackRevision, TaskState};
+use shoal_proto::model::{RevisionId, RevisionState, RouteSpec, Service, ServiceSpec, StackRevision, TaskState};
 
 use super::probed_sites::{ProbeReports, has_outlasted_revert, probes_of};
 use crate::labels::routes::effective_routes;
 use crate::limits::REVERT_SETTLE;
 use crate::names::name_list;
 use crate::predicates::is_live;
+use crate::routes::named_service;
 use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
 
@@ -24,6 +25,7 @@ enum Exemption {
     Asleep,
     ScaledToZero,
     Paused,
+    NoSignIn,
 }
 
 impl Exemption {
@@ -34,6 +36,7 @@ impl Exemption {
             Self::Asleep => "is asleep",
             Self::ScaledToZero => "gets 0 replicas",
             Self::Paused => "is paused",
+            Self::NoSignIn => "is left without its sign-in service",
         };
         format!("WARNING: {url} {reason}, so its probe does not judge this release; check the site afterwards")
     }
@@ -54,23 +57,25 @@ pub(super) fn choose(pending: &mut PendingState, reports: ProbeReports<'_>, id: 
     }
     let mut judged = BTreeSet::new();
     let mut warnings = Vec::new();
-    for spec in released_specs(tables, revision).values() {
+    let specs = released_specs(tables, revision);
+    for spec in specs.values() {
         let current = tables.service_named(&spec.name).map(AsRef::as_ref);
         let has_worked = current.is_some_and(|service| {
             probes_of(tables, service).any(|(url, _)| before.get(&url).is_some_and(Option::is_none))
         });
         let mut warning = None;
-        for route in effective_routes(spec).to_tasks() {
+        for (route, options) in effective_routes(spec).with_options() {
             let url = route.to_string();
             // A renamed service takes the routes of the old one, and a site that has worked answers for its new names.
             let exemption = match before.get(&url) {
                 Some(exemption) => *exemption,
-                None if has_worked => None,
+                None if has_worked && !options.only_redirects(route) => None,
                 None => continue,
             };
             let exemption = exemption
                 .or_else(|| tables.host_pause(&route.host).map(|_| Exemption::Paused))
-                .or_else(|| without_tasks_after(current?, spec));
+                .or_else(|| without_tasks_after(current?, spec))
+                .or_else(|| without_sign_in_after(tables, &specs, spec, options));
             if let Some(exemption) = exemption {
                 warning.get_or_insert_with(|| exemption.warning(&url));
             } else {
@@ -161,6 +166,23 @@ fn without_tasks_after(service: &Service, spec: &ServiceSpec) -> Option<Exemptio
     } else {
         None
     }
+}
+
+/// Finds that the release removes, stops or scales to 0 the route's sign-in service. A probe does not ask one that has
+/// no task.
+fn without_sign_in_after(
+    tables: &Tables,
+    specs: &BTreeMap<String, ServiceSpec>,
+    site: &ServiceSpec,
+    options: &RouteSpec,
+) -> Option<Exemption> {
+    let auth = options.middleware.as_ref()?.forward_auth.as_ref()?;
+    let sign_in = named_service(tables, site, &auth.service)?;
+    let is_gone = match specs.get(&sign_in.spec.name) {
+        Some(spec) => sign_in.scale.is_none() && spec.mode.replicas() == Some(0),
+        None => sign_in.spec.stack() == site.stack(),
+    };
+    is_gone.then_some(Exemption::NoSignIn)
 }
 
 /// Returns whether the service should run, but has no task to probe.

@@ -206,10 +206,14 @@ pub(super) fn judge_revert(
     }
     let started = new_tasks(tables, revision).map(|task| task.status.timestamp);
     let ready_at = started.fold(revision.since, Ord::max);
-    match failed {
+    // A route that has only begun to be probed with the revert may have no verdict yet.
+    let failing = failed
+        .map(|(url, _)| url)
+        .or(undecided.filter(|url| reports.failing_urls().contains(url.as_str())));
+    match failing {
         _ if now.since(ready_at) < REVERT_PROBE_WAIT => Recovery::Pending,
         Some(_) if awaits_server(tables, revision, now) => Recovery::Pending,
-        Some((url, _)) => Recovery::Failing(format!("{url}{STILL_FAILS}")),
+        Some(url) => Recovery::Failing(format!("{url}{STILL_FAILS}")),
         None => Recovery::Over,
     }
 }

@@ -354,3 +354,28 @@ fn a_sign_in_fault_fails_a_release_only_if_its_stack_may_be_to_blame() {
         assert_eq!(state(&swarm), expected, "{stack}");
     }
 }
+
+#[test]
+fn a_release_warns_if_it_takes_a_site_s_sign_in_service_away() {
+    let auth = |replicas| with_routes(&[OTHER_SITE], in_stack("shop", "auth", service("auth", replicas)));
+    let mut swarm = Swarm::new();
+    swarm.create(auth(1));
+    swarm.release(labelled("route.forward-auth", "shop_auth:80/check", site("web")), true);
+    swarm.wait(30);
+    let warnings = swarm.release(auth(0), true);
+    assert!(warnings.contains("is left without its sign-in service"), "{warnings}");
+}
+
+#[test]
+fn a_revert_notices_a_failing_site_that_has_no_verdict() {
+    let mut swarm = running(site("web:1"));
+    swarm.release(site("crash"), true);
+    report_finding(&mut swarm);
+    for _ in 0..200 {
+        if state(&swarm) != RevisionState::Reverted {
+            swarm.wait(1);
+        }
+    }
+    let warnings = swarm.release(site("web:3"), true);
+    assert!(warnings.contains("has failed its last probes"), "{warnings}");
+}
