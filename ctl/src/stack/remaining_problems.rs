@@ -26,7 +26,7 @@ pub(super) async fn warn(client: &Client, stack: &str, changed: &BTreeSet<String
         if RULES_OF_RUNNING_SERVICES.contains(&problem.rule) || changed.contains(&problem.subject.service) {
             continue;
         }
-        // After a release, a site's errors may be older than the change of a server that has ended them.
+        // Sites are named only if nothing has changed. Otherwise the release may just have repaired their backend.
         if changed.is_empty() && problem.rule == Rule::RouteErrors && problem.subject.stack == stack {
             warn_of(&problem.subject.service, &problem.title);
         }

@@ -38,7 +38,7 @@ pub struct ProbeFinding {
     pub fault: ProbeFault,
 }
 
-/// What the probes of a route have shown to a release that waits for them. There is none while they are undecided.
+/// Whether a route has passed or failed its probes during a release. A route that has done neither yet has no verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeVerdict {
     pub release: RevisionId,

@@ -94,7 +94,11 @@ impl Prober {
             let Some(release) = record.probed_release else { continue };
             for rule in rules.iter().filter(|rule| rule.options.probe.is_some()) {
                 let url = &rule.counters.name;
-                let route = self.routes.get(url).filter(|_| should_probe(table, rule));
+                let route = if should_probe(table, rule) {
+                    self.routes.get(url)
+                } else {
+                    None
+                };
                 let probes = route.and_then(|route| route.for_release.as_ref());
                 let tasks = rule.upstream.backends.load().len();
                 if probes.is_some_and(|probes| probes.progress(tasks) == Progress::Undecided) {

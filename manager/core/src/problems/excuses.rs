@@ -10,7 +10,7 @@ use crate::limits::{
     ERROR_RATE_LINGERS, MAINTENANCE_RECOVERY, MAINTENANCE_REPORT_LAG, RELEASE_MESSAGE_WAIT, REVERT_SETTLE,
 };
 use crate::predicates::{has_run_for, is_lost};
-use crate::releases::probed_sites::{answers_for, has_outlasted_revert};
+use crate::releases::probed_sites::{is_judged_by, still_fails_after_revert};
 use crate::store::Tables;
 
 /// Returns until when a route's errors are excused. `services` are its own and those that it may need. `is_current`
@@ -50,7 +50,7 @@ pub(super) fn for_released_site(check: &Check<'_>, service: &Service) -> Option<
     let tables = check.tables;
     let onset = check.route_symptom.map_or(check.now, |(_, since)| since);
     let release = tables.watching_release(&service.spec);
-    if let Some(release) = release.filter(|release| answers_for(tables, release, service))
+    if let Some(release) = release.filter(|release| is_judged_by(tables, release, service))
         && matches!(release.state, RevisionState::Monitoring | RevisionState::Reverting)
     {
         return Some(release.since.max(onset) + RELEASE_MESSAGE_WAIT);
@@ -58,15 +58,15 @@ pub(super) fn for_released_site(check: &Check<'_>, service: &Service) -> Option<
     repaired_by_revert_at(tables, service).map(|at| at + REVERT_SETTLE)
 }
 
-/// Returns when the revert began, or else ended, of the last failed release that answered for the site. Returns `None`
+/// Returns when the revert began, or else ended, of the last failed release that the site's probe judged. Returns `None`
 /// if a site still failed after it.
 pub(super) fn repaired_by_revert_at(tables: &Tables, service: &Service) -> Option<Timestamp> {
     let revisions = tables.stack_revisions(service.spec.stack()?);
     let failed = revisions
         .iter()
-        .rfind(|revision| revision.failure.is_some() && answers_for(tables, revision, service))?;
+        .rfind(|revision| revision.failure.is_some() && is_judged_by(tables, revision, service))?;
     let is_reverted = matches!(failed.state, RevisionState::Reverting | RevisionState::Reverted);
-    (is_reverted && !has_outlasted_revert(failed)).then_some(failed.since)
+    (is_reverted && !still_fails_after_revert(failed)).then_some(failed.since)
 }
 
 fn latest_phase<'a>(check: &Check<'_>, services: impl Iterator<Item = &'a Service>) -> Option<MaintenancePhase> {

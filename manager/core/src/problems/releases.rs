@@ -16,7 +16,7 @@ use crate::explain::remedies::up_command;
 use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_MESSAGE_WAIT, ROUTE_DOWN_DELAY, SLOW_START};
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
-use crate::releases::probed_sites::{has_outlasted_revert, probe_failure};
+use crate::releases::probed_sites::{probe_failure, still_fails_after_revert};
 use crate::store::Tables;
 
 /// A lower bound on a task's creation time that excludes no task.
@@ -223,8 +223,8 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     if *state == RevisionState::Reverting {
         // The revert shows whether the release was the cause.
         finding.expected_until = *since + RELEASE_MESSAGE_WAIT;
-    } else if *state == RevisionState::Failed || has_outlasted_revert(revision) {
-        // The problem of a site that still fails says more.
+    } else if *state == RevisionState::Failed || still_fails_after_revert(revision) {
+        // Wait for the site's own `route_errors` problem, which may name this release and replace this message.
         finding.expected_until = *since + ROUTE_DOWN_DELAY;
     }
 }
@@ -292,8 +292,8 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
         };
         cause += &format!(" {}: {change}.", entry.name);
     }
-    if has_outlasted_revert(revision) {
-        cause += " It still failed after the revert, so the cause may be another.";
+    if still_fails_after_revert(revision) {
+        cause += " It still failed after the revert, so the release may not be the cause.";
         let fix = "`shoal status` shows the site's problem, if it remains. Once the site works, deploy again, as with \
                    `shoal up` in the project's directory.";
         return (cause, fix.to_owned());

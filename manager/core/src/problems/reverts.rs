@@ -1,4 +1,5 @@
-//! Finds what the revert of a failed release has left in place, and may keep the earlier version from working.
+//! Finds the changes that a revert does not undo: migrations, converted data and kept secrets. They may keep the earlier
+//! version from working.
 
 use std::collections::BTreeSet;
 

@@ -388,7 +388,7 @@ impl ReleaseStep<'_> {
         } else {
             match probed_sites::judge_revert(self.pending.tables(), self.reports, self.revision, self.pending.now()) {
                 Recovery::Pending if may_wait => return,
-                Recovery::Pending | Recovery::Over => {}
+                Recovery::Pending | Recovery::Recovered => {}
                 Recovery::Failing(clause) => self.add_to_reason(&clause),
             }
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{RevisionId, RevisionState, RouteSpec, Service, ServiceSpec, StackRevision, TaskState};
 
-use super::probed_sites::{ProbeReports, has_outlasted_revert, probes_of};
+use super::probed_sites::{ProbeReports, probes_of, still_fails_after_revert};
 use crate::labels::routes::effective_routes;
 use crate::limits::REVERT_SETTLE;
 use crate::names::name_list;
@@ -42,7 +42,7 @@ impl Exemption {
     }
 }
 
-/// Records the routes for which a new release answers. Returns a warning for each service with a probe that is exempt.
+/// Records the routes whose probes can fail a new release. Returns a warning for each service with a probe that is exempt.
 pub(super) fn choose(pending: &mut PendingState, reports: ProbeReports<'_>, id: RevisionId) -> Vec<String> {
     let tables = pending.tables();
     let Some(revision) = tables.revision(id).filter(|revision| revision.policy.is_atomic) else {
@@ -66,7 +66,7 @@ pub(super) fn choose(pending: &mut PendingState, reports: ProbeReports<'_>, id: 
         let mut warning = None;
         for (route, options) in effective_routes(spec).with_options() {
             let url = route.to_string();
-            // A renamed service takes the routes of the old one, and a site that has worked answers for its new names.
+            // A renamed service takes the routes of the old one. The new routes of a service that has worked are judged too.
             let exemption = match before.get(&url) {
                 Some(exemption) => *exemption,
                 None if has_worked && !options.only_redirects(route) => None,
@@ -157,7 +157,7 @@ fn released_specs(tables: &Tables, revision: &StackRevision) -> BTreeMap<String,
     specs
 }
 
-/// Says why the service will have no task to probe once it has the spec. A change of its tasks wakes it.
+/// Returns the exemption of a service that will have no task with this spec. A new task spec wakes a sleeping service.
 fn without_tasks_after(service: &Service, spec: &ServiceSpec) -> Option<Exemption> {
     if service.is_asleep() && service.spec.task == spec.task {
         Some(Exemption::Asleep)
@@ -168,8 +168,8 @@ fn without_tasks_after(service: &Service, spec: &ServiceSpec) -> Option<Exemptio
     }
 }
 
-/// Finds that the release removes, stops or scales to 0 the route's sign-in service. A probe does not ask one that has
-/// no task.
+/// Returns an exemption if the release removes, stops or scales to 0 the route's sign-in service. A probe skips
+/// a sign-in service without tasks, and so would pass.
 fn without_sign_in_after(
     tables: &Tables,
     specs: &BTreeMap<String, ServiceSpec>,
@@ -201,7 +201,7 @@ fn inherited_routes(tables: &Tables, revision: &StackRevision) -> BTreeSet<Strin
     };
     let is_undone = matches!(previous.state, RevisionState::Superseded | RevisionState::Reverted);
     let is_recent = revision.meta.created_at.since(previous.since) < REVERT_SETTLE;
-    if is_undone && is_recent && !has_outlasted_revert(previous) {
+    if is_undone && is_recent && !still_fails_after_revert(previous) {
         previous.judged_routes.clone()
     } else {
         BTreeSet::new()

@@ -1,7 +1,7 @@
 //! Judges an atomic release by the probes of its stack's sites. A release can break a site although every task keeps
 //! running, as with a wrong password for its database.
 //!
-//! The release answers only for the routes that [`super::judged_routes`] has chosen. The node that probes a route
+//! Only the routes that [`super::judged_routes`] has chosen can fail the release. The node that probes a route
 //! decides when it has passed or failed, and reports that as a *verdict*.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,13 +74,13 @@ pub(super) fn probes_of<'a>(
         .map(|(route, probe)| (route.to_string(), probe))
 }
 
-/// Returns whether the release answers for one of the service's routes.
-pub(crate) fn answers_for(tables: &Tables, revision: &StackRevision, service: &Service) -> bool {
+/// Returns whether the probe of one of the service's routes can fail the release.
+pub(crate) fn is_judged_by(tables: &Tables, revision: &StackRevision, service: &Service) -> bool {
     !revision.judged_routes.is_empty()
         && probes_of(tables, service).any(|(url, _)| revision.judged_routes.contains(&url))
 }
 
-/// What the verdicts on a release's routes add up to.
+/// A summary of the verdicts on a release's routes.
 #[derive(Default)]
 struct Tally {
     /// The first route that has failed, and the release's failure for it.
@@ -117,8 +117,8 @@ fn tally(tables: &Tables, reports: ProbeReports<'_>, revision: &StackRevision) -
     tally
 }
 
-/// Returns whether the probe has failed only at a sign-in service of another stack, and the release has not changed
-/// the labels that name it.
+/// Returns whether the probe has failed only at a sign-in service that is not in the site's stack, and the release has
+/// not changed the site's labels.
 fn is_fault_of_other_stack(tables: &Tables, revision: &StackRevision, site: &Service, finding: &ProbeFinding) -> bool {
     if finding.fault != ProbeFault::NoSignInService {
         return false;
@@ -137,7 +137,7 @@ fn is_fault_of_other_stack(tables: &Tables, revision: &StackRevision, site: &Ser
     sign_in.is_none_or(|other| other.spec.stack() != site.spec.stack())
 }
 
-/// Returns the running tasks that the release or its revert has started.
+/// Returns the live tasks that the release or its revert has started.
 fn new_tasks<'a>(tables: &'a Tables, revision: &'a StackRevision) -> impl Iterator<Item = &'a Arc<Task>> {
     tables
         .stack_services(&revision.stack)
@@ -149,10 +149,13 @@ fn new_tasks<'a>(tables: &'a Tables, revision: &'a StackRevision) -> impl Iterat
 /// Returns whether a server that the sites may need, such as a database without a health check, may still be starting.
 /// A service with routes is ready only once it listens.
 fn awaits_server(tables: &Tables, revision: &StackRevision, now: Timestamp) -> bool {
-    now.since(revision.since) < UNCHECKED_START * 2
-        && new_tasks(tables, revision)
-            .filter(|task| tables.route_spec(task.service).is_none() && task.job_iteration.is_none())
-            .any(|task| started_at(task).is_some_and(|at| now < at))
+    // A server that keeps restarting must not delay the result forever.
+    if now.since(revision.since) >= UNCHECKED_START * 2 {
+        return false;
+    }
+    new_tasks(tables, revision)
+        .filter(|task| tables.route_spec(task.service).is_none() && task.job_iteration.is_none())
+        .any(|task| started_at(task).is_some_and(|at| now < at))
 }
 
 /// Judges a release that is being monitored. It is `Ready` if a verdict has not come in time, because
@@ -187,9 +190,9 @@ fn describe(tables: &Tables, service: &Service, probe: &RouteProbe, finding: &Pr
 /// Whether the sites work again after a revert.
 pub(super) enum Recovery {
     /// They do, or no verdict has come in time.
-    Over,
+    Recovered,
     Pending,
-    /// It has the clause to add to the failure's reason.
+    /// A site still fails. The text is added to the reason of the release's failure.
     Failing(String),
 }
 
@@ -202,7 +205,7 @@ pub(super) fn judge_revert(
 ) -> Recovery {
     let Tally { failed, undecided } = tally(tables, reports, revision);
     if failed.is_none() && undecided.is_none() {
-        return Recovery::Over;
+        return Recovery::Recovered;
     }
     let started = new_tasks(tables, revision).map(|task| task.status.timestamp);
     let ready_at = started.fold(revision.since, Ord::max);
@@ -214,7 +217,7 @@ pub(super) fn judge_revert(
         _ if now.since(ready_at) < REVERT_PROBE_WAIT => Recovery::Pending,
         Some(_) if awaits_server(tables, revision, now) => Recovery::Pending,
         Some(url) => Recovery::Failing(format!("{url}{STILL_FAILS}")),
-        None => Recovery::Over,
+        None => Recovery::Recovered,
     }
 }
 
@@ -225,7 +228,7 @@ pub(crate) fn probe_failure(failure: &ReleaseFailure) -> Option<&str> {
 }
 
 /// Returns whether a site still failed when the revision's revert ended.
-pub(crate) fn has_outlasted_revert(revision: &StackRevision) -> bool {
+pub(crate) fn still_fails_after_revert(revision: &StackRevision) -> bool {
     let failure = revision.failure.as_ref();
     failure.is_some_and(|failure| failure.reason.ends_with(STILL_FAILS))
 }

@@ -87,7 +87,7 @@ fn recover(swarm: &mut Swarm) {
     assert_eq!(state(swarm), RevisionState::Reverted);
 }
 
-/// Returns the URLs for which the last release answers.
+/// Returns the URLs whose probes judge the last release.
 fn judged(swarm: &Swarm) -> Vec<String> {
     let revision = swarm.host.plane.tables().stack_revisions("shop").pop().unwrap();
     revision.judged_routes.iter().cloned().collect()
@@ -138,7 +138,7 @@ fn a_release_that_breaks_its_site_is_reverted() {
 }
 
 #[test]
-fn a_release_of_the_database_answers_for_the_site() {
+fn a_release_of_the_database_is_judged_by_the_site() {
     let database = |image| in_stack("shop", "db", service(image, 1));
     let mut swarm = running(site("web"));
     release(&mut swarm, database("db:1"));
@@ -168,7 +168,7 @@ fn a_site_that_the_revert_does_not_repair_is_critical() {
     let records = swarm.announced();
     let failure = records.iter().find(|record| record.problem.rule == Rule::ReleaseFailed);
     let cause = &failure.unwrap().problem.cause;
-    assert!(cause.ends_with("so the cause may be another."), "{cause}");
+    assert!(cause.ends_with("so the release may not be the cause."), "{cause}");
 }
 
 #[test]
