@@ -209,6 +209,7 @@ pub(super) fn container_error(error: ContainerError) -> ApiError {
         | ContainerError::Restarting(_)
         | ContainerError::ExecAlreadyStarted { .. }
         | ContainerError::NameTaken { .. }
+        | ContainerError::DataInUse { .. }
         | ContainerError::Volume(
             VolumeError::OtherDriver { .. }
             | VolumeError::OtherPluginOptions(_)

@@ -62,6 +62,7 @@ mod notifier;
 mod pause;
 mod plan;
 mod planner;
+mod postgres;
 mod ps;
 mod recent_starts;
 mod record;

@@ -37,6 +37,7 @@ use crate::logs::Shippers;
 use crate::networking::Networking;
 use crate::notifier::Notifier;
 use crate::plan::parse_signal;
+use crate::postgres::PostgresServers;
 use crate::rootfs::RootFilesystems;
 use crate::runtime_events::KeeperEvents;
 use crate::spec::check_name;
@@ -96,6 +97,7 @@ pub(crate) struct Lifecycle {
     keeper_events: Arc<KeeperEvents>,
     creator: Arc<Creator>,
     stopper: Arc<Stopper>,
+    postgres_servers: PostgresServers,
 }
 
 impl Lifecycle {
@@ -119,6 +121,7 @@ impl Lifecycle {
             keeper_events: subsystems.keeper_events.clone(),
             creator,
             stopper,
+            postgres_servers: PostgresServers::new(base.containers.clone(), base.threads.clone()),
         }
     }
 
@@ -312,14 +315,15 @@ impl Lifecycle {
             Ok(()) => self.attempt_start(id).await,
             Err(error) => Err(error),
         };
-        if let Err(error) = started {
-            self.handle_failed_start(id, &error, starter).await?;
-            return Err(error);
+        match started {
+            Ok(()) => Ok(()),
+            // The process still waits, so that its owner can try again.
+            Err(error @ ContainerError::DataInUse { .. }) if !self.is_standalone(id) => Err(error),
+            Err(error) => {
+                self.handle_failed_start(id, &error, starter).await?;
+                Err(error)
+            }
         }
-        self.containers
-            .await_state(id, START_WAIT, |state| !matches!(state, RunState::Created { .. }))
-            .await;
-        Ok(())
     }
 
     /// Records a failed start and releases its resources. Only a start by the restart policy may be tried again.
@@ -342,18 +346,24 @@ impl Lifecycle {
         }
     }
 
-    /// Performs the steps of a start. The caller cleans up after a failure.
+    /// Performs the steps of a start, and waits until its state shows that. The caller cleans up after a failure.
     async fn attempt_start(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
+        let record = self.containers.inspect(id)?.record;
+        let _claim = self.postgres_servers.claim(&record).await?;
         self.save_start(id).await?;
         self.creator.prepare(id).await?;
         self.start_log_shipper(id).await?;
-        let _permit = self.gate.permit().await;
+        let permit = self.gate.permit().await;
         let container = id.to_owned();
         self.threads
             .run(self, move |this| this.start_process(&container))
             .await?;
         let known_healthy = false;
         self.health.spawn_monitor(id, known_healthy);
+        drop(permit);
+        self.containers
+            .await_state(id, START_WAIT, |state| !matches!(state, RunState::Created { .. }))
+            .await;
         Ok(())
     }
 
