@@ -19,7 +19,7 @@ pub(super) fn reason(task: &Task) -> Option<&'static str> {
         TaskReason::Platform => "platform",
         TaskReason::HostPort => "host_port",
         TaskReason::MaxReplicas => "max_replicas",
-        TaskReason::ClusterVolume | TaskReason::LocalVolume => "volume",
+        TaskReason::ClusterVolume | TaskReason::LocalVolume | TaskReason::DataInUse => "volume",
         TaskReason::Home | TaskReason::NoHome => "home",
         TaskReason::NotReady
         | TaskReason::Unhealthy

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// Begins the status message of a node in maintenance once its host can go down. Like a reason's name, it never changes.
 pub const READY_TO_REBOOT: &str = "ready to reboot";
 
-/// Why the managers hold a task back or have stopped it, or why a task whose container runs is not ready.
+/// Why a task is held back or has been stopped, or why a task whose container runs is not ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskReason {
@@ -44,6 +44,8 @@ pub enum TaskReason {
     Unhealthy,
     /// The swarm is a drill, and the task could reach the outside.
     Isolation,
+    /// It is a PostgreSQL server, and waits for another server on its node to stop using the same data.
+    DataInUse,
     #[serde(other)]
     Unknown,
 }

@@ -90,7 +90,7 @@ impl TaskMachine {
     /// Returns the status for the managers.
     pub(crate) fn reported_status(&self) -> TaskStatus {
         let mut status = self.status.clone();
-        let Some(reason) = self.unready_reason() else {
+        let Some(reason) = self.reason() else {
             return status;
         };
         status.stored_reason = Some(reason);

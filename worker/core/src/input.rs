@@ -216,8 +216,18 @@ pub enum FailureKind {
     Temporary,
     /// A prerequisite is still in progress. These attempts do not count against the retry limit.
     Early,
+    /// Another container uses the data, and must stop first. Like [`Self::Early`], but the container stays usable.
+    DataInUse,
     /// The request cannot succeed on this node.
     Fatal,
+}
+
+impl FailureKind {
+    /// Returns whether the task only waits, so that the attempt does not count against the retry limit.
+    #[must_use]
+    pub fn is_wait(self) -> bool {
+        matches!(self, Self::Early | Self::DataInUse)
+    }
 }
 
 /// A container that was found at startup.

@@ -44,6 +44,8 @@ pub(crate) struct TaskMachine {
     pub(crate) joined: JoinedTasks,
     /// Whether the task is being stopped because a task in `joined` has stopped. That is not this task's own failure.
     pub(crate) has_lost_owner: bool,
+    /// Whether its last start was refused, because another container uses its data.
+    pub(crate) awaits_data: bool,
     pub(crate) post_start: PostStart,
     /// The output of the health check, while a task with Compose's life cycle is unhealthy.
     pub(crate) failed_check: Option<String>,
@@ -155,6 +157,7 @@ impl TaskMachine {
             container_id: None,
             joined: JoinedTasks::new(),
             has_lost_owner: false,
+            awaits_data: false,
             post_start: PostStart::Done,
             failed_check: None,
             ports: PortsCheck::NotStarted,
@@ -385,10 +388,18 @@ impl TaskMachine {
     pub(crate) fn reported_details(&self) -> ReportedDetails {
         ReportedDetails {
             error: self.status.error.clone(),
-            reason: self.unready_reason(),
+            reason: self.reason(),
             listening: self.status.ports.listening,
             routed_ports: self.status.ports.routed.clone(),
         }
+    }
+
+    /// Returns why the task's container does not start, or runs but is not ready.
+    pub(crate) fn reason(&self) -> Option<TaskReason> {
+        if self.awaits_data && self.is_wanted() {
+            return Some(TaskReason::DataInUse);
+        }
+        self.unready_reason()
     }
 
     /// Records that the container was created.
@@ -442,7 +453,8 @@ impl TaskMachine {
             self.image = ImageStatus::Unknown;
             self.mount_images.clear();
         }
-        if operation == Operation::StartContainer && self.container == ContainerPhase::Created {
+        self.awaits_data = failure.kind == FailureKind::DataInUse;
+        if operation == Operation::StartContainer && self.container == ContainerPhase::Created && !self.awaits_data {
             // A partially started container cannot be started again.
             self.container = ContainerPhase::Unusable;
         }
@@ -452,7 +464,7 @@ impl TaskMachine {
     /// Counts a failure. During startup, a fatal failure or one beyond the retry limit fails the task.
     pub(crate) fn record_failure(&mut self, failure: &Failure, now: Timestamp, limits: &CoreLimits) {
         // Waiting for a prerequisite does not count against the retry limit, so reset the count.
-        if failure.kind == FailureKind::Early {
+        if failure.kind.is_wait() {
             self.retry.succeeded();
         }
         self.retry.failed(now, limits);
@@ -473,6 +485,7 @@ impl TaskMachine {
     /// Resets the backoff and clears the error after a step succeeds.
     pub(crate) fn succeeded(&mut self) {
         self.retry.succeeded();
+        self.awaits_data = false;
         if !self.status.state.is_terminal() {
             self.status.error.clear();
         }

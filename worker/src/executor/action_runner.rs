@@ -398,9 +398,8 @@ fn network_result(outcome: Result<(), Failure>, network: NetworkId, done: Input)
 
 /// Logs the failure of an operation on a task, and returns the input for it.
 fn operation_failed(task: TaskId, operation: Operation, failure: Failure) -> Input {
-    // An early failure means that a prerequisite is still in progress. It is not logged, because the attempt is
-    // repeated every second and the task's status has the reason.
-    if failure.kind != FailureKind::Early {
+    // A wait is not logged, because the attempt is repeated every second and the task's status has the reason.
+    if !failure.kind.is_wait() {
         tracing::warn!(%task, reason = %failure.message, "failed to {}", describe(operation));
     }
     Input::OperationFailed {

@@ -16,7 +16,7 @@ use shoal_proto::model::{
 use shoal_runtime::seccomp::SeccompProfile;
 use shoal_spawn::spawn_blocking;
 use shoal_syntax::label::COMPOSE_CONTAINER;
-use shoal_worker_core::{AdoptedState, ContainerExit, Failure, HookRun, Input, expand_drill};
+use shoal_worker_core::{AdoptedState, ContainerExit, Failure, FailureKind, HookRun, Input, expand_drill};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{mpsc, watch};
 
@@ -373,7 +373,12 @@ fn container_exit(exit: &ExitInfo) -> ContainerExit {
 }
 
 fn failure(error: ContainerError) -> Failure {
-    if error.is_permanent() {
+    if matches!(error, ContainerError::DataInUse { .. }) {
+        Failure {
+            message: error.to_string(),
+            kind: FailureKind::DataInUse,
+        }
+    } else if error.is_permanent() {
         fatal(&error)
     } else {
         temporary(&error)
