@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    NodeFilterResult, NodeId, NodeState, RestartCondition, Service, Stage, Task, TaskExplanation, TaskId, TaskState,
-    TaskStatus, Timestamp, UpdateState,
+    NodeFilterResult, NodeId, NodeState, RestartCondition, Service, Stage, Task, TaskExplanation, TaskId, TaskReason,
+    TaskState, TaskStatus, Timestamp, UpdateState,
 };
 use shoal_syntax::human::counted;
 
@@ -14,6 +14,7 @@ use crate::limits::{BACKOFF_RESET_AFTER, SLOW_STOP};
 use crate::names::{node_name, task_name};
 use crate::predicates::{
     ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost, is_stopping,
+    waits_for_data_of,
 };
 use crate::reconcile::isolation::{self, ISOLATION_VERSION};
 use crate::reconcile::liveness::grace_period;
@@ -357,6 +358,9 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
     if let Some((reason, remedy)) = volumes::publish_delay(tables, task) {
         return Diagnosis::new(Stage::Start, reason).with_remedy(remedy);
     }
+    if task.status.reason() == Some(TaskReason::DataInUse) && is_node_ready {
+        return waiting_for_data(tables, task, &node);
+    }
     let mut reason = match task.status.state {
         TaskState::Running => format!("{node} is recreating it after a host restart"),
         TaskState::Assigned => format!("assigned to {node}, which has not accepted it yet"),
@@ -387,6 +391,26 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
                 .with_remedy("fix the cause of the error; the node retries automatically")
         }
     }
+}
+
+/// Explains a PostgreSQL server whose data another server on `node` uses.
+fn waiting_for_data(tables: &Tables, task: &Task, node: &str) -> Diagnosis {
+    let name = &task.service_name;
+    let is_other_replica = |other: &Task| is_live(other) && other.slot != task.slot && waits_for_data_of(task, other);
+    if tables.service_tasks(task.service).any(|other| is_other_replica(other)) {
+        let reason = format!(
+            "waits on {node}, because another replica runs PostgreSQL on the same data, and a second server would \
+             corrupt it"
+        );
+        let remedy = format!("keep one replica: service update --replicas 1 {name}");
+        return Diagnosis::new(Stage::Start, reason).with_remedy(remedy);
+    }
+    // The error ends with the remedy for a standalone container.
+    let error = &task.status.error;
+    let cause = error.rsplit_once(": ").map_or(error.as_str(), |(cause, _)| cause);
+    Diagnosis::new(Stage::Start, format!("waits on {node}, because {cause}")).with_remedy(
+        "keep only one of the two servers, or give each its own volume; the task starts once the data is free",
+    )
 }
 
 /// Describes the crash loop that a task is part of: it has only just started, and several tasks before it exited soon

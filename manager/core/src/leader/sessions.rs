@@ -331,12 +331,16 @@ fn is_starting_again(task: &Task, reported: &TaskStatus) -> bool {
 
 /// Decides which reason to store with a status as the worker reported it, before [`restarting`] rewrites it.
 ///
-/// A worker may give a reason only for a Compose container that runs but is not ready. With that reason, the task gets
-/// connections through its names and published ports, but not through its routes. The managers set all other reasons.
+/// A worker may report that the task's data is in use, or that a Compose container runs but is not ready. With the second
+/// reason, the task gets connections through its names and published ports, but not through its routes. The managers
+/// set all other reasons.
 fn reason_to_store(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
     // The worker does not know why it was asked to stop an evicted task.
     if is_evicted(task) {
         return task.status.stored_reason;
+    }
+    if reported.stored_reason == Some(TaskReason::DataInUse) {
+        return reported.stored_reason;
     }
     // Every restarting task is stored as `draining`, so only dropping the reason takes its connections away.
     let is_about_to_stop = reported.draining;

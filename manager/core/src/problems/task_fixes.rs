@@ -374,6 +374,7 @@ fn keep_flag(spec: &ServiceSpec, command: &str) -> String {
             "--reserve-memory" => ("deploy.resources.reservations.memory", "a value that fits"),
             "--replicas-max-per-node" => ("deploy.placement.max_replicas_per_node", "a value that fits"),
             "--constraint-rm" => ("deploy.placement.constraints", "the remaining ones"),
+            "--replicas" => ("deploy.replicas", "1"),
             "--update-order" => ("deploy.update_config.order", "stop-first"),
             _ => continue,
         };
