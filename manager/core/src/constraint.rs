@@ -123,12 +123,6 @@ impl<'a> Constraint<'a> {
         (is_host_key && self.operator == Operator::Equals).then_some(self.key)
     }
 
-    /// Returns whether only one node can meet the constraint.
-    pub(crate) fn names_one_node(&self) -> bool {
-        let names_id = self.key.eq_ignore_ascii_case("node.id") && self.operator == Operator::Equals;
-        names_id || self.host_key().is_some()
-    }
-
     /// Returns the node's value for the key, or `None` if the key is unknown. Label keys are case-sensitive, and a
     /// missing label is an empty string.
     #[must_use]

@@ -11,7 +11,6 @@ use shoal_syntax::label::{HOME, RESCHEDULE_AFTER, SCHEDULE};
 use super::Problems;
 use super::control_characters::check_control_characters;
 use super::image_watch::check_watched_tag;
-use super::mounts::check_single_postgres;
 use super::name::check_service_name;
 use super::ports::{check_conflicts, check_endpoint, check_reserved_ports, without_ingress_ports};
 use super::secret_refs::check_secret_and_config_refs;
@@ -51,7 +50,6 @@ pub(crate) fn check_service(
     check_secret_and_config_refs(tables, &spec.task.container, &mut problems);
     check_templates(spec, &mut problems);
     problems.add_error(check_new_mounts(tables, existing, spec));
-    check_single_postgres(existing.map(|existing| &existing.spec), spec, &mut problems);
     check_control_characters(spec, existing.map(|existing| &existing.spec), &mut problems);
     if existing.is_none_or(|existing| existing.spec.endpoint != spec.endpoint) {
         check_conflicts(tables, existing_id, &spec.endpoint, &mut problems);

@@ -20,7 +20,6 @@ mod namespaces;
 mod networks;
 mod node_grace;
 mod port_ranges;
-mod postgres_replicas;
 mod problems;
 mod recovery;
 mod renames;

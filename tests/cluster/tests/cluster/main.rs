@@ -78,6 +78,7 @@ mod node_grace;
 mod oidc;
 mod peer_images;
 mod port_ranges;
+mod postgres_servers;
 mod project;
 mod project_paths;
 mod read_only_socket;

@@ -1,0 +1,125 @@
+//! A second PostgreSQL server never starts on data that another uses, whichever command asks for it.
+
+#![expect(clippy::expect_used, reason = "a test panics on failure")]
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use shoal_cluster_tests::{Client, Swarm, postgresql_programs, wait_for, wait_until_eq};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Has the name of the official image's entry point. It notes each start of a server.
+const ENTRY_POINT: &str = r#"#!/bin/sh -e
+[ "$1" = postgres ] || exec "$@"
+echo >> /shared/starts
+if [ ! -e "$PGDATA" ]; then
+    chown guest /data
+    su guest -s /bin/sh -c "BIN/initdb --no-sync --wal-segsize=1 -A trust"
+fi
+exec start-stop-daemon -S -c guest -x BIN/postgres -- -c unix_socket_directories= -c shared_buffers=4MB
+"#;
+
+struct Databases {
+    swarm: Swarm,
+    shared: PathBuf,
+    /// The flags and the image, for both `run` and `service create`.
+    container: String,
+}
+
+#[test]
+fn only_one_server_uses_the_data() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
+    let Databases { swarm, container, .. } = &databases;
+    swarm.cli_ok("swarm update --alert-delay 1s");
+
+    // Both replicas start at once.
+    swarm.cli_ok(&format!(
+        "service create -d --name db --replicas 2 --update-order start-first --update-monitor 100ms {container} postgres"
+    ));
+    databases.query("db", "create table numbers as select 1 as n");
+    let fix = "shoal service update --replicas 1 db";
+    databases.wait_for_text("status", fix);
+    swarm.cli_ok(fix.trim_start_matches("shoal "));
+    assert_eq!(databases.starts(), 1);
+
+    let run = format!("run --rm {container} postgres");
+    let error = swarm.cli(0, &run.split(' ').collect::<Vec<_>>()).expect_failure();
+    assert!(
+        error.contains("already runs PostgreSQL on the data in volume rows"),
+        "{error}"
+    );
+    swarm.cli_ok(&format!("run --rm {container} test -e /data/db/postmaster.pid"));
+
+    swarm.cli_ok("service update --force db");
+    databases.wait_for_text("service inspect db", "two PostgreSQL servers cannot use the same data");
+    databases.query("db", "insert into numbers values (2)");
+    assert_eq!(databases.starts(), 2);
+
+    swarm.cli_ok(&format!("service create -d --name renamed {container} postgres"));
+    databases.wait_for_text("explain renamed", "because container db.");
+    assert_eq!(databases.starts(), 2);
+    swarm.cli_ok("service rm db");
+    wait_until_eq("the starts", TIMEOUT, &3, || databases.starts());
+    assert_eq!(databases.query("renamed", "select sum(n) from numbers"), "3");
+}
+
+impl Databases {
+    /// The containers use this machine's PostgreSQL and its libraries.
+    fn new(swarm: Swarm, image: &str) -> Self {
+        let shared = swarm.directory().join("shared");
+        let entry_point = shared.join("docker-entrypoint.sh");
+        let script = ENTRY_POINT.replace("BIN", &postgresql_programs().to_string_lossy());
+        fs::create_dir(&shared).expect("failed to create a directory");
+        fs::write(&entry_point, script).expect("failed to write the entry point");
+        fs::set_permissions(&entry_point, Permissions::from_mode(0o755)).expect("failed to set the mode");
+        let mut container = format!(
+            "--entrypoint /shared/docker-entrypoint.sh --stop-signal SIGINT -e PGDATA=/data/db \
+             --mount src=rows,dst=/data --mount type=bind,src={},dst=/shared",
+            shared.display()
+        );
+        for path in ["/usr", "/lib", "/lib64"] {
+            if Path::new(path).exists() {
+                container += &format!(" --mount type=bind,src={path},dst={path},readonly");
+            }
+        }
+        Self {
+            swarm,
+            shared,
+            container: format!("{container} {image}"),
+        }
+    }
+
+    fn starts(&self) -> usize {
+        let starts = fs::read_to_string(self.shared.join("starts"));
+        starts.expect("no server has started").lines().count()
+    }
+
+    /// Runs a statement as soon as the service's server accepts it.
+    fn query(&self, service: &str, sql: &str) -> String {
+        let psql = postgresql_programs().join("psql");
+        let psql = psql.to_string_lossy();
+        let server = "host=127.0.0.1 user=guest dbname=postgres";
+        wait_for("the database answers", TIMEOUT, || {
+            let running = self.swarm.cli_ok(&format!("ps -q --filter name={service}."));
+            let output = self.swarm.cli(0, &["exec", &running, &psql, "-XAtqc", sql, server]);
+            if output.code == 0 {
+                Ok(output.out.trim().to_owned())
+            } else {
+                Err(output.err)
+            }
+        })
+    }
+
+    fn wait_for_text(&self, command: &str, text: &str) {
+        let arguments: Vec<&str> = command.split(' ').collect();
+        wait_for(text, TIMEOUT, || {
+            let output = self.swarm.cli(0, &arguments).out;
+            if output.contains(text) { Ok(()) } else { Err(output) }
+        });
+    }
+}
