@@ -57,7 +57,8 @@ pub fn skip_unheard(tables: &Tables, record: &mut ProblemRecord, now: Timestamp)
     }
 }
 
-/// Ends the problems about a stack's failed releases, after a deploy has confirmed the specs that a revert restored.
+/// Ends the problems about a stack's failed releases, after a deploy has confirmed the specs: those that a revert
+/// restored, or those that left a host without a route.
 pub(crate) fn end_release_failures(pending: &mut PendingState, stack: &str) {
     let now = pending.now();
     let mut open = Vec::new();

@@ -164,11 +164,17 @@ impl Controller {
         }
     }
 
-    /// Marks the stack, and the services that have failed one of its releases, with their probed routes.
+    /// Marks the stack, the services of the revision, and those that have failed one of the stack's releases, with their
+    /// probed routes.
     fn on_revision_change(&mut self, change: &Difference<StackRevision>, tables: &Tables) {
         let Some(stack) = change.id(|revision| revision.stack.clone()) else {
             return;
         };
+        if let Some(revision) = change.after.as_ref().filter(|revision| !revision.state.is_active()) {
+            let entries = tables.entries_of(revision.id);
+            let services = entries.iter().filter_map(|entry| tables.service_named(&entry.name));
+            self.dirty.extend(services.map(|service| Subject::Service(service.id)));
+        }
         for revision in tables.stack_revisions(&stack) {
             if let Some(failure) = &revision.failure
                 && let Some(service) = tables.service_named(&failure.service)

@@ -81,7 +81,7 @@ fn is_blamed_by_route(tables: &Tables, revision: &StackRevision) -> bool {
 }
 
 /// Returns whether the revision's problem has ended, as it does after a deploy that changes nothing.
-fn is_acknowledged(check: &Check<'_>, revision: &StackRevision) -> bool {
+pub(super) fn is_acknowledged(check: &Check<'_>, revision: &StackRevision) -> bool {
     newest_failure(check).is_some_and(|record| record.end.is_some() && record.problem.since >= revision.meta.created_at)
 }
 
@@ -157,7 +157,7 @@ fn describe_abandoned_task(tables: &Tables, service: &Service) -> Option<String>
 }
 
 /// Returns whether a failure at this time is recent, and happened after the swarm began to record problems.
-fn is_new_failure(check: &Check<'_>, at: Timestamp) -> bool {
+pub(super) fn is_new_failure(check: &Check<'_>, at: Timestamp) -> bool {
     at >= check.observed.recording_since && check.now.since(at) < RELEASE_FAILURE_SHOWN
 }
 

@@ -509,7 +509,7 @@ fn undo_advice(
 }
 
 /// Returns whether the revision was applied in full, and neither failed nor was interrupted.
-fn is_good_target(tables: &Tables, revision: &StackRevision) -> bool {
+pub(super) fn is_good_target(tables: &Tables, revision: &StackRevision) -> bool {
     let was_interrupted = revision.policy.is_atomic && revision.state == RevisionState::Superseded;
     let is_applied = tables.entries_of(revision.id).iter().all(|entry| entry.is_applied());
     revision.failure.is_none() && !was_interrupted && is_applied

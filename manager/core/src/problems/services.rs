@@ -27,7 +27,10 @@ use super::route_causes::absent_external;
 use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
 use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
-use super::{disks, excuses, full_networks, nodes, releases, reverts, rollbacks, schedules, shared_causes, task_fixes};
+use super::{
+    disks, excuses, full_networks, lost_hosts, nodes, releases, reverts, rollbacks, schedules, shared_causes,
+    task_fixes,
+};
 use crate::explain::{self, remedies};
 use crate::limits::{
     BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, EXIT_RECENT, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, STUCK_UPDATE,
@@ -336,6 +339,7 @@ impl AvailabilityRules<'_> {
             self.check_no_task(check);
         }
         self.check_pause(check);
+        lost_hosts::check(check, self.service);
         releases::check_service(check, self.service);
         if check.availability().is_none() {
             self.check_tasks(check);

@@ -188,7 +188,7 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         revision.state = RevisionState::Succeeded;
         revision.number -= 1;
         let last = pending.tables().stack_revisions(&release.stack).pop();
-        if last.is_some_and(|last| last.state == RevisionState::Reverted) {
+        if last.is_some_and(|last| matches!(last.state, RevisionState::Reverted | RevisionState::Succeeded)) {
             end_release_failures(pending, &release.stack);
         }
     } else {

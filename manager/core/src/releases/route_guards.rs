@@ -86,8 +86,8 @@ fn removed_guarded_route<'a>(current: &'a ServiceSpec, earlier: Option<&ServiceS
     Some((route, key))
 }
 
-/// Warns of each host that a release's changed services leave without any route, as after a wrong variable. No alert
-/// would follow, because a host without a route is not watched.
+/// Warns of each host that a release's changed services leave without any route, as after a wrong variable. An alert
+/// follows only if the host had a probe.
 pub(super) fn lost_host_warnings(tables: &Tables, changes: &[(Option<&ServiceSpec>, &ServiceSpec)]) -> Vec<String> {
     let hosts_of = |spec: &ServiceSpec| effective_routes(spec).routes.into_iter().map(|route| route.host);
     let mut lost: BTreeSet<String> = changes

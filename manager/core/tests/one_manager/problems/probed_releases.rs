@@ -379,3 +379,49 @@ fn a_revert_notices_a_failing_site_that_has_no_verdict() {
     let warnings = swarm.release(site("web:3"), true);
     assert!(warnings.contains("has failed its last probes"), "{warnings}");
 }
+
+fn site_at(url: &str) -> ServiceSpec {
+    with_routes(&[url], site("web:1"))
+}
+
+/// Releases a site whose route has changed to another host, as after a missing variable.
+fn without_its_host() -> Swarm {
+    let mut swarm = running(site("web:1"));
+    swarm.release(site_at("http://b.example"), false);
+    swarm.wait(20);
+    swarm.assert_outage("Revision 2 of stack shop left a.example without a route");
+    swarm
+}
+
+#[test]
+fn a_release_that_takes_the_route_of_a_probed_host_is_announced_until_it_returns() {
+    let mut swarm = without_its_host();
+    let fix = &swarm.announced()[0].problem.fix;
+    assert_eq!(fix.split('`').nth(1), Some("shoal stack rollback shop 1"), "{fix}");
+
+    // The next release has the same mistake.
+    swarm.release(with_routes(&["http://b.example"], site("web:2")), false);
+    swarm.wait(60);
+    swarm.assert_outage("left a.example without a route");
+
+    // The repair takes the route of the wrong host, which is no news.
+    swarm.release(site("web:2"), false);
+    swarm.wait(60);
+    assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, false)]);
+}
+
+#[test]
+fn a_second_deploy_confirms_that_a_host_is_given_up() {
+    let mut swarm = without_its_host();
+    swarm.release(site_at("http://b.example"), true);
+    swarm.wait(60);
+    assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, false)]);
+}
+
+#[test]
+fn a_host_that_a_wildcard_still_serves_is_not_lost() {
+    let mut swarm = running(site_at("http://www.a.example"));
+    swarm.release(site_at("http://*.a.example"), false);
+    swarm.wait(60);
+    assert_eq!(swarm.recorded(), []);
+}
