@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    ProblemRecord, ReleaseFailure, RevisionOrigin, RevisionState, Rule, Service, StackRevision, Timestamp, UpdateReason,
+    PRE_START, ProblemRecord, ReleaseFailure, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service,
+    StackRevision, Timestamp, UpdateReason,
 };
 
 use super::check::{Check, stack_subject};
@@ -298,12 +299,37 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
                    `shoal up` in the project's directory.";
         return (cause, fix.to_owned());
     }
+    if let RevisionOrigin::Rollback(target) = revision.origin {
+        cause = format!("It was a rollback to revision {target}. {cause}");
+        if has_migration_since(tables, revision, target) {
+            cause += " A later revision has run a pre_start step, such as a migration, which a rollback does not undo.";
+        }
+        let fix = format!(
+            "The site runs its newer version again, so nothing is urgent. The earlier one may not work with today's \
+             data: `shoal service logs --since 24h {site}` shows its errors. Instead of that rollback, correct the \
+             project's files, and deploy again, as with `shoal up` in its directory."
+        );
+        return (cause, fix);
+    }
     let fix = format!(
         "Correct or undo that change in the project's files, and deploy again, as with `shoal up` in its directory. \
          `shoal service logs --since 24h {site}` shows the site's errors. If the site or a server that it needs \
          only takes longer to start, give that service a health check."
     );
     (cause, fix)
+}
+
+/// Returns whether a revision that `rollback` was to undo has changed a service with `pre_start` steps.
+fn has_migration_since(tables: &Tables, rollback: &StackRevision, target: u64) -> bool {
+    let has_steps = |entry: &RevisionEntry| {
+        let spec = entry.after.as_deref();
+        entry.is_applied() && spec.is_some_and(|spec| spec.labels.contains_key(PRE_START))
+    };
+    tables
+        .stack_revisions(&rollback.stack)
+        .iter()
+        .filter(|undone| target < undone.number && undone.number < rollback.number)
+        .any(|undone| tables.entries_of(undone.id).iter().any(|entry| has_steps(entry)))
 }
 
 /// Reports a failed release whose service has been removed by the revert.

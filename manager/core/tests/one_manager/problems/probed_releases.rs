@@ -1,6 +1,7 @@
 //! An atomic release that breaks a probed site fails, and gives one message.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
@@ -424,4 +425,34 @@ fn a_host_that_a_wildcard_still_serves_is_not_lost() {
     swarm.release(site_at("http://*.a.example"), false);
     swarm.wait(60);
     assert_eq!(swarm.recorded(), []);
+}
+
+#[test]
+fn a_rollback_that_breaks_its_site_is_not_blamed_on_the_project_s_files() {
+    let mut swarm = running(site("web:1"));
+    release(&mut swarm, site("web:2"));
+    report_verdict(&mut swarm, None);
+    swarm.wait(30);
+    let release = Box::new(Release {
+        id: RevisionId::from_random(3),
+        stack: "shop".to_owned(),
+        policy: ReleasePolicy {
+            is_atomic: true,
+            monitor: Duration::from_secs(2),
+            ..ReleasePolicy::default()
+        },
+        target: ReleaseTarget::Revision(Some(1)),
+    });
+    swarm.host.request(ControlRequest::Release { release }).unwrap();
+    swarm.wait(30);
+    report_verdict(&mut swarm, Some(finding()));
+    swarm.wait(5);
+    recover(&mut swarm);
+    swarm.wait(30);
+    let problem = &swarm.announced()[0].problem;
+    assert!(
+        problem.cause.starts_with("It was a rollback to revision 1."),
+        "{problem:?}"
+    );
+    assert!(problem.fix.contains("Instead of that rollback"), "{problem:?}");
 }
