@@ -16,7 +16,9 @@ use super::rollbacks::{
 };
 use super::route_labels::set_option;
 use super::route_symptoms::{for_symptom, label_advice, live_nodes, mounted_files, slowness_advice};
-use super::server_changes::{ambiguous_server, competing_client, readdressed_server, recreated_server};
+use super::server_changes::{
+    ambiguous_server, competing_client, readdressed_server, recreated_server, restarted_server,
+};
 use super::sign_in::{sign_in_release, sign_in_suspicion};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
@@ -116,6 +118,7 @@ pub(super) fn likely_cause(
         // A release often moves its tasks too.
         if leads.is_empty() {
             leads.extend(other_change_nearby(tables, service, dependencies, onset));
+            leads.extend(restarted_server(tables, service, dependencies, onset));
         }
         let (cause, fix) = for_symptom(tables, service, dependencies, fault);
         // Its cause is only a guess, which would distract from the others.

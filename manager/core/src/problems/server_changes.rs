@@ -1,16 +1,16 @@
-//! Finds the causes of a site's errors in the services around it: a backend with a new address, a second service with
-//! a backend's name, and another client that competes for the site's database.
+//! Finds the causes of a site's errors in the services around it: a backend with a new address or a new task, a second
+//! service with a backend's name, and another client that competes for the site's database.
 
 use std::sync::Arc;
 
 use shoal_proto::model::{EndpointMode, Service, Task, TaskState, Timestamp};
 use shoal_syntax::label::STOPPED;
 
-use super::dependencies::{Dependencies, names_host};
+use super::dependencies::{Dependencies, names_host, needed_in_stack};
 use super::other_changes::{describe_scaling, is_shortly_before};
 use super::rollbacks::was_removed;
 use super::task_fixes::{logs_command, restart_command};
-use crate::limits::ROUTE_RELEASE_PROVEN;
+use crate::limits::{ROUTE_RELEASE_PROVEN, SLOW_START};
 use crate::named_hosts::{hosts, resolves_to};
 use crate::names::utc;
 use crate::predicates::is_live;
@@ -64,6 +64,32 @@ pub(super) fn readdressed_server(
                 cause,
                 format!("{fix} With endpoint mode vip, {name} would keep its address."),
             ));
+        }
+    }
+    None
+}
+
+/// Returns the cause and the fix if one of the site's servers got a new task shortly before `onset`, and runs again,
+/// while the site kept running.
+pub(super) fn restarted_server(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    let started_at = oldest_running_task(tables, service)?;
+    for server in needed_in_stack(tables, service, dependencies) {
+        // Services that are deployed together start at about the same time, in any order.
+        let is_restart = |at: &Timestamp| started_at + SLOW_START < *at && is_shortly_before(*at, onset);
+        let mut created = running_tasks(tables, server).map(|task| task.meta.created_at);
+        if let Some(at) = created.find(is_restart) {
+            let cause = format!(
+                "This began after {} was restarted at {}. It runs again, but the site may not have reconnected.",
+                server.spec.name,
+                utc(at)
+            );
+            let fix = format!("Restart the site with {}.", restart_command(&service.spec.name));
+            return Some((cause, fix));
         }
     }
     None

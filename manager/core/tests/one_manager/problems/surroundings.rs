@@ -684,3 +684,19 @@ fn a_task_that_fails_beside_its_predecessor_on_one_volume_may_lack_a_lock() {
         assert_eq!(has_advice, order == UpdateOrder::StartFirst, "{fix}");
     }
 }
+
+#[test]
+fn a_site_is_restarted_after_a_restart_of_its_database() {
+    let mut swarm = site_with(in_stack("shop", "db", service("db", 1)), "pg");
+    swarm.wait(1000);
+    swarm.crashing_image = Some("db");
+    swarm.wait(1);
+    swarm.crashing_image = None;
+    swarm.wait(20);
+    swarm.fail_routes(&[SITE]);
+    expect(
+        &mut swarm,
+        "This began after shop_db was restarted at",
+        "shoal service update --force shop_site",
+    );
+}
