@@ -120,12 +120,13 @@ pub(super) fn needed_in_stack<'a>(
     service: &Service,
     dependencies: &Dependencies<'a>,
 ) -> Vec<&'a Service> {
-    let mut needed = Vec::new();
+    let mut needed: Vec<&Service> = Vec::new();
     for other in dependencies.all() {
         let is_declared = dependencies.declared.iter().any(|known| known.id == other.id);
         let may_be_needed =
             is_declared || names_host(&service.spec, &other.spec) || tables.route_spec(other.id).is_none();
-        if may_be_needed && other.spec.stack() == service.spec.stack() {
+        let is_listed = needed.iter().any(|known| known.id == other.id);
+        if may_be_needed && !is_listed && other.spec.stack() == service.spec.stack() {
             needed.push(other);
         }
     }

@@ -93,6 +93,11 @@ pub(super) fn likely_cause(
         if fault == Some(ProbeFault::NoSignInService) && !has_rollback {
             leads.extend(sign_in_release(tables, service, url, since));
         } else if fault == Some(ProbeFault::Slow) {
+            if may_blame_change && !has_rollback {
+                let change = change_nearby(tables, service, dependencies, since, onset)
+                    .or_else(|| other_change_nearby(tables, service, dependencies, onset));
+                leads.extend(change);
+            }
             leads.push((String::new(), slowness_advice(tables, service, dependencies)));
         } else if let Some(ProbeFault::Status(status @ (403 | 404))) = fault
             && !has_rollback

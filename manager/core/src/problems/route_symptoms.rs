@@ -118,8 +118,7 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
 pub(super) fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {
     let needed = needed_in_stack(tables, service, dependencies);
     let services = std::iter::once(service).chain(needed.into_iter().take(DEPENDENCIES_NAMED_MAX));
-    let mut logs: Vec<String> = services.map(|service| logs_command(&service.spec.name)).collect();
-    logs.dedup();
+    let logs: Vec<String> = services.map(|service| logs_command(&service.spec.name)).collect();
     format!(
         "To see why it is slow, run {}. `shoal service stats` shows which service is busy.",
         logs.join(" and ")

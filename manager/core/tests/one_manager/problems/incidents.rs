@@ -494,3 +494,23 @@ fn a_job_that_fails_after_a_kill_may_have_left_a_lock() {
         );
     }
 }
+
+#[test]
+fn a_slow_site_names_the_release_of_its_backend() {
+    let backend = |image| in_stack("shop", "api", service(image, 1));
+    let mut swarm = Swarm::new();
+    swarm.release(backend("api:1"), false);
+    swarm.release(probed(in_stack("shop", "web", service("web", 1))), false);
+    swarm.wait(1000);
+    swarm.release(backend("api:2"), false);
+    swarm.wait(20);
+    swarm.report(HealthReport {
+        route_probes: vec![ProbeFinding {
+            url: SITE.to_owned(),
+            task: "shop_web.1".to_owned(),
+            fault: ProbeFault::Slow,
+        }],
+        ..HealthReport::default()
+    });
+    expect(&mut swarm, "shop_api, which has changed", "shoal stack rollback shop 2");
+}
