@@ -19,6 +19,10 @@ pub(crate) const PROBLEM_LISTED_AFTER: Duration = Duration::from_secs(3);
 /// How long a condition must stay away before its problem ends, so that one that flaps has one record.
 pub(crate) const PROBLEM_QUIET: Duration = Duration::from_mins(5);
 
+/// The shortest such time for a probed route. A node that takes its probe over, or has rebooted, reports a hung site only after
+/// two timeouts and the pause between them.
+pub(crate) const PROBE_HANDOVER: Duration = Duration::from_mins(1);
+
 /// The shortest time between two writes of a record's texts.
 pub(crate) const PROBLEM_REWRITE_AFTER: Duration = Duration::from_mins(5);
 

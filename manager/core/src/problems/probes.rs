@@ -57,6 +57,16 @@ pub(super) fn failing(check: &mut Check<'_>, service: &Service, url: &str) -> Op
     None
 }
 
+pub(super) fn has_probe(tables: &Tables, url: &str) -> bool {
+    let Some((_, host_and_path)) = url.split_once("://") else {
+        return false;
+    };
+    let host = host_and_path.split('/').next().unwrap_or_default();
+    tables
+        .host_services(host)
+        .any(|(_, routes, _)| routes.probes().any(|(route, _)| route.to_string() == url))
+}
+
 /// Reports a probe whose path another service's route has taken. The probe still asks its own service, so it would
 /// pass whatever visitors get there.
 pub(super) fn check_diverted(check: &mut Check<'_>, service: &Service, url: &str) {

@@ -21,12 +21,14 @@ use shoal_proto::model::{
 };
 
 use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, family};
+use super::probes::has_probe;
 use super::releases::{has_release_since, has_update_since};
 use super::shared_causes::{first_command, repair};
 use crate::alerts::{delay_cap, is_due, silenced_until, skip_unheard};
 use crate::limits::{
-    CAUSE_DEPTH_MAX, EXITS_LINGER, FULL_DISK_LAG, INCIDENT_WINDOW, PROBLEM_HISTORY, PROBLEM_LISTED_AFTER,
-    PROBLEM_QUIET, PROBLEM_RECORDS_MAX, PROBLEM_REWRITE_AFTER, PROBLEM_TAKEOVER, ROUTE_DOWN_DELAY,
+    CAUSE_DEPTH_MAX, EXITS_LINGER, FULL_DISK_LAG, INCIDENT_WINDOW, PROBE_HANDOVER, PROBLEM_HISTORY,
+    PROBLEM_LISTED_AFTER, PROBLEM_QUIET, PROBLEM_RECORDS_MAX, PROBLEM_REWRITE_AFTER, PROBLEM_TAKEOVER,
+    ROUTE_DOWN_DELAY,
 };
 use crate::plan::Step;
 use crate::random::Random;
@@ -794,6 +796,8 @@ impl Entry {
 fn quiet_period(tables: &Tables, key: &Key, active_causes: &BTreeSet<Key>) -> Duration {
     if active_causes.contains(key) {
         PROBLEM_QUIET
+    } else if matches!(&key.subject, Subject::Route(url) if has_probe(tables, url)) {
+        delay_cap(tables, PROBLEM_QUIET).max(PROBE_HANDOVER)
     } else {
         delay_cap(tables, PROBLEM_QUIET)
     }

@@ -456,3 +456,15 @@ fn a_rollback_that_breaks_its_site_is_not_blamed_on_the_project_s_files() {
     );
     assert!(problem.fix.contains("Instead of that rollback"), "{problem:?}");
 }
+
+#[test]
+fn an_outage_does_not_end_while_its_probe_moves_to_another_node() {
+    let mut swarm = running(site("web:1"));
+    report_finding(&mut swarm);
+    swarm.wait(30);
+    swarm.report(HealthReport::default());
+    swarm.wait(45);
+    report_finding(&mut swarm);
+    swarm.wait(30);
+    assert_eq!(swarm.recorded(), [(Rule::RouteErrors, true)]);
+}
