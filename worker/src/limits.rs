@@ -258,6 +258,9 @@ pub(crate) const LOAD_QUEUE_CAPACITY: usize = 128;
 /// wiped shrinks more, and ordinary deletions shrink it less.
 pub(crate) const BACKUP_SHRINK_FACTOR: u64 = 2;
 
+/// How long scheduled backups repeat their warning that the data has shrunk. It outlasts a holiday.
+pub(crate) const BACKUP_SHRINK_WARNED: Duration = Duration::from_hours(14 * 24);
+
 /// The interval at which a drill tests its container.
 pub(crate) const DRILL_POLL: Duration = Duration::from_millis(500);
 /// How long a service without any test must run in a drill. Most refuse damaged data sooner.

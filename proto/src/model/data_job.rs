@@ -273,6 +273,9 @@ pub struct DataJobSuccess {
     /// The mounted host paths inside the trees that the snapshot or the restored backup lacks. The leader moves them to the recovery point.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub linked_paths: Vec<String>,
+    /// The time of a recent backup that is at least twice as large as this one. Added in format version 17.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shrunk_since: Option<Timestamp>,
 }
 
 impl DataJobSuccess {

@@ -20,6 +20,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use shoal_proto::model::{BackupRecord, DataJobId, DataJobSuccess, DataWork, Repository, Timestamp, Tree};
+use shoal_syntax::human::byte_size;
 use shoal_transfer::{Receiver, Replica, Sink, Size, Snapshotter, check_space, measure};
 use time::OffsetDateTime;
 use tokio::process::Command;
@@ -359,17 +360,9 @@ impl BackupRun<'_> {
         let damage = self.find_damage(&mut success)?;
         // In a damaged repository, an old backup may be the last intact one.
         let has_retention = self.is_scheduled && !keep.is_empty() && damage.is_none();
-        // If the data has shrunk, exempt the previous backup from retention. This comes before the upload, so that a
-        // crash in between cannot leave the larger backup unprotected.
-        if has_retention && let Some(larger_backup) = history::before_shrink(&self.earlier, &tags, upload.bytes) {
-            let retag: &[&str] = &["tag", "--remove", SCHEDULED, "--add", KEPT, &larger_backup.id];
-            self.job.wait(self.restic.query(retag))??;
-            // The swarm's state shrinks in ordinary use, as when stacks are removed, so that raises no alert.
-            if self.job.assignment.subject != BackupRecord::SWARM {
-                success.warn(
-                    "the data has shrunk to half or less, so retention keeps the backup before this one for good",
-                );
-            }
+        // This comes before the upload, so that a crash in between cannot leave the larger backup unprotected.
+        if has_retention {
+            self.keep_larger_backup(&upload, &tags, &mut success)?;
         }
         // restic keeps whole seconds, and the managers compare this time with that of a restored backup.
         let time = Timestamp(upload.time.0 - upload.time.0 % 1_000_000_000);
@@ -394,6 +387,33 @@ impl BackupRun<'_> {
             sent: data_added,
             ..success
         })
+    }
+
+    /// Exempts the previous backup from retention if the data has shrunk, and warns for as long as it stays so small.
+    fn keep_larger_backup(
+        &self,
+        upload: &Upload,
+        tags: &[String],
+        success: &mut DataJobSuccess,
+    ) -> Result<(), StepError> {
+        let previous = history::before_shrink(&self.earlier, tags, upload.bytes);
+        if let Some(previous) = previous {
+            let retag: &[&str] = &["tag", "--remove", SCHEDULED, "--add", KEPT, &previous.id];
+            self.job.wait(self.restic.query(retag))??;
+        }
+        // The swarm's state shrinks in ordinary use, as when stacks are removed, so that raises no alert.
+        if self.job.assignment.subject == BackupRecord::SWARM {
+            return Ok(());
+        }
+        if let Some(kept) = previous.or_else(|| history::open_shrink(&self.earlier, tags, upload.bytes, upload.time)) {
+            success.shrunk_since = Some(kept.time);
+            success.warn(&format!(
+                "the data has shrunk to half or less, from {} to {}, so retention keeps the last larger backup for good",
+                byte_size(kept.bytes().unwrap_or_default()),
+                byte_size(upload.bytes)
+            ));
+        }
+        Ok(())
     }
 
     /// Checks the repository's structure without reading its data, and returns restic's error. A new backup reuses

@@ -14,7 +14,7 @@
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::Timestamp;
 
-use crate::limits::BACKUP_SHRINK_FACTOR;
+use crate::limits::{BACKUP_SHRINK_FACTOR, BACKUP_SHRINK_WARNED};
 
 pub(super) const TAG: &str = "shoal";
 pub(super) const SCHEDULED: &str = "scheduled";
@@ -67,6 +67,11 @@ impl BackupEntry {
 
     pub(super) fn bytes(&self) -> Option<u64> {
         self.value(BYTES)?.parse().ok()
+    }
+
+    fn is_much_larger_than(&self, bytes: u64) -> bool {
+        self.bytes()
+            .is_some_and(|own| own > bytes && own >= bytes.saturating_mul(BACKUP_SHRINK_FACTOR))
     }
 
     pub(super) fn has(&self, tag: &str) -> bool {
@@ -133,9 +138,24 @@ pub(super) fn continues(parts: &[Part], earlier: &[BackupEntry], swarm: &str) ->
 /// Returns the latest backup that has all of these tags, if a new backup of `bytes` would be much smaller than it.
 pub(super) fn before_shrink<'a>(backups: &'a [BackupEntry], tags: &[String], bytes: u64) -> Option<&'a BackupEntry> {
     let last = backups.iter().rfind(|backup| tags.iter().all(|tag| backup.has(tag)))?;
-    let last_bytes = last.bytes()?;
-    let has_shrunk = last_bytes > bytes && last_bytes >= bytes.saturating_mul(BACKUP_SHRINK_FACTOR);
-    has_shrunk.then_some(last)
+    last.is_much_larger_than(bytes).then_some(last)
+}
+
+/// Returns the backup that was recently kept because the data shrank, if the data has not come back. A later manual
+/// backup says that the user accepts the loss. `tags` and `bytes` are those of the new, scheduled backup.
+pub(super) fn open_shrink<'a>(
+    backups: &'a [BackupEntry],
+    tags: &[String],
+    bytes: u64,
+    now: Timestamp,
+) -> Option<&'a BackupEntry> {
+    let is_in_series = |backup: &&BackupEntry| tags.iter().all(|tag| tag == SCHEDULED || backup.has(tag));
+    let last = backups
+        .iter()
+        .filter(is_in_series)
+        .rfind(|backup| backup.has(KEPT) || backup.has(MANUAL))?;
+    let is_open = last.has(KEPT) && now.since(last.time) < BACKUP_SHRINK_WARNED;
+    (is_open && last.is_much_larger_than(bytes)).then_some(last)
 }
 
 /// Splits a swarm's name into its ID and the time of its recovery, which the managers append in hexadecimal.
@@ -296,5 +316,21 @@ mod tests {
         let tags = ["scheduled", "series-a"].map(str::to_owned);
         assert_eq!(before_shrink(&all, &tags, 51), None);
         assert_eq!(before_shrink(&all, &tags, 50), Some(&all[1]));
+    }
+
+    #[test]
+    fn a_shrink_is_open_until_the_data_returns_or_a_manual_backup_accepts_it() {
+        let all = backups(&[
+            "kept series-a bytes-100",
+            "scheduled series-a bytes-10",
+            "manual series-b bytes-10",
+            "manual series-a bytes-10",
+        ]);
+        let tags = ["scheduled", "series-a"].map(str::to_owned);
+        let now = all[3].time;
+        assert_eq!(open_shrink(&all[..3], &tags, 10, now), Some(&all[0]));
+        assert_eq!(open_shrink(&all[..3], &tags, 90, now), None);
+        assert_eq!(open_shrink(&all[..3], &tags, 10, now + BACKUP_SHRINK_WARNED), None);
+        assert_eq!(open_shrink(&all, &tags, 10, now), None);
     }
 }

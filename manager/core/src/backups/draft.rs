@@ -203,6 +203,7 @@ impl<'a> Draft<'a> {
         if !can_store(self.tables, FormatVersion::V17) {
             images.clear();
             linked_paths.clear();
+            details.shrunk_since = None;
         }
         RecoveryPoint {
             at: job.issued_at.unwrap_or_default(),

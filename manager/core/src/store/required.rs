@@ -366,7 +366,9 @@ fn for_backup_record(object: &BackupRecord) -> FormatVersion {
         return V17;
     }
     let has_images = object.backup.as_ref().is_some_and(|point| !point.images.is_empty());
-    if has_images || object.idle_since.is_some() || object.rejected.is_some() {
+    let mut outcomes = object.outcomes.values();
+    let has_shrunk = outcomes.any(|outcome| outcome.details.shrunk_since.is_some());
+    if has_images || has_shrunk || object.idle_since.is_some() || object.rejected.is_some() {
         return V17;
     }
     let standby = object.standby.iter().map(|standby| &standby.point);

@@ -157,7 +157,7 @@ checked_fields! {
     Switch { cause, stage, from, to, point, is_lossless }
     DataJob { id, node, work, trees, issued_at }
     ActivityOutcome { at, failures, message, details }
-    DataJobSuccess { backup, frozen, sent, warning, identities, missing, images, linked_paths }
+    DataJobSuccess { backup, frozen, sent, warning, identities, missing, images, linked_paths, shrunk_since }
     RouteSpec {
         routes, strip_prefix, redirect, basic_auth, certificate, allow, max_body, sticky, h2c, middleware, probe
     }
