@@ -35,4 +35,4 @@ pub use assignments::repository;
 pub use coverage::{Unprotected, unprotected};
 pub use credentials::recovery_repository;
 pub use view::problems;
-pub(crate) use view::{BackupFault, backup_problem};
+pub(crate) use view::{BackupFault, backup_problem, unusable_standby};

@@ -15,6 +15,7 @@ mod error_remedies;
 mod events;
 mod excuses;
 mod full_networks;
+mod intact_copies;
 mod lost_hosts;
 mod nodes;
 mod other_changes;

@@ -15,7 +15,6 @@ use super::assignments::repository;
 use super::risk::{DAMAGE_WARNING, age, has_failed_verification};
 use super::slot::users_of;
 use super::{drill, standby, switch, warnings};
-use crate::constraint::first_unmet;
 use crate::labels::backups::{BackupSettings, StandbySettings, late_after};
 use crate::limits::{BACKUP_SLACK, LOSSES_MAX};
 use crate::names::{node_name, utc};
@@ -190,8 +189,20 @@ pub(crate) fn backup_problem(
     if warning.as_deref() == Some(DAMAGE_WARNING) && !has_failed_verification(slot.tables, record) {
         warning = None;
     }
+    if was_restored_after_shrink(record) {
+        warning = None;
+    }
     let text = warning.or(gap)?;
     Some((fault, text))
+}
+
+fn was_restored_after_shrink(record: &BackupRecord) -> bool {
+    let Some(backup) = record.outcomes.get(&Activity::Backup) else {
+        return false;
+    };
+    let restore = record.outcomes.get(&Activity::Restore);
+    let was_restored = restore.is_some_and(|restore| restore.failures == 0 && restore.at > backup.at);
+    backup.details.shrunk_since.is_some() && was_restored
 }
 
 fn check_can_back_up(slot: &BackedUpSlot<'_>, record: &BackupRecord, home: NodeId) -> Result<(), String> {
@@ -319,22 +330,19 @@ fn snapshot_problem(
     let late = is_late.then(|| format!("the standby copy is late: it is {age} old"));
     failed
         .or(late)
-        .or_else(|| unmet_constraint(slot, record, standby.copy.node))
+        .or_else(|| unusable_standby(slot, record))
         .or_else(|| warning(record, Activity::Standby))
         .or_else(|| slot.left_out_of_group())
 }
 
 /// Describes a copy on a node where its task may not run, unless another copy is already being made.
-fn unmet_constraint(slot: &BackedUpSlot<'_>, record: &BackupRecord, node: NodeId) -> Option<String> {
+pub(crate) fn unusable_standby(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Option<String> {
     if record.next_standby.is_some() {
         return None;
     }
-    let node = slot.tables.node(node)?;
-    let mut tasks = slot.slots.next.iter();
-    let constraint = tasks.find_map(|task| first_unmet(&task.spec.placement.constraints, node))?;
+    let (node, constraint) = slot.unmet_by_standby(record)?;
     Some(format!(
-        "a failover would be refused, because the standby copy's node {} does not meet the constraint '{constraint}': \
-         give that node or another what the constraint asks for",
+        "a failover would be refused, because the standby copy's node {} does not meet the constraint '{constraint}'",
         node_name(slot.tables, node.id)
     ))
 }

@@ -14,9 +14,9 @@ use super::backup_failures::{
     BackupFailure, describe_command_exit, describe_freeze_limit, freeze_advice, is_damaged, repository_advice,
 };
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, subject};
-use super::disks;
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
+use super::{disks, intact_copies};
 use crate::allowances::ownership::VolumeOwner;
 use crate::backups::risk::retention_refusal;
 use crate::backups::{self, BackupFault};
@@ -201,7 +201,9 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     let worst = problems
         .into_iter()
         .min_by_key(|problem| (problem.lost_node.is_some(), Reverse(problem.severity())));
-    if let Some(problem) = worst {
+    if let Some(problem) = worst
+        && !add_intact_copy_problem(check, &problem)
+    {
         add_copy_problem(check, service, problem);
     }
     if let Some((record, description)) = failed_drill {
@@ -260,6 +262,31 @@ fn explaining_loss(tables: &Tables, record: &BackupRecord, activity: Activity) -
     }
 }
 
+/// Reports a problem that has its own title and fix although the copy has succeeded. Returns whether it is one.
+fn add_intact_copy_problem(check: &mut Check<'_>, problem: &CopyProblem<'_>) -> bool {
+    let tables = check.tables;
+    let record = problem.record;
+    let slot = BackedUpSlot::new(tables, record);
+    if may_name_other_services(&slot, &record.service) {
+        return false;
+    }
+    let found = match problem.fault {
+        Some(BackupFault::Warned) => intact_copies::shrunk_data(record),
+        Some(BackupFault::Failed | BackupFault::FailedEarly | BackupFault::Lacking) => None,
+        None => intact_copies::unmet_constraint(&slot, record, &problem.description),
+    };
+    let Some((title, fix)) = found else { return false };
+    check.subject = Some(data_subject(tables, &record.service, &record.subject()));
+    let finding = check.add(Rule::DataCopyProblem, &title, &problem.description, &fix);
+    finding.cause.clone_from(&problem.lost_node);
+    true
+}
+
+/// Everyone who may view the stack reads a problem's cause, so it must not reveal more than that.
+fn may_name_other_services(slot: &BackedUpSlot<'_>, service: &str) -> bool {
+    shares_with_other_stack(slot.tables, service) || !slot.foreign.is_empty()
+}
+
 fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'_>) {
     let tables = check.tables;
     let observed = check.observed;
@@ -297,8 +324,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     let has_failed = matches!(fault, Some(BackupFault::Failed | BackupFault::FailedEarly));
     let uses_default = slot.has_default_backups() || (service.is_empty() && default_backups::is_enabled(tables));
 
-    // Everyone who may view the stack reads the cause, so it must not reveal more than that.
-    let may_name_other_services = shares_with_other_stack(tables, service) || !slot.foreign.is_empty();
+    let may_name_other_services = may_name_other_services(&slot, service);
     let cause = match &failure {
         _ if may_name_other_services => format!("It {state}."),
         Some(BackupFailure::Command(code)) => describe_command_exit(*code),

@@ -260,7 +260,7 @@ pub(crate) struct Recovery {
     /// Such as "to start it from its last backup".
     pub(crate) purpose: String,
     pub(crate) command: String,
-    /// The copy is on a node that is down, so the command is refused for now.
+    /// The copy is on a node that is down or may not run the task, so the command is refused for now.
     must_wait: bool,
 }
 
@@ -362,25 +362,28 @@ pub(crate) fn restore_remedy(backup_record: &BackupRecord) -> Option<String> {
 fn by_failover(tables: &Tables, records: &[&Arc<BackupRecord>]) -> Option<Recovery> {
     let backup_record = *records.iter().find(|record| record.standby.is_some())?;
     let standby = backup_record.standby.as_ref()?;
-    let is_relevant = BackedUpSlot::new(tables, backup_record)
-        .trees()
-        .iter()
-        .any(|tree| standby.point.trees.contains(tree));
+    let slot = BackedUpSlot::new(tables, backup_record);
+    let is_relevant = slot.trees().iter().any(|tree| standby.point.trees.contains(tree));
     if !is_relevant {
         return None;
     }
     let mut purpose = format!("to start it without the writes since {}", utc(standby.point.at));
-    let must_wait = !is_up(tables, standby.copy.node);
-    if must_wait {
+    let is_down = !is_up(tables, standby.copy.node);
+    if is_down {
         purpose += &format!(
             ", once {} is back with the standby copy",
             node_name(tables, standby.copy.node)
         );
     }
+    let unmet = slot.unmet_by_standby(backup_record);
+    if let Some((node, constraint)) = unmet {
+        let host = node_name(tables, node.id);
+        purpose += &format!(", once {host} meets the constraint '{constraint}'");
+    }
     Some(Recovery {
         purpose,
         command: format!("shoal service failover {}", backup_record.subject()),
-        must_wait,
+        must_wait: is_down || unmet.is_some(),
     })
 }
 

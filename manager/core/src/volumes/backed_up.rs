@@ -26,6 +26,7 @@ use super::groups::Group;
 use super::records::{self, home_name};
 use super::slot_set::{SlotSet, member_tasks, members};
 use super::waiting::wait_policy;
+use crate::constraint::first_unmet;
 use crate::labels::backups::{Settings, bind_source, has_own_repository};
 use crate::limits::GROUP_TREES_MAX;
 use crate::names::{display_name, node_name};
@@ -240,6 +241,14 @@ impl<'a> BackedUpSlot<'a> {
             self.add_project_binds(&mut trees);
         }
         trees.into_iter().collect()
+    }
+
+    /// Returns the standby copy's node and a constraint of the slot's tasks that it does not meet.
+    pub(crate) fn unmet_by_standby(&self, record: &BackupRecord) -> Option<(&'a Node, &str)> {
+        let node = self.tables.node(record.standby.as_ref()?.copy.node)?;
+        let mut tasks = self.slots.next.iter();
+        let constraint = tasks.find_map(|task| first_unmet(&task.spec.placement.constraints, node))?;
+        Some((node, constraint))
     }
 
     /// Returns whether the slot's repository comes from the swarm's default.

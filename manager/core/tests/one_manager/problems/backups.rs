@@ -3,7 +3,7 @@
 use shoal_manager_core::Input;
 use shoal_proto::model::{
     Activity, ActorKind, BackupAction, ControlRequest, DataJobReport, DataJobReports, DataJobSuccess, Departure,
-    MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity,
+    MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity, Timestamp,
 };
 
 use super::causes::{expect, labelled};
@@ -461,4 +461,20 @@ fn each_locked_repository_gets_the_command_that_unlocks_it() {
         let ending = format!("/services/{} unlock --remove-all)", problem.subject.service);
         assert!(problem.fix.split('`').nth(1).unwrap().ends_with(&ending), "{problem:?}");
     }
+}
+
+#[test]
+fn the_advice_for_shrunk_data_restores_the_larger_backup() {
+    let mut swarm = with_default_backups();
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    let shrunk = DataJobSuccess {
+        warning: "the data has shrunk".to_owned(),
+        shrunk_since: Some(Timestamp(1_800_000_000_000_000_000)),
+        ..DataJobSuccess::default()
+    };
+    end_jobs(&mut swarm, Ok(shrunk));
+    swarm.assert_outage("The data of shop_db.1 has shrunk");
+    let fix = &swarm.announced()[0].problem.fix;
+    let restore = "shoal backup restore shop_db.1 --at 2027-01-15T08:00:00Z";
+    assert_eq!(fix.split('`').nth(1), Some(restore), "{fix}");
 }
