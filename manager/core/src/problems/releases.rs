@@ -17,7 +17,7 @@ use crate::explain::remedies::up_command;
 use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_MESSAGE_WAIT, ROUTE_DOWN_DELAY, SLOW_START};
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
-use crate::releases::probed_sites::{probe_failure, still_fails_after_revert};
+use crate::releases::probed_sites::{lost_node_of, probe_failure, still_fails_after_revert};
 use crate::store::Tables;
 
 /// A lower bound on a task's creation time that excludes no task.
@@ -292,6 +292,12 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
             (_, None) => continue,
         };
         cause += &format!(" {}: {change}.", entry.name);
+    }
+    if let Some(loss) = revision.failure.as_ref().and_then(lost_node_of) {
+        cause += &format!(" The release may not be the cause: {loss}.");
+        let fix =
+            "Once that node is back and the site works, deploy again, as with `shoal up` in the project's directory.";
+        return (cause, fix.to_owned());
     }
     if still_fails_after_revert(revision) {
         cause += " It still failed after the revert, so the release may not be the cause.";

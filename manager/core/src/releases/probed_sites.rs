@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     HealthReport, NodeId, ProbeFault, ProbeFinding, ProbeVerdict, ReleaseFailure, RevisionId, RouteProbe, Service,
-    ServiceId, StackRevision, Task, Timestamp,
+    ServiceId, StackRevision, Task, TaskState, Timestamp,
 };
 
 use crate::limits::{RELEASE_VERDICT_WAIT, REVERT_PROBE_WAIT, UNCHECKED_START};
-use crate::names::task_name;
-use crate::predicates::is_live;
+use crate::names::{node_name, task_name};
+use crate::predicates::{is_live, is_lost};
 use crate::probe_findings::{outcome, probe_path};
 use crate::reconcile::early_exits::started_at;
 use crate::reconcile::readiness::Readiness;
@@ -26,6 +26,9 @@ const REASON_START: &str = "the probe of ";
 
 /// Follows a route's URL in the reason of a failure, if the revert has not repaired that route.
 const STILL_FAILS: &str = " still fails after the revert";
+
+/// Follows the names of a node and a service in the reason of a failure, if that node's loss may explain it.
+const LOST_NODE: &str = ", was down at the time";
 
 /// What the leader has heard from the nodes' probes.
 #[derive(Clone, Copy, Default)]
@@ -163,9 +166,13 @@ fn awaits_server(tables: &Tables, revision: &StackRevision, now: Timestamp) -> b
 pub(super) fn judge(tables: &Tables, reports: ProbeReports<'_>, revision: &StackRevision, now: Timestamp) -> Readiness {
     let waiting_for = |url: String| Readiness::Pending(format!("waiting for the probe of {url}"));
     let Tally { failed, undecided } = tally(tables, reports, revision);
-    if let Some((url, failure)) = failed {
+    if let Some((url, mut failure)) = failed {
         if awaits_server(tables, revision, now) {
             return waiting_for(url);
+        }
+        if let Some((node, service)) = lost_server(tables, revision) {
+            let node = node_name(tables, node);
+            failure.reason += &format!("; {node}, the node of {}{LOST_NODE}", service.spec.name);
         }
         return Readiness::Failed(failure);
     }
@@ -174,6 +181,22 @@ pub(super) fn judge(tables: &Tables, reports: ProbeReports<'_>, revision: &Stack
         Some(url) if now.since(waits_from) < RELEASE_VERDICT_WAIT => waiting_for(url),
         Some(_) | None => Readiness::Ready,
     }
+}
+
+/// Returns a service of the stack that runs nowhere, because this node of it is lost.
+fn lost_server<'a>(tables: &'a Tables, revision: &'a StackRevision) -> Option<(NodeId, &'a Service)> {
+    for service in tables.stack_services(&revision.stack) {
+        let tasks = || tables.service_tasks(service.id);
+        let runs = tasks().any(|task| task.status.state == TaskState::Running && !is_lost(tables, task));
+        let lost = tasks().find(|task| !task.status.state.is_terminal() && is_lost(tables, task));
+        if !runs
+            && !service.spec.mode.is_job()
+            && let Some(node) = lost.and_then(|task| task.node)
+        {
+            return Some((node, service));
+        }
+    }
+    None
 }
 
 fn describe(tables: &Tables, service: &Service, probe: &RouteProbe, finding: &ProbeFinding) -> ReleaseFailure {
@@ -225,6 +248,11 @@ pub(super) fn judge_revert(
 pub(crate) fn probe_failure(failure: &ReleaseFailure) -> Option<&str> {
     let first_clause = failure.reason.split("; ").next()?;
     first_clause.starts_with(REASON_START).then_some(first_clause)
+}
+
+/// Returns the clause of a probe's failure that names a lost node, if it has one.
+pub(crate) fn lost_node_of(failure: &ReleaseFailure) -> Option<&str> {
+    failure.reason.split("; ").find(|clause| clause.ends_with(LOST_NODE))
 }
 
 /// Returns whether a site still failed when the revision's revert ended.

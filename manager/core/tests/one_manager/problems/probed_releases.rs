@@ -13,7 +13,10 @@ use shoal_proto::model::{
 use super::advice::probed;
 use super::causes::{expect, labelled};
 use super::incidents::with_volume;
-use super::{OTHER_SITE, SITE, Swarm, WORKER_SESSION, assert_no_output, in_stack, service, with_routes, worker};
+use super::{
+    OTHER_SITE, SITE, Swarm, WORKER_SESSION, assert_no_output, in_stack, on_manager, on_worker, service, with_routes,
+    worker,
+};
 use crate::host::{SESSION, node};
 use crate::routes::labels;
 use crate::secrets;
@@ -467,4 +470,34 @@ fn an_outage_does_not_end_while_its_probe_moves_to_another_node() {
     report_finding(&mut swarm);
     swarm.wait(30);
     assert_eq!(swarm.recorded(), [(Rule::RouteErrors, true)]);
+}
+
+#[test]
+fn a_release_that_fails_while_its_database_s_node_is_down_names_that_node() {
+    let mut swarm = running(on_manager(site("web:1")));
+    swarm.create(on_worker(in_stack("shop", "db", service("db", 1))));
+    release(&mut swarm, on_manager(site("web:2")));
+    let verdict = ProbeVerdict {
+        release: probed_release(&swarm).unwrap(),
+        service: swarm.host.plane.tables().service_named("shop_web").unwrap().id,
+        url: SITE.to_owned(),
+        failure: Some(finding()),
+    };
+    swarm.is_worker_up = false;
+    swarm.wait(40);
+    swarm.host.input(Input::Health {
+        node: node(),
+        session: SESSION,
+        report: HealthReport {
+            probe_verdicts: vec![verdict],
+            ..HealthReport::default()
+        },
+    });
+    swarm.wait(5);
+    let revision = swarm.host.plane.tables().stack_revisions("shop").pop().unwrap();
+    let reason = &revision.failure.as_ref().unwrap().reason;
+    assert!(
+        reason.contains("two, the node of shop_db, was down at the time"),
+        "{reason}"
+    );
 }
