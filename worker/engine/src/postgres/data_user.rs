@@ -1,0 +1,294 @@
+//! Recognizes the containers that may run PostgreSQL on mounted data, and decides which two would corrupt it.
+//!
+//! Only the container's settings are read, because two servers may start at once, and neither has a process yet.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use shoal_image::ContainerConfig;
+
+use crate::MountPoint;
+
+const SERVER: &str = "postgres";
+const OFFICIAL_ENTRY_POINT: &str = "docker-entrypoint.sh";
+
+/// The data directories of the official image and of Bitnami's, for a script that sets `PGDATA` itself.
+const USUAL_DIRECTORIES: [&str; 2] = ["/var/lib/postgresql/data", "/bitnami/postgresql/data"];
+
+/// `initdb` writes this file into the data directory.
+const VERSION_FILE: &str = "PG_VERSION";
+
+/// The options with which the server only prints something.
+const INFORMATIVE_OPTIONS: [&str; 6] = ["--version", "-V", "--help", "-?", "--describe-config", "-C"];
+
+/// Docker's label on the container of a service's task.
+const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
+
+/// What a container's command says about its program.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Program {
+    /// The server itself, or the official entry point that starts it.
+    Server,
+    /// A script or a wrapper starts the server. It may choose another directory.
+    WrappedServer,
+    /// A tool, or a script that does not name the server.
+    Unknown,
+}
+
+/// A container that can write to the directory in which PostgreSQL would keep its data.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct DataUser {
+    pub(super) container: String,
+    /// The name of the volume or the host path, for messages.
+    pub(super) location: String,
+    /// The data directory, as a path of the host.
+    directory: PathBuf,
+    program: Program,
+    service: Option<String>,
+}
+
+impl DataUser {
+    pub(super) fn of(container: &str, config: &ContainerConfig, mounts: &[MountPoint]) -> Option<Self> {
+        if mounts.is_empty() {
+            return None;
+        }
+        let arguments = config.entrypoint.iter().chain(&config.cmd).flatten();
+        // The script of `sh -c` is a single argument.
+        let words: Vec<&str> = arguments
+            .flat_map(|argument| argument.split_whitespace())
+            .map(|word| word.trim_matches(['"', '\'']))
+            .collect();
+        let server = server_options(config, &words);
+        let from_option = server.and_then(|(_, options)| directory_option(options));
+        let from_variable = config.env.iter().rev().find_map(|entry| entry.strip_prefix("PGDATA="));
+        let (mount, directory) = match from_option.or(from_variable) {
+            Some(path) => on_host(path, mounts)?,
+            None => USUAL_DIRECTORIES.iter().find_map(|path| on_host(path, mounts))?,
+        };
+        let location = match &mount.name {
+            Some(volume) => format!("volume {volume}"),
+            None => mount.source.display().to_string(),
+        };
+        Some(Self {
+            container: container.to_owned(),
+            location,
+            directory,
+            program: server.map_or(Program::Unknown, |(program, _)| program),
+            service: config.labels.get(SERVICE_LABEL).cloned(),
+        })
+    }
+
+    /// Returns whether the two must not run at once. Blocks on the file system.
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
+        let are_plain_servers = self.program == Program::Server && other.program == Program::Server;
+        let are_servers = self.program != Program::Unknown && other.program != Program::Unknown;
+        // Whatever their script is, two tasks of one service do the same with the data.
+        let are_of_one_service = self.service.is_some() && self.service == other.service;
+        if !(are_servers || are_of_one_service) || !is_same_directory(&self.directory, &other.directory) {
+            return false;
+        }
+        are_plain_servers || self.directory.join(VERSION_FILE).exists()
+    }
+}
+
+/// Finds the server among the words of a command. Returns how it is started, and the words after its name.
+fn server_options<'a>(config: &ContainerConfig, words: &'a [&'a str]) -> Option<(Program, &'a [&'a str])> {
+    let entry_point_words = config
+        .entrypoint
+        .iter()
+        .flatten()
+        .flat_map(|word| word.split_whitespace());
+    let command_start = entry_point_words.count();
+    for (index, word) in words.iter().enumerate() {
+        let before = &words[..index];
+        let options = &words[index + 1..];
+        let is_run = index == command_start || precedes_program(before);
+        // The official entry point passes a command that begins with an option to the server.
+        let has_only_options = options.first().is_some_and(|next| next.starts_with('-'));
+        let starts_server = (is_run && is_program(word, SERVER)) || (has_only_options && is_official(word));
+        if !starts_server {
+            continue;
+        }
+        if options.first().is_some_and(|next| INFORMATIVE_OPTIONS.contains(next)) {
+            return None;
+        }
+        let is_wrapped = !before.iter().all(|word| is_official(word));
+        let program = if is_wrapped {
+            Program::WrappedServer
+        } else {
+            Program::Server
+        };
+        return Some((program, options));
+    }
+    None
+}
+
+/// Returns whether the word after these is a program to run. `postgres` is also the usual name of a user and a database.
+fn precedes_program(words: &[&str]) -> bool {
+    match words {
+        [] => true,
+        [.., switch, _user] if is_program(switch, "gosu") || is_program(switch, "su-exec") => true,
+        [.., shell, "-c"] => shell.ends_with("sh"),
+        [.., last] => is_official(last) || ["exec", "--", "&&"].contains(last) || last.ends_with(';'),
+    }
+}
+
+fn is_official(word: &str) -> bool {
+    is_program(word, OFFICIAL_ENTRY_POINT)
+}
+
+fn is_program(word: &str, name: &str) -> bool {
+    Path::new(word).ends_with(name)
+}
+
+/// Returns the data directory that the server's options name.
+fn directory_option<'a>(options: &[&'a str]) -> Option<&'a str> {
+    let setting = options.iter().find_map(|option| {
+        let option = option.trim_start_matches('-');
+        option
+            .strip_prefix("data_directory=")
+            .or_else(|| option.strip_prefix("data-directory="))
+    });
+    let mut from_flag = options.iter().copied().skip_while(|option| !option.starts_with("-D"));
+    let flag = match from_flag.next() {
+        Some("-D") => from_flag.next(),
+        Some(joined) => joined.strip_prefix("-D"),
+        None => None,
+    };
+    // A script may pass the variable on.
+    setting.or(flag).filter(|path| !path.starts_with('$'))
+}
+
+/// Returns the writable mount that has this path of the container, and the path on the host.
+fn on_host<'a>(path: &str, mounts: &'a [MountPoint]) -> Option<(&'a MountPoint, PathBuf)> {
+    let path = Path::new(path);
+    let mount = mounts
+        .iter()
+        .filter(|mount| path.starts_with(&mount.target))
+        .max_by_key(|mount| Path::new(&mount.target).components().count())?;
+    let is_tmpfs = mount.source.as_os_str().is_empty();
+    if !mount.writable || is_tmpfs {
+        return None;
+    }
+    Some((mount, mount.source.join(path.strip_prefix(&mount.target).ok()?)))
+}
+
+/// Also recognizes a directory that is reached through a link or another mount. One that does not exist yet is
+/// compared by its name and its parent.
+fn is_same_directory(left: &Path, right: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino()));
+    if let (Ok(left), Ok(right)) = (identity(left), identity(right)) {
+        return left == right;
+    }
+    match (left.parent(), right.parent()) {
+        (Some(left_parent), Some(right_parent)) => {
+            left.file_name() == right.file_name() && is_same_directory(left_parent, right_parent)
+        }
+        (None, _) | (_, None) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DATA: &str = "/var/lib/postgresql/data";
+
+    fn bind(source: &Path, target: &str) -> MountPoint {
+        MountPoint {
+            kind: "bind".to_owned(),
+            name: None,
+            source: source.to_owned(),
+            target: target.to_owned(),
+            writable: true,
+            propagation: String::new(),
+            driver: String::new(),
+        }
+    }
+
+    fn user(entry_point: &str, command: &str, mount: MountPoint) -> DataUser {
+        let words = |text: &str| Some(text.split_whitespace().map(str::to_owned).collect());
+        let config = ContainerConfig {
+            entrypoint: words(entry_point),
+            cmd: words(command),
+            ..ContainerConfig::default()
+        };
+        DataUser::of("db", &config, &[mount]).unwrap()
+    }
+
+    #[test]
+    fn only_a_command_that_starts_the_server_counts() {
+        use Program::{Server, Unknown, WrappedServer};
+        let official = OFFICIAL_ENTRY_POINT;
+        for (entry_point, command, program) in [
+            (official, "postgres", Server),
+            (official, "-c max_connections=200", Server),
+            (official, "docker-entrypoint.sh postgres", Server),
+            ("/usr/bin/postgres", "", Server),
+            ("/wrapper", "postgres -c fsync=on", WrappedServer),
+            ("tini -- docker-entrypoint.sh", "-c fsync=on", WrappedServer),
+            (official, "sh -c 'exec docker-entrypoint.sh postgres'", WrappedServer),
+            (official, "bash -c 'postgres -N 50'", WrappedServer),
+            (official, "sh -c 'prepare; gosu postgres postgres'", WrappedServer),
+            (official, "postgres --version", Unknown),
+            (official, "psql -U postgres postgres", Unknown),
+            (official, "gosu postgres pg_basebackup -D /backup", Unknown),
+            (
+                official,
+                "sh -c 'chown postgres /data && su postgres -c pg_dump'",
+                Unknown,
+            ),
+            ("wal-g", "--config /etc/wal-g.yaml", Unknown),
+        ] {
+            let found = user(entry_point, command, bind(Path::new("/srv/db"), DATA));
+            assert_eq!(found.program, program, "{entry_point} {command}");
+        }
+    }
+
+    #[test]
+    fn the_server_s_options_name_its_directory() {
+        for options in [
+            "-D /v/a",
+            "-D/v/a",
+            "-D /etc/postgresql -c data_directory=/v/a",
+            "--data-directory=/v/a",
+        ] {
+            let found = user("postgres", options, bind(Path::new("/srv"), "/v"));
+            assert_eq!(found.directory, Path::new("/srv/a"), "{options}");
+        }
+    }
+
+    #[test]
+    fn a_directory_is_recognized_by_any_path() {
+        let root = tempfile::tempdir().unwrap();
+        let parent = root.path().join("db");
+        let link = root.path().join("link");
+        fs::create_dir(&parent).unwrap();
+        std::os::unix::fs::symlink(&parent, &link).unwrap();
+        let on = |source: &Path, target: &str| user("", "postgres", bind(source, target));
+
+        assert!(on(&parent, DATA).conflicts_with(&on(&link, DATA)));
+        assert!(on(&link, "/var/lib/postgresql").conflicts_with(&on(&parent.join("data"), DATA)));
+        assert!(!on(&parent, "/var/lib/postgresql").conflicts_with(&on(&parent, DATA)));
+        assert!(!on(&parent.join("1"), DATA).conflicts_with(&on(&parent.join("2"), DATA)));
+    }
+
+    #[test]
+    fn a_wrapper_or_a_script_counts_once_the_directory_has_a_database() {
+        let root = tempfile::tempdir().unwrap();
+        let wrapped = user("/wrapper", "postgres", bind(root.path(), DATA));
+        let task_of = |service: &str| DataUser {
+            service: Some(service.to_owned()),
+            ..user("/start", "", bind(root.path(), DATA))
+        };
+        assert!(!wrapped.conflicts_with(&wrapped));
+        assert!(!task_of("db").conflicts_with(&task_of("db")));
+
+        fs::write(root.path().join(VERSION_FILE), "17").unwrap();
+        assert!(wrapped.conflicts_with(&wrapped));
+        assert!(task_of("db").conflicts_with(&task_of("db")));
+        assert!(!task_of("backup").conflicts_with(&task_of("db")));
+        assert!(!task_of("backup").conflicts_with(&wrapped));
+    }
+}
