@@ -240,9 +240,15 @@ impl Engine {
 
     /// Starts a container. When this returns, the container is reported as running or has already exited.
     ///
-    /// Fails with [`ContainerError::Unchanged`] if it is running. Any other failure releases its ports and addresses.
+    /// Fails with [`ContainerError::Unchanged`] if it is running. After [`ContainerError::DataInUse`], a container with an
+    /// owner can be started again. Any other failure releases its ports and addresses.
     pub async fn start(&self, reference: &str) -> Result<(), ContainerError> {
         self.lifecycle.start(reference).await
+    }
+
+    /// Ends a container that still waits after [`ContainerError::DataInUse`]. Those who wait for its exit get the error.
+    pub async fn give_up_start(&self, reference: &str, error: &ContainerError) -> Result<(), ContainerError> {
+        self.lifecycle.give_up_start(reference, error).await
     }
 
     /// Sends the stop signal, and SIGKILL after `timeout`. Both default to the container's settings. Returns when the

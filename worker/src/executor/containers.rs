@@ -93,6 +93,12 @@ impl TaskContainers {
         checked.await.map_err(|error| temporary(&error))?
     }
 
+    fn is_job(&self, task: TaskId) -> bool {
+        let assignments = self.assignments.borrow();
+        let assigned = assignments.tasks.get(&task);
+        assigned.is_some_and(|assigned| assigned.task.job_iteration.is_some())
+    }
+
     /// Deletes the kept layers that are no longer needed. A kept layer is the writable layer that successive tasks of
     /// one Compose container share. It is needed while such a task is assigned, even one that has ended.
     async fn remove_unused_layers(&self) -> Result<(), Failure> {
@@ -215,8 +221,8 @@ impl Containers for TaskContainers {
 
     async fn start(&self, container: &str) -> Result<Started, Failure> {
         // Read the PID before the start, because the process may exit at once.
-        let state = self.engine.inspect(container).map_err(failure)?.state;
-        let (RunState::Created { pid } | RunState::Running { pid, .. }) = state else {
+        let view = self.engine.inspect(container).map_err(failure)?;
+        let (RunState::Created { pid } | RunState::Running { pid, .. }) = view.state else {
             return Err(failure(ContainerError::NotRunning(container.to_owned())));
         };
         match self.engine.start(container).await {
@@ -224,6 +230,11 @@ impl Containers for TaskContainers {
                 pid,
                 awaits_health: health_of(&self.engine, container) != HealthStatus::None,
             }),
+            // A job's user waits for its result, and the job would take the data when the real server restarts.
+            Err(error @ ContainerError::DataInUse { .. }) if self.is_job(task_of(view.record.key)) => {
+                self.engine.give_up_start(container, &error).await.map_err(failure)?;
+                Err(fatal(&error))
+            }
             Err(error) => Err(failure(error)),
         }
     }

@@ -53,6 +53,8 @@ fn only_one_server_uses_the_data() {
         error.contains("already runs PostgreSQL on the data in volume rows"),
         "{error}"
     );
+    let error = swarm.cli(0, &["service", "run", "db", "postgres"]).expect_failure();
+    assert!(error.contains("already runs PostgreSQL"), "{error}");
     swarm.cli_ok(&format!("run --rm {container} test -e /data/db/postmaster.pid"));
 
     swarm.cli_ok("service update --force db");

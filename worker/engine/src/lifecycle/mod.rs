@@ -390,25 +390,40 @@ impl Lifecycle {
     async fn start_log_shipper(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
         let restarted = self.shippers.restart_shipper(id).await;
         if let Err(error @ ContainerError::Failed(_)) = &restarted {
-            let id = id.to_owned();
-            let exit = ExitInfo {
-                code: START_FAILED_CODE,
-                ..ExitInfo::unobserved(&error.to_string())
-            };
-            self.threads
-                .run(self, move |this| {
-                    this.mounts.release_mounts(&id);
-                    this.containers.save_exit(&id, &exit);
-                    this.containers.transition(
-                        &id,
-                        |state| matches!(state, RunState::Created { .. }),
-                        RunState::Exited(exit),
-                    );
-                    delete_process(&this.keeper, &id)
-                })
-                .await?;
+            self.fail_waiting_process(id, error).await?;
         }
         restarted
+    }
+
+    pub(crate) async fn give_up_start(
+        self: &Arc<Self>,
+        reference: &str,
+        error: &ContainerError,
+    ) -> Result<(), ContainerError> {
+        let id = self.containers.resolve(reference)?;
+        let _lock = self.containers.lock(&id).await;
+        self.fail_waiting_process(&id, error).await
+    }
+
+    /// Deletes a process that has not been started, and records the error as the container's exit. Requires the lock.
+    async fn fail_waiting_process(self: &Arc<Self>, id: &str, error: &ContainerError) -> Result<(), ContainerError> {
+        let id = id.to_owned();
+        let exit = ExitInfo {
+            code: START_FAILED_CODE,
+            ..ExitInfo::unobserved(&error.to_string())
+        };
+        self.threads
+            .run(self, move |this| {
+                this.mounts.release_mounts(&id);
+                this.containers.save_exit(&id, &exit);
+                this.containers.transition(
+                    &id,
+                    |state| matches!(state, RunState::Created { .. }),
+                    RunState::Exited(exit),
+                );
+                delete_process(&this.keeper, &id)
+            })
+            .await
     }
 
     /// Records a failed automatic restart, and returns whether the restart policy allows another attempt.
