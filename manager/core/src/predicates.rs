@@ -336,31 +336,9 @@ pub(crate) fn may_start_first(service: &Service, spec: &TaskSpec) -> bool {
     may_overlap(service, spec) && (service.spec.update.order == UpdateOrder::StartFirst || !writes_bind_mount(spec))
 }
 
-/// Returns whether `task` waits for its data, and `holder` may be the PostgreSQL server that uses it. Only their node
-/// knows the directory, so any writable mount that they have in common counts.
-pub(crate) fn waits_for_data_of(task: &Task, holder: &Task) -> bool {
-    let is_waiting = |task: &Task| task.status.reason() == Some(TaskReason::DataInUse);
-    if !is_waiting(task) || is_waiting(holder) || holder.node != task.node {
-        return false;
-    }
-    let has_source = |kind: &MountKind| {
-        task.spec
-            .container
-            .mounts
-            .iter()
-            .any(|mount| is_same_source(&mount.kind, kind))
-    };
-    let mut holder_mounts = holder.spec.container.mounts.iter();
-    holder_mounts.any(|mount| !mount.read_only && has_source(&mount.kind))
-}
-
-fn is_same_source(left: &MountKind, right: &MountKind) -> bool {
-    match (left, right) {
-        // A volume's labels and options apply only when it is created.
-        (MountKind::Volume { source: left, .. }, MountKind::Volume { source: right, .. })
-        | (MountKind::Bind { source: left, .. }, MountKind::Bind { source: right, .. }) => left == right,
-        _ => left == right,
-    }
+/// Returns whether the task waits for another PostgreSQL server on its node to stop using their data.
+pub(crate) fn waits_for_other_server(task: &Task) -> bool {
+    task.status.reason() == Some(TaskReason::DataInUse)
 }
 
 fn may_share_data(spec: &TaskSpec) -> bool {

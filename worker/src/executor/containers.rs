@@ -384,9 +384,10 @@ fn container_exit(exit: &ExitInfo) -> ContainerExit {
 }
 
 fn failure(error: ContainerError) -> Failure {
-    if matches!(error, ContainerError::DataInUse { .. }) {
+    if let ContainerError::DataInUse { location, holder } = &error {
+        // The remedy depends on the service, so the managers add it.
         Failure {
-            message: error.to_string(),
+            message: format!("container {holder} already runs PostgreSQL on the data in {location}"),
             kind: FailureKind::DataInUse,
         }
     } else if error.is_permanent() {

@@ -4,17 +4,18 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    NodeFilterResult, NodeId, NodeState, RestartCondition, Service, Stage, Task, TaskExplanation, TaskId, TaskReason,
-    TaskState, TaskStatus, Timestamp, UpdateState,
+    NodeFilterResult, NodeId, NodeState, RestartCondition, Service, Stage, Task, TaskExplanation, TaskId, TaskState,
+    TaskStatus, Timestamp, UpdateState,
 };
 use shoal_syntax::human::counted;
+use shoal_syntax::label::STOPPED;
 
 use super::{rejoined, remedies};
 use crate::limits::{BACKOFF_RESET_AFTER, SLOW_STOP};
 use crate::names::{node_name, task_name};
 use crate::predicates::{
     ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost, is_stopping,
-    waits_for_data_of,
+    waits_for_other_server,
 };
 use crate::reconcile::isolation::{self, ISOLATION_VERSION};
 use crate::reconcile::liveness::grace_period;
@@ -358,7 +359,7 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
     if let Some((reason, remedy)) = volumes::publish_delay(tables, task) {
         return Diagnosis::new(Stage::Start, reason).with_remedy(remedy);
     }
-    if task.status.reason() == Some(TaskReason::DataInUse) && is_node_ready {
+    if waits_for_other_server(task) && is_node_ready {
         return waiting_for_data(tables, task, &node);
     }
     let mut reason = match task.status.state {
@@ -395,22 +396,36 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
 
 /// Explains a PostgreSQL server whose data another server on `node` uses.
 fn waiting_for_data(tables: &Tables, task: &Task, node: &str) -> Diagnosis {
-    let name = &task.service_name;
-    let is_other_replica = |other: &Task| is_live(other) && other.slot != task.slot && waits_for_data_of(task, other);
-    if tables.service_tasks(task.service).any(|other| is_other_replica(other)) {
-        let reason = format!(
-            "waits on {node}, because another replica runs PostgreSQL on the same data, and a second server would \
-             corrupt it"
-        );
-        let remedy = format!("keep one replica: service update --replicas 1 {name}");
-        return Diagnosis::new(Stage::Start, reason).with_remedy(remedy);
-    }
-    // The error ends with the remedy for a standalone container.
     let error = &task.status.error;
-    let cause = error.rsplit_once(": ").map_or(error.as_str(), |(cause, _)| cause);
-    Diagnosis::new(Stage::Start, format!("waits on {node}, because {cause}")).with_remedy(
-        "keep only one of the two servers, or give each its own volume; the task starts once the data is free",
-    )
+    let reason = format!("waits on {node}, because {error}, and a second server would corrupt it");
+    // Only the node knows who has the data. Its error has the container's name, which ends with the task's ID.
+    let mut on_node = task.node.into_iter().flat_map(|node| tables.node_tasks(node));
+    let holder = on_node.find(|other| error.contains(&other.id.to_string()));
+    let name = &task.service_name;
+    let remedy = match holder {
+        Some(holder) if !is_live(holder) || (holder.service == task.service && holder.slot == task.slot) => {
+            return Diagnosis::new(
+                Stage::Start,
+                format!("waits on {node} until an earlier task has stopped"),
+            );
+        }
+        Some(holder) if holder.service == task.service => {
+            format!("keep one replica: service update --replicas 1 {name}")
+        }
+        Some(holder) => {
+            let created_at = |task: &Task| tables.service(task.service).map(|service| service.meta.created_at);
+            let newer = if created_at(holder) > created_at(task) {
+                &holder.service_name
+            } else {
+                name
+            };
+            format!(
+                "stop the newer service until it has its own volume: service update --label-add {STOPPED}=true {newer}"
+            )
+        }
+        None => format!("stop that container on {node}, and the task starts"),
+    };
+    Diagnosis::new(Stage::Start, reason).with_remedy(remedy)
 }
 
 /// Describes the crash loop that a task is part of: it has only just started, and several tasks before it exited soon

@@ -37,7 +37,7 @@ use crate::limits::{
     UNHEALTHY_DELAY,
 };
 use crate::names::display_name;
-use crate::predicates::{has_failed, is_current, is_live, is_lost, update_state};
+use crate::predicates::{has_failed, is_current, is_live, is_lost, update_state, waits_for_other_server};
 use crate::reconcile::job;
 use crate::reconcile::readiness::has_closed_route;
 use crate::reconcile::restart_policy::is_finished;
@@ -138,7 +138,12 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     // Nor can a node repair a mount that the release should not have had.
     let previous = service.previous_spec.as_deref();
     let has_new_mounts = previous.is_some_and(|spec| spec.task.container.mounts != service.spec.task.container.mounts);
-    let has_own_fix = (node_fix.is_some() && !has_new_mounts) || lacks_server;
+    let awaits_data = availability
+        .slots
+        .blocked
+        .iter()
+        .any(|blocked| waits_for_other_server(blocked.task));
+    let has_own_fix = ((node_fix.is_some() || awaits_data) && !has_new_mounts) || lacks_server;
     if is_failing && !has_kills && !lacks_image && !has_own_fix && suspicion.is_none() {
         relate_to_other_change(check, service);
     }

@@ -31,7 +31,7 @@ use crate::plan::tasks::new_task;
 use crate::plan::{Plan, Step};
 use crate::predicates::{
     accepts_tasks, exited_on_its_own, has_failed, has_run_for, initial_desired_state, is_current, is_current_by,
-    is_live, is_lost, is_stopped, is_stopping, same_spec, update_state, waits_for_data_of,
+    is_live, is_lost, is_stopped, is_stopping, same_spec, update_state, waits_for_other_server,
 };
 use crate::store::{Slot, Tables};
 
@@ -648,7 +648,7 @@ impl Update<'_> {
 
     /// Describes the exclusive resource that an old task of the slot holds and that an unschedulable new task needs.
     fn find_conflict(&self, slot: &SlotView<'_>, new: &Task) -> Option<String> {
-        if slot.old.iter().any(|old| waits_for_data_of(new, old)) {
+        if waits_for_other_server(new) && slot.old.iter().any(|old| old.node == new.node) {
             return Some("two PostgreSQL servers cannot use the same data".to_owned());
         }
         if !fits_nowhere(new) {

@@ -64,6 +64,7 @@ fn only_one_server_uses_the_data() {
 
     swarm.cli_ok(&format!("service create -d --name renamed {container} postgres"));
     databases.wait_for_text("explain renamed", "because container db.");
+    databases.wait_for_text("status", "shoal service update --label-add shoal.stopped=true renamed");
     assert_eq!(databases.starts(), 2);
     swarm.cli_ok("service rm db");
     wait_until_eq("the starts", TIMEOUT, &3, || databases.starts());
