@@ -20,7 +20,7 @@ use super::error::MoveError;
 use crate::limits::GROUP_TREES_MAX;
 use crate::names::display_name;
 use crate::plan::tasks::next_task;
-use crate::predicates::is_live;
+use crate::predicates::{is_live, waits_for_other_server};
 use crate::reconcile::scheduler::check_room;
 use crate::store::mounts::{data_paths, is_mounted, local_mounts, paths_read_at_home};
 use crate::store::{Slot, Tables};
@@ -336,10 +336,10 @@ pub(super) fn moved_slots<'a>(tables: &'a Tables, this_move: &Move) -> Vec<Vec<&
 }
 
 /// Returns whether the move must still wait for this slot: it has a live task, and none has run on the target yet. A
-/// move never waits for the task of a job.
+/// move never waits for the task of a job, or for one whose data another server uses.
 pub(super) fn is_awaited(this_move: &Move, tasks: &[&Arc<Task>]) -> bool {
-    tasks.iter().any(|task| is_live(task) && task.job_iteration.is_none())
-        && !tasks.iter().any(|task| has_run(this_move, task))
+    let can_start = |task: &Task| is_live(task) && task.job_iteration.is_none() && !waits_for_other_server(task);
+    tasks.iter().any(|task| can_start(task)) && !tasks.iter().any(|task| has_run(this_move, task))
 }
 
 /// Returns whether the task has run on the target since the move began.

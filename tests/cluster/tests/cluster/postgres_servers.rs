@@ -4,7 +4,7 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Swarm, postgresql_programs, wait_for, wait_until_eq};
@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// Has the name of the official image's entry point. It notes each start of a server.
 const ENTRY_POINT: &str = r#"#!/bin/sh -e
 [ "$1" = postgres ] || exec "$@"
-echo >> /shared/starts
+echo >> /data/starts
 if [ ! -e "$PGDATA" ]; then
     chown guest /data
     su guest -s /bin/sh -c "BIN/initdb --no-sync --wal-segsize=1 -A trust"
@@ -24,7 +24,6 @@ exec start-stop-daemon -S -c guest -x BIN/postgres -- -c unix_socket_directories
 
 struct Databases {
     swarm: Swarm,
-    shared: PathBuf,
     /// The flags and the image, for both `run` and `service create`.
     container: String,
 }
@@ -45,7 +44,7 @@ fn only_one_server_uses_the_data() {
     let fix = "shoal service update --replicas 1 db";
     databases.wait_for_text("status", fix);
     swarm.cli_ok(fix.trim_start_matches("shoal "));
-    assert_eq!(databases.starts(), 1);
+    assert_eq!(databases.starts_on(0), 1);
 
     let run = format!("run --rm {container} postgres");
     let error = swarm.cli(0, &run.split(' ').collect::<Vec<_>>()).expect_failure();
@@ -60,15 +59,33 @@ fn only_one_server_uses_the_data() {
     swarm.cli_ok("service update --force db");
     databases.wait_for_text("service inspect db", "two PostgreSQL servers cannot use the same data");
     databases.query("db", "insert into numbers values (2)");
-    assert_eq!(databases.starts(), 2);
+    assert_eq!(databases.starts_on(0), 2);
 
     swarm.cli_ok(&format!("service create -d --name renamed {container} postgres"));
     databases.wait_for_text("explain renamed", "because container db.");
     databases.wait_for_text("status", "shoal service update --label-add shoal.stopped=true renamed");
-    assert_eq!(databases.starts(), 2);
+    assert_eq!(databases.starts_on(0), 2);
     swarm.cli_ok("service rm db");
-    wait_until_eq("the starts", TIMEOUT, &3, || databases.starts());
+    wait_until_eq("the starts", TIMEOUT, &3, || databases.starts_on(0));
     assert_eq!(databases.query("renamed", "select sum(n) from numbers"), "3");
+}
+
+#[test]
+fn a_move_does_not_wait_for_a_second_server() {
+    let swarm = Swarm::new(Client::Shoal, 1, 1);
+    let registry = swarm.start_registry();
+    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
+    let Databases { swarm, container, .. } = &databases;
+    swarm.cli_ok("node update --availability pause host2");
+    swarm.cli_ok(&format!(
+        "service create -d --name db --replicas 2 --label shoal.home=true {container} postgres"
+    ));
+    databases.query("db", "select");
+    swarm.cli_ok("node update --availability active host2");
+
+    swarm.cli_ok("service move db host2");
+    wait_until_eq("the starts", TIMEOUT, &2, || databases.starts_on(1));
+    databases.wait_for_text("explain db", "waits on host2");
 }
 
 impl Databases {
@@ -82,7 +99,7 @@ impl Databases {
         fs::set_permissions(&entry_point, Permissions::from_mode(0o755)).expect("failed to set the mode");
         let mut container = format!(
             "--entrypoint /shared/docker-entrypoint.sh --stop-signal SIGINT -e PGDATA=/data/db \
-             --mount src=rows,dst=/data --mount type=bind,src={},dst=/shared",
+             --mount src=rows,dst=/data --mount type=bind,src={},dst=/shared,readonly",
             shared.display()
         );
         for path in ["/usr", "/lib", "/lib64"] {
@@ -92,13 +109,13 @@ impl Databases {
         }
         Self {
             swarm,
-            shared,
             container: format!("{container} {image}"),
         }
     }
 
-    fn starts(&self) -> usize {
-        let starts = fs::read_to_string(self.shared.join("starts"));
+    /// Counts the starts of servers that this host's copy of the volume has recorded.
+    fn starts_on(&self, host: usize) -> usize {
+        let starts = fs::read_to_string(self.swarm.hosts[host].data_root().join("volumes/rows/_data/starts"));
         starts.expect("no server has started").lines().count()
     }
 
