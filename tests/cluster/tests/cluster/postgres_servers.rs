@@ -19,7 +19,7 @@ if [ ! -e "$PGDATA" ]; then
     chown guest /data
     su guest -s /bin/sh -c "BIN/initdb --no-sync --wal-segsize=1 -A trust"
 fi
-exec start-stop-daemon -S -c guest -x BIN/postgres -- -c unix_socket_directories= -c shared_buffers=4MB
+exec start-stop-daemon -S -c guest -x BIN/postgres -- -h '*' -c unix_socket_directories= -c shared_buffers=4MB
 "#;
 
 struct Databases {
@@ -37,8 +37,10 @@ fn only_one_server_uses_the_data() {
     swarm.cli_ok("swarm update --alert-delay 1s");
 
     // Both replicas start at once.
+    swarm.cli_ok("network create --driver overlay back");
     swarm.cli_ok(&format!(
-        "service create -d --name db --replicas 2 --update-order start-first --update-monitor 100ms {container} postgres"
+        "service create -d --name db --network back --replicas 2 --update-order start-first --update-monitor 100ms \
+         {container} postgres"
     ));
     databases.query("db", "create table numbers as select 1 as n");
     let fix = "shoal service update --replicas 1 db";
@@ -55,6 +57,10 @@ fn only_one_server_uses_the_data() {
     let error = swarm.cli(0, &["service", "run", "db", "postgres"]).expect_failure();
     assert!(error.contains("already runs PostgreSQL"), "{error}");
     swarm.cli_ok(&format!("run --rm {container} test -e /data/db/postmaster.pid"));
+
+    // A one-off task is a client of its service.
+    let is_ready = postgresql_programs().join("pg_isready");
+    swarm.cli_ok(&format!("service run db {} -h db -U guest", is_ready.display()));
 
     swarm.cli_ok("service update --force db");
     databases.wait_for_text("service inspect db", "two PostgreSQL servers cannot use the same data");

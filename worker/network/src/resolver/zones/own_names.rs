@@ -72,12 +72,12 @@ enum NameKind {
 
 impl AskingTask {
     pub(crate) fn new(container: &str, task: &Task) -> Self {
-        let finds_itself = if !task.has_compose_life_cycle() {
-            FindsItself::UntilReady
-        } else if task.service_labels.contains_key(ONE_OFF_OF) {
+        let finds_itself = if task.service_labels.contains_key(ONE_OFF_OF) {
             FindsItself::Never
-        } else {
+        } else if task.has_compose_life_cycle() {
             FindsItself::Always
+        } else {
+            FindsItself::UntilReady
         };
         // A task's name is `SERVICE.SLOT.ID`. Removing the ID leaves the prefix of its slot.
         let task_name = task.name().to_lowercase();
