@@ -33,11 +33,15 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service) {
             continue;
         };
         let earlier = &revisions[..index];
-        let lost = lost_hosts(tables, before, after);
+        let later = &revisions[index + 1..];
+        let mut lost = lost_hosts(tables, before, after);
+        // A host that another service took over was lost by a later revision.
+        lost.retain(|host| first_known(tables, later, host).is_none());
         if lost.is_empty() || !has_taken_effect(revision) {
             continue;
         }
-        if is_acknowledged(check, revision) || returns_to_earlier_host(tables, earlier, before, after) {
+        let added = &hosts_of(after) - &hosts_of(before);
+        if is_acknowledged(check, revision) || is_repair(tables, earlier, &lost, &added) {
             return;
         }
 
@@ -61,7 +65,7 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service) {
             up_command(&service.spec)
         );
         if let Some(target) = earlier.iter().rfind(|older| is_good_target(tables, older)) {
-            let rollback = stack_rollback(tables, target, &revisions[index + 1..], &service.spec, Some(before));
+            let rollback = stack_rollback(tables, target, later, &service.spec, Some(before));
             fix = format!("{rollback} {fix}");
         }
         check.depends_on_time = true;
@@ -87,8 +91,9 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
     routes.into_iter().map(|route| route.host).collect()
 }
 
-/// Returns the hosts that `before` probed, that `after` lacks, and that no route serves now.
-fn lost_hosts(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+/// Returns the hosts that `before` probed, that `after` lacks, and that no route serves now. A name in `.localhost` has no
+/// visitors, and is what a missing variable usually gives.
+pub(super) fn lost_hosts(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     if before.labels == after.labels {
         return Vec::new();
     }
@@ -96,7 +101,8 @@ fn lost_hosts(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec
     let routes = effective_routes(before);
     let mut lost = BTreeSet::new();
     for (route, _) in routes.probes() {
-        if !kept.contains(&route.host) && !is_served(tables, &route.host) {
+        let has_visitors = !route.host.ends_with(".localhost");
+        if has_visitors && !kept.contains(&route.host) && !is_served(tables, &route.host) {
             lost.insert(route.host.clone());
         }
     }
@@ -109,16 +115,21 @@ fn is_served(tables: &Tables, host: &str) -> bool {
     has_route(host) || wildcard.is_some_and(|name| has_route(&name))
 }
 
-/// Returns whether the change brings back a host that the service had before, and so repairs an earlier mistake.
-fn returns_to_earlier_host(
-    tables: &Tables,
-    earlier: &[Arc<StackRevision>],
-    before: &ServiceSpec,
-    after: &ServiceSpec,
-) -> bool {
-    let added = &hosts_of(after) - &hosts_of(before);
-    earlier
-        .iter()
-        .filter_map(|revision| tables.entry_named(revision.id, &after.name)?.before.as_deref())
-        .any(|spec| !hosts_of(spec).is_disjoint(&added))
+/// Returns whether the change brings back a host that is older than the `lost` ones, which were then the mistake.
+fn is_repair(tables: &Tables, earlier: &[Arc<StackRevision>], lost: &[String], added: &BTreeSet<String>) -> bool {
+    let first_of = |host: &String| first_known(tables, earlier, host);
+    let Some(oldest_added) = added.iter().filter_map(first_of).min() else {
+        return false;
+    };
+    lost.iter().filter_map(first_of).all(|first| oldest_added < first)
+}
+
+/// Returns the number of the first of these revisions that has changed a service with a route for the host.
+fn first_known(tables: &Tables, revisions: &[Arc<StackRevision>], host: &str) -> Option<u64> {
+    let had_host = |revision: &&Arc<StackRevision>| {
+        let entries = tables.entries_of(revision.id);
+        let mut specs = entries.iter().filter_map(|entry| entry.before.as_deref());
+        specs.any(|spec| hosts_of(spec).contains(host))
+    };
+    revisions.iter().find(had_host).map(|revision| revision.number)
 }

@@ -412,6 +412,10 @@ fn a_release_that_takes_the_route_of_a_probed_host_is_announced_until_it_returns
     swarm.release(site("web:2"), false);
     swarm.wait(60);
     assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, false)]);
+
+    swarm.release(site_at("http://b.example"), false);
+    swarm.wait(20);
+    swarm.assert_outage("Revision 5 of stack shop left a.example without a route");
 }
 
 #[test]
