@@ -196,13 +196,13 @@ pub(crate) fn backup_problem(
     Some((fault, text))
 }
 
+/// Returns whether the last backup found the data shrunk, and a backup from before that has been restored since.
 fn was_restored_after_shrink(record: &BackupRecord) -> bool {
-    let Some(backup) = record.outcomes.get(&Activity::Backup) else {
+    let last_backup = record.outcomes.get(&Activity::Backup);
+    let Some(larger_backup_at) = last_backup.and_then(|outcome| outcome.details.shrunk_since) else {
         return false;
     };
-    let restore = record.outcomes.get(&Activity::Restore);
-    let was_restored = restore.is_some_and(|restore| restore.failures == 0 && restore.at > backup.at);
-    backup.details.shrunk_since.is_some() && was_restored
+    record.backup.as_ref().is_some_and(|point| point.at <= larger_backup_at)
 }
 
 fn check_can_back_up(slot: &BackedUpSlot<'_>, record: &BackupRecord, home: NodeId) -> Result<(), String> {

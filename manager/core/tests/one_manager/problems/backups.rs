@@ -469,12 +469,12 @@ fn the_advice_for_shrunk_data_restores_the_larger_backup() {
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
     let shrunk = DataJobSuccess {
         warning: "the data has shrunk".to_owned(),
-        shrunk_since: Some(Timestamp(1_800_000_000_000_000_000)),
+        shrunk_since: Some(Timestamp(1_600_000_000_000_000_000)),
         ..DataJobSuccess::default()
     };
     end_jobs(&mut swarm, Ok(shrunk));
     swarm.assert_outage("The data of shop_db.1 has shrunk");
     let fix = &swarm.announced()[0].problem.fix;
-    let restore = "shoal backup restore shop_db.1 --at 2027-01-15T08:00:00Z";
+    let restore = "shoal backup restore shop_db.1 --at 2020-09-13T12:26:40Z";
     assert_eq!(fix.split('`').nth(1), Some(restore), "{fix}");
 }
