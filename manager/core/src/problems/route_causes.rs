@@ -122,8 +122,7 @@ pub(super) fn likely_cause(
         }
         // A release often moves its tasks too.
         if leads.is_empty() {
-            leads.extend(other_change_nearby(tables, service, dependencies, onset));
-            leads.extend(restarted_server(tables, service, dependencies, onset));
+            leads.extend(change_or_restart(tables, service, dependencies, onset));
         }
         let (cause, fix) = for_symptom(tables, service, dependencies, fault);
         // Its cause is only a guess, which would distract from the others.
@@ -347,6 +346,22 @@ fn other_change_nearby(
     services
         .find_map(|service| change_before(tables, service, onset))
         .or_else(|| competing_client(tables, service, dependencies, onset))
+}
+
+/// Like [`other_change_nearby`], but also advises restarting a site whose server has a new task.
+fn change_or_restart(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    let change = other_change_nearby(tables, service, dependencies, onset);
+    let restart = restarted_server(tables, service, dependencies, onset);
+    match (change, restart) {
+        // The change explains the restart, which is then no cause of its own.
+        (Some((cause, fix)), Some((_, restart_site))) => Some((cause, format!("{fix} {restart_site}"))),
+        (change, restart) => change.or(restart),
+    }
 }
 
 /// Returns whether all of the service's tasks have exited with 0, and are not replaced.
