@@ -28,7 +28,7 @@ pub struct Excerpt {
 pub struct LogSource {
     pub service: ServiceId,
     pub task: TaskId,
-    /// When the problem was recorded, so that a repeated message has the same lines.
+    /// When the problem was recorded or the task failed, so that a repeated message has the same lines.
     until: Timestamp,
 }
 
@@ -100,12 +100,17 @@ pub(super) fn choose(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt>
     } else {
         return None;
     };
+    // A task that was waiting for its restart may have run and failed since the problem was recorded.
+    let mut until = record.meta.created_at;
+    if has_failed(task) {
+        until = until.max(task.status.timestamp);
+    }
     Some(Excerpt {
         name: task_name(task),
         source: Some(LogSource {
             service: service.id,
             task: task.id,
-            until: record.meta.created_at,
+            until,
         }),
         lines: Vec::new(),
     })
@@ -134,7 +139,7 @@ fn task_of_release<'a>(tables: &'a Tables, service: &Service, problem: &Problem)
     (task.service == service.id).then_some(task)
 }
 
-/// Returns the last task that has run and failed before the problem was recorded.
+/// Returns the last task that has run and failed, of those that existed when the problem was recorded.
 fn failed_task<'a>(tables: &'a Tables, service: &Service, record: &ProblemRecord) -> Option<&'a Task> {
     let is_related = |task: &Task| {
         let ended_at = task.status.timestamp;

@@ -62,3 +62,19 @@ fn no_log_is_read_for_a_channel_that_has_not_asked() {
     swarm.create(service("crash", 1));
     assert_eq!(next_excerpt(&mut swarm), Excerpt::default());
 }
+
+#[test]
+fn the_quoted_log_reaches_the_failure_of_its_task() {
+    let mut swarm = Swarm::new();
+    swarm.create(service("crash", 1));
+    while swarm.announced().is_empty() {
+        swarm.wait(1);
+    }
+    // The task that was waiting for its restart fails before the message is sent.
+    swarm.wait(60);
+    add_channel(&mut swarm, true);
+    let source = next_excerpt(&mut swarm).source.unwrap();
+    let failed_at = swarm.host.plane.tables().task(source.task).unwrap().status.timestamp;
+    assert!(failed_at > swarm.announced()[0].meta.created_at);
+    assert_eq!(source.options().until, Some(failed_at));
+}
