@@ -19,6 +19,7 @@ mod intact_copies;
 mod lost_hosts;
 mod nodes;
 mod other_changes;
+mod pauses;
 mod probes;
 mod rate_limits;
 mod releases;

@@ -79,6 +79,9 @@ pub(crate) const CRASH_LOOP_WINDOW: Duration = Duration::from_mins(30);
 /// How long a crash loop or a lack of memory lasts after the last exit or kill.
 pub(crate) const EXIT_RECENT: Duration = Duration::from_mins(10);
 
+/// How long a probed site may be paused before that is announced.
+pub(crate) const PAUSE_EXPECTED: Duration = Duration::from_hours(1);
+
 /// How long a failed release is a problem. The next release also ends it.
 pub(crate) const RELEASE_FAILURE_SHOWN: Duration = Duration::from_hours(1);
 

@@ -27,7 +27,7 @@ pub(super) enum Subject {
     Container(NodeId, String),
     /// The volumes and copies of the service with this name, which they may outlive.
     Data(String),
-    /// A route's URL, or a host for its certificate.
+    /// A route's URL, or a host for its pause and its certificate.
     Route(String),
     Channel(AlertChannelId),
 }

@@ -125,6 +125,8 @@ impl Controller {
             Change::AlertChannel(channel) => self.dirty.extend(channel.id(|channel| Subject::Channel(channel.id))),
             Change::MaintenanceRun(_) => self.on_run_change(tables, now),
             Change::Cluster(_) | Change::Certificate(_) => {
+                let paused = tables.paused_hosts().keys();
+                self.dirty.extend(paused.map(|host| Subject::Route(host.clone())));
                 self.slow_pass_at = self.slow_pass_at.min(now + PROBLEM_PERIOD)
             }
             _ => {}

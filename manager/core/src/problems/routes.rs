@@ -15,7 +15,7 @@ use super::route_labels::removed_certificate;
 use super::shared_causes::{relate_to_overlay, repair};
 use super::sign_in::{sign_in_of, without_sign_in};
 use super::task_fixes::logs_command;
-use super::{excuses, nodes, probes, rate_limits};
+use super::{excuses, nodes, pauses, probes, rate_limits};
 use crate::limits::{
     ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY, ROUTE_DOWN_PERCENT,
     ROUTE_EXPIRY_CRITICAL,
@@ -31,11 +31,11 @@ const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
 /// What parsing a certificate adds to [`Check::work`].
 const WORK_PER_CERTIFICATE: usize = 20;
 
-/// Checks a route's errors if `name` is its URL, or a host's certificate if `name` is that host.
+/// Checks a route's errors if `name` is its URL, or a host's pause and certificate if `name` is that host.
 pub(super) fn check(check: &mut Check<'_>, name: &str) {
     match name.split_once("://") {
         Some((_, rest)) => check_errors(check, rest.split('/').next().unwrap_or(rest), name),
-        None => check_certificate(check, name),
+        None => check_host(check, name),
     }
 }
 
@@ -310,7 +310,7 @@ fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<ErrorRate> {
     highest
 }
 
-fn check_certificate(check: &mut Check<'_>, host: &str) {
+fn check_host(check: &mut Check<'_>, host: &str) {
     let tables = check.tables;
     let Some((service, spec, _)) = tables.host_services(host).next() else {
         return;
@@ -326,6 +326,13 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         described.service.clone_from(&service.spec.name);
     }
     check.subject = Some(described);
+    pauses::check(check, host);
+    check_certificate(check, host, service, &spec.routes);
+}
+
+/// `service` is the first that has a route for the host, and `routes` are all of its routes.
+fn check_certificate(check: &mut Check<'_>, host: &str, service: &Service, routes: &[Route]) {
+    let tables = check.tables;
     check.work += WORK_PER_CERTIFICATE;
     let status = certificate_status(tables, host, check.now, &mut |secret| {
         Leaf::without_key(secret.spec.data.reveal())
@@ -349,7 +356,7 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
         None => (Rule::RouteCertificateProblem, "cannot be obtained".to_owned()),
     };
     // The host may have no route for its root.
-    let route = spec.routes.iter().find(|route| route.host == host);
+    let route = routes.iter().find(|route| route.host == host);
     let path = route.map_or("", |route| route.path.as_str());
     let mut fix = format!("Run {}.", explain_command(&format!("https://{host}{path}")));
     let cause = if let Some(repair) = &status.repair {
@@ -403,7 +410,7 @@ fn check_certificate(check: &mut Check<'_>, host: &str) {
     if has_expired && let Some(expired_at) = status.not_after {
         announce_expiry(tables, finding, expired_at);
     }
-    for route in &spec.routes {
+    for route in routes {
         finding
             .suspects
             .push(Suspect::possible(Subject::Route(route.host.clone()), rule));

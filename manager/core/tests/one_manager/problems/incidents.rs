@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ActorKind, ControlRequest, HealthReport, Id, Mount, MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding,
-    Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Rule, ServiceMode, ServiceSpec, StackSpecs,
-    VolumeReport, Workload,
+    ActorKind, ControlRequest, HealthReport, HostPause, Id, Mount, MountKind, NodePressure, PathFaults, ProbeFault,
+    ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Rule, ServiceMode, ServiceSpec,
+    StackSpecs, VolumeReport, Workload,
 };
 
 use super::advice::{edit_web, probed};
@@ -513,4 +513,23 @@ fn a_slow_site_names_the_release_of_its_backend() {
         ..HealthReport::default()
     });
     expect(&mut swarm, "shop_api, which has changed", "shoal stack rollback shop 2");
+}
+
+#[test]
+fn a_forgotten_pause_is_announced_after_an_hour() {
+    let mut swarm = Swarm::new();
+    swarm.set_label("shoal.alert-delay", "10s").unwrap();
+    swarm.create(probed(service("web", 1)));
+    let set_pause = |swarm: &mut Swarm, pause| {
+        let host = "a.example".to_owned();
+        swarm.send(ControlRequest::PauseHost { host, pause });
+    };
+    set_pause(&mut swarm, Some(HostPause::default()));
+    swarm.wait(3400);
+    assert_eq!(swarm.recorded(), [(Rule::RouteErrors, true)]);
+    assert_eq!(swarm.announced(), []);
+    expect(&mut swarm, "maintenance page", "shoal route resume a.example");
+    set_pause(&mut swarm, None);
+    swarm.wait(90);
+    assert_eq!(swarm.recorded(), [(Rule::RouteErrors, false)]);
 }
