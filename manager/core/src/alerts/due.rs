@@ -8,8 +8,8 @@ use std::iter::successors;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    AlertChannel, Announced, ChannelKind, Problem, ProblemEnd, ProblemRecord, ProblemSubject, Rule, SilenceScope,
-    Timestamp,
+    AlertChannel, Announced, ChannelKind, Problem, ProblemEnd, ProblemRecord, ProblemSubject, Rule, Severity,
+    SilenceScope, Timestamp,
 };
 use shoal_syntax::label::{self, ALERT_DELAY};
 
@@ -136,7 +136,7 @@ pub(crate) fn causes<'a>(tables: &'a Tables, problem: &Problem) -> impl Iterator
 fn accepts(channel: &AlertChannel, problem: &Problem) -> bool {
     let spec = &channel.spec;
     let is_selected = match problem.rule {
-        Rule::Release => spec.releases,
+        Rule::Release if problem.severity == Severity::Info => spec.releases,
         Rule::ChannelFailing if problem.subject.id == channel.id.to_string() => false,
         _ => problem.severity >= spec.severity,
     };

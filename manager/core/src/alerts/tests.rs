@@ -333,7 +333,10 @@ fn channels_filter_by_severity_and_releases_and_hear_no_history() {
     swarm
         .pending
         .change(disk, |record| record.problem.severity = Severity::Warning);
-    let release = swarm.start(&problem(Rule::Release, "v2", None));
+    let release = swarm.start(&Problem {
+        severity: Severity::Info,
+        ..problem(Rule::Release, "v2", None)
+    });
     swarm.end(release);
     assert_eq!(swarm.run(5), ["new -v2"]);
     swarm.end(disk);

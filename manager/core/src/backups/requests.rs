@@ -14,7 +14,7 @@ use shoal_proto::model::{
     Activity, BackupAction, BackupRecord, ControlError, ControlErrorKind, ControlReply, DataJob, DataJobReports,
     DataWork, Id, NodeId, RecoveryPoint, Switch, SwitchCause, SwitchStage, TaskState, Timestamp,
 };
-use shoal_syntax::label::{BACKUP_TO, STANDBY};
+use shoal_syntax::label::{BACKUP_ENABLED, BACKUP_TO, STANDBY};
 
 use super::assignments::repository;
 use super::draft::Draft;
@@ -27,6 +27,7 @@ use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, is_up};
+use crate::volumes::default_backups::is_left_out;
 use crate::volumes::{default_backups, records};
 
 /// Describes the records that `SERVICE[.SLOT]` names, or all records. An empty reference names the swarm's own state.
@@ -103,7 +104,7 @@ fn find_in_group<'a>(tables: &'a Tables, name: &str, slot: Option<u64>) -> Resul
     let mut group_records = backup_records_of(tables, name, 1);
     group_records.retain(|record| record.slot == 1 && !is_only_remembered(tables, record));
     match group_records[..] {
-        [] => Err(no_copies(name)),
+        [] => Err(no_copies(tables, name)),
         [record] => Ok(record),
         _ => {
             let others = name_list(group_records.iter().map(|record| record.service.clone()).collect());
@@ -123,7 +124,7 @@ fn find_for_service<'a>(
     let mut records: Vec<_> = tables.service_backup_records(name).collect();
     records.retain(|record| !is_only_remembered(tables, record));
     if records.is_empty() {
-        return Err(no_copies(name));
+        return Err(no_copies(tables, name));
     }
     if let Some(slot) = slot {
         let record = tables
@@ -136,7 +137,14 @@ fn find_for_service<'a>(
     Ok(if active.is_empty() { records } else { active })
 }
 
-fn no_copies(name: &str) -> ControlError {
+fn no_copies(tables: &Tables, name: &str) -> ControlError {
+    let service = tables.service_named(name);
+    if service.is_some_and(|service| is_left_out(&service.spec)) {
+        return not_found(format!(
+            "the label {BACKUP_ENABLED}=false turns the backups of service {name} off: remove it to make new ones, and \
+             to use any earlier ones"
+        ));
+    }
     not_found(format!(
         "service {name} has no backups and no standby copy: set the label {BACKUP_TO} or {STANDBY}"
     ))

@@ -4,12 +4,12 @@
 use shoal_proto::model::{
     Mount, MountKind, ServiceMode, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes,
 };
-use shoal_syntax::label::{BACKUP_COMMAND, BACKUP_KEEP, BACKUP_SCHEDULE};
+use shoal_syntax::label::{BACKUP_COMMAND, BACKUP_ENABLED, BACKUP_KEEP, BACKUP_SCHEDULE};
 
 use crate::labels::backups::{BackupSettings, MANUAL, Settings, StandbySettings, bind_source, without_adjustments};
 use crate::store::Tables;
 use crate::store::mounts::local_mounts;
-use crate::volumes::default_backups::{obstacle, with_default};
+use crate::volumes::default_backups::{is_left_out, obstacle, with_default};
 
 /// Returns the warnings about the backups and the standby copy that a spec asks for.
 #[must_use]
@@ -61,20 +61,42 @@ pub(super) fn no_schedule(settings: &BackupSettings) -> Option<String> {
 /// rollback replaces all labels, so the user may not have meant to.
 #[must_use]
 pub fn of_change(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
-    // It makes no difference here which member of a group makes the default backups.
-    let effective = |spec: &ServiceSpec| {
-        let mut spec = spec.clone();
-        if let Some(labels) = with_default(tables, &spec)
-            && obstacle(&spec).is_none()
-        {
-            spec.labels = labels;
-        }
-        spec
-    };
-    let after = effective(after);
-    let mut warnings = Vec::from_iter(describe_change(&effective(before), &after));
+    let after = effective(tables, after);
+    let mut warnings = Vec::from_iter(describe_change(&effective(tables, before), &after));
     warnings.extend(second_replica(before, &after));
     warnings
+}
+
+/// Returns the remedy if the change ends the backups of a service that still writes to volumes.
+pub(crate) fn for_ended_backups(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+    if before.labels == after.labels || !has_written_volumes(after) {
+        return None;
+    }
+    let has_backups = |spec: &ServiceSpec| {
+        let labels = effective(tables, spec).labels;
+        Settings::from_labels(&without_adjustments(&labels)).is_ok_and(|settings| settings.backup.is_some())
+    };
+    (has_backups(before) && !has_backups(after)).then(|| remedy(before, after))
+}
+
+/// Adds the swarm's default backups. It makes no difference here which member of a group makes them.
+fn effective(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    if let Some(labels) = with_default(tables, &spec)
+        && obstacle(&spec).is_none()
+    {
+        spec.labels = labels;
+    }
+    spec
+}
+
+/// Says how to undo a change of the labels.
+fn remedy(before: &ServiceSpec, after: &ServiceSpec) -> String {
+    if is_left_out(after) && !is_left_out(before) {
+        format!("remove the label {BACKUP_ENABLED}=false")
+    } else {
+        "add the labels again; a stack file needs them under deploy.labels".to_owned()
+    }
 }
 
 /// Warns if a service whose data matters goes from at most one replica to several with the same volume.
@@ -120,10 +142,10 @@ fn describe_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> 
         return None;
     }
     Some(format!(
-        "WARNING: this change of service {} {}. If you did not mean to, add the labels again; a stack file needs them \
-             under deploy.labels",
+        "WARNING: this change of service {} {}. If you did not mean to, {}",
         after.name,
-        losses.join(", and ")
+        losses.join(", and "),
+        remedy(before, after)
     ))
 }
 

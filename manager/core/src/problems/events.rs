@@ -10,6 +10,7 @@ use shoal_proto::model::{
 
 use super::check::{problem, service_subject, stack_subject};
 use super::data::data_subject;
+use super::lost_protection;
 use super::spec_changes::{changes, short_image};
 use crate::predicates::update_state;
 use crate::store::{Change, Difference, Tables};
@@ -25,6 +26,15 @@ pub(super) struct Event {
     pub(super) has_failed: bool,
 }
 
+impl Event {
+    fn announced(problem: Problem) -> Self {
+        Self {
+            problem,
+            has_failed: false,
+        }
+    }
+}
+
 /// Returns the event that a change completes, if any.
 pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Option<Event> {
     match change {
@@ -35,7 +45,13 @@ pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Opt
         Change::Service(Difference {
             before: Some(old),
             after: Some(new),
-        }) => of_update(tables, old, new, now),
+        }) => lost_protection::of_update(tables, old, new, now)
+            .map(Event::announced)
+            .or_else(|| of_update(tables, old, new, now)),
+        Change::Service(Difference {
+            before: Some(old),
+            after: None,
+        }) => lost_protection::of_removal(tables, old, now).map(Event::announced),
         Change::BackupRecord(Difference {
             before: Some(old),
             after: Some(new),

@@ -1,6 +1,7 @@
 //! How severe the problems of the swarm's default backups are, and how many messages they give.
 
 use shoal_manager_core::Input;
+use shoal_manager_core::backups::warnings;
 use shoal_proto::model::{
     Activity, ActorKind, BackupAction, ControlRequest, DataJobReport, DataJobReports, DataJobSuccess, Departure,
     MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity, Timestamp,
@@ -477,4 +478,20 @@ fn the_advice_for_shrunk_data_restores_the_larger_backup() {
     let fix = &swarm.announced()[0].problem.fix;
     let restore = "shoal backup restore shop_db.1 --at 2020-09-13T12:26:40Z";
     assert_eq!(fix.split('`').nth(1), Some(restore), "{fix}");
+}
+
+#[test]
+fn the_end_of_a_service_s_backups_is_announced_with_the_label_to_remove() {
+    let mut swarm = with_default_backups();
+    let stored = swarm.host.plane.tables().service_named("shop_db").unwrap();
+    let disabled = labelled("backup.enabled", "false", stored.spec.clone());
+    let warnings = warnings::of_change(swarm.host.plane.tables(), &stored.spec, &disabled).concat();
+    let remedy = "remove the label shoal.backup.enabled=false";
+    assert!(warnings.contains(remedy), "{warnings}");
+    swarm.release(disabled, false);
+    swarm.wait(10);
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.severity == Severity::Warning);
+    assert_eq!(events.len(), 1, "{events:#?}");
+    assert!(events[0].problem.fix.contains(remedy), "{events:#?}");
 }

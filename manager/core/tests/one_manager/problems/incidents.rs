@@ -1,12 +1,15 @@
 //! An incident gives one message, whose fix begins with what ends it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use shoal_manager_core::Input;
+use shoal_manager_core::alerts::{Planner, Standing};
+use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
-    ActorKind, ControlRequest, HealthReport, HostPause, Id, Mount, MountKind, NodePressure, PathFaults, ProbeFault,
-    ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Rule, ServiceMode, ServiceSpec,
-    StackSpecs, VolumeReport, Workload,
+    ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, HealthReport, HostPause, Id, Mount, MountKind,
+    NodePressure, PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition,
+    RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, StackSpecs, VolumeReport, Workload,
 };
 
 use super::advice::{edit_web, probed};
@@ -532,4 +535,37 @@ fn a_forgotten_pause_is_announced_after_an_hour() {
     set_pause(&mut swarm, None);
     swarm.wait(90);
     assert_eq!(swarm.recorded(), [(Rule::RouteErrors, false)]);
+}
+
+#[test]
+fn only_the_removal_of_a_probed_site_is_announced() {
+    for (spec, messages) in [
+        (probed(service("web", 1)), 1),
+        (with_routes(&[SITE], service("web", 1)), 0),
+    ] {
+        let mut swarm = Swarm::new();
+        let request = Box::new(AlertRequest::AddChannel(AlertChannelSpec {
+            name: "ops".to_owned(),
+            url: Sensitive("http://127.0.0.1:1/".to_owned()),
+            ..Default::default()
+        }));
+        swarm.send(ControlRequest::Alert { request });
+        swarm.create(spec);
+        let reference = "web".to_owned();
+        swarm.send(ControlRequest::RemoveService { reference });
+        let mut planner = Planner::new(node(), without_leader, None);
+        let mut titles = BTreeSet::new();
+        for _ in 0..60 {
+            swarm.wait(1);
+            let due = planner.plan(swarm.host.plane.tables(), &Standing::Leader, swarm.host.now);
+            let items = due.messages.iter().flat_map(|message| &message.items);
+            titles.extend(items.map(|item| item.problem.title.clone()));
+        }
+        assert_eq!(titles.len(), messages, "{titles:?}");
+        assert!(
+            titles
+                .iter()
+                .all(|title| title.contains("leaves a.example without a route"))
+        );
+    }
 }
