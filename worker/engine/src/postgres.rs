@@ -1,7 +1,7 @@
 //! Keeps a second PostgreSQL server from starting on a data directory that another container of this host uses.
 //!
 //! PostgreSQL's lock file holds a process ID, and its second defence is a System V memory segment. Neither means anything
-//! in another container, so both servers start and overwrite each other's commits. Other databases lock their files.
+//! in another container, so both servers start and overwrite each other's commits.
 //!
 //! Other programs may share the directory, as backup tools do. [`data_user`] tells them from servers.
 

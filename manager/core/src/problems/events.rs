@@ -1,4 +1,4 @@
-//! Describes releases and failovers as events.
+//! Describes releases and failovers as events. [`lost_protection`] describes two further kinds.
 //!
 //! An event is derived from the change that completes it, not from the stored state. Releases and failovers that
 //! completed before the swarm recorded events therefore never get one.
