@@ -16,6 +16,11 @@ const OFFICIAL_ENTRY_POINT: &str = "docker-entrypoint.sh";
 /// The data directories of the official image and of Bitnami's, for a script that sets `PGDATA` itself.
 const USUAL_DIRECTORIES: [&str; 2] = ["/var/lib/postgresql/data", "/bitnami/postgresql/data"];
 
+/// The official image's manual advises this subdirectory, and a script may choose it unseen.
+const USUAL_SUBDIRECTORY: &str = "pgdata";
+
+const QUOTES: [char; 2] = ['"', '\''];
+
 /// `initdb` writes this file into the data directory.
 const VERSION_FILE: &str = "PG_VERSION";
 
@@ -53,15 +58,17 @@ impl DataUser {
         if mounts.is_empty() {
             return None;
         }
-        let arguments = config.entrypoint.iter().chain(&config.cmd).flatten();
-        // The script of `sh -c` is a single argument.
-        let words: Vec<&str> = arguments
-            .flat_map(|argument| argument.split_whitespace())
-            .map(|word| word.trim_matches(['"', '\'']))
-            .collect();
-        let server = server_options(config, &words);
+        let entry_point = split_words(config.entrypoint.as_deref().unwrap_or_default());
+        let command_start = entry_point.len();
+        let words = [entry_point, split_words(config.cmd.as_deref().unwrap_or_default())].concat();
+        let server = server_options(&words, command_start);
         let from_option = server.and_then(|(_, options)| directory_option(options));
-        let from_variable = config.env.iter().rev().find_map(|entry| entry.strip_prefix("PGDATA="));
+        // A script's assignment overrides the environment, unless it uses another variable.
+        let mut variables = config.env.iter().map(String::as_str).chain(words.iter().copied()).rev();
+        let from_variable = variables.find_map(|entry| {
+            let path = entry.strip_prefix("PGDATA=")?.trim_matches(QUOTES);
+            (!path.contains('$')).then_some(path)
+        });
         let (mount, directory) = match from_option.or(from_variable) {
             Some(path) => on_host(path, mounts)?,
             None => USUAL_DIRECTORIES.iter().find_map(|path| on_host(path, mounts))?,
@@ -88,18 +95,32 @@ impl DataUser {
         if !(are_servers || are_of_one_service) || !is_same_directory(&self.directory, &other.directory) {
             return false;
         }
-        are_plain_servers || self.directory.join(VERSION_FILE).exists()
+        are_plain_servers || self.has_database()
+    }
+
+    fn has_database(&self) -> bool {
+        let subdirectory = self.directory.join(USUAL_SUBDIRECTORY);
+        self.directory.join(VERSION_FILE).exists() || subdirectory.join(VERSION_FILE).exists()
     }
 }
 
-/// Finds the server among the words of a command. Returns how it is started, and the words after its name.
-fn server_options<'a>(config: &ContainerConfig, words: &'a [&'a str]) -> Option<(Program, &'a [&'a str])> {
-    let entry_point_words = config
-        .entrypoint
-        .iter()
-        .flatten()
-        .flat_map(|word| word.split_whitespace());
-    let command_start = entry_point_words.count();
+/// Splits arguments into words, because the script of `sh -c` is a single one. The end of a command becomes a word `;`.
+fn split_words(arguments: &[String]) -> Vec<&str> {
+    let mut words = Vec::new();
+    for argument in arguments {
+        for (index, command) in argument.split([';', '\n']).enumerate() {
+            if index > 0 {
+                words.push(";");
+            }
+            words.extend(command.split_whitespace().map(|word| word.trim_matches(QUOTES)));
+        }
+    }
+    words
+}
+
+/// Finds the server among the words of the entry point and the command, which begins at `command_start`. Returns how it
+/// is started, and the words after its name.
+fn server_options<'a>(words: &'a [&'a str], command_start: usize) -> Option<(Program, &'a [&'a str])> {
     for (index, word) in words.iter().enumerate() {
         let before = &words[..index];
         let options = &words[index + 1..];
@@ -130,7 +151,7 @@ fn precedes_program(words: &[&str]) -> bool {
         [] => true,
         [.., switch, _user] if is_program(switch, "gosu") || is_program(switch, "su-exec") => true,
         [.., shell, "-c"] => shell.ends_with("sh"),
-        [.., last] => is_official(last) || ["exec", "--", "&&"].contains(last) || last.ends_with(';'),
+        [.., last] => is_official(last) || ["exec", "--", "&&", ";", "then", "else"].contains(last),
     }
 }
 
@@ -257,6 +278,19 @@ mod tests {
             let found = user("postgres", options, bind(Path::new("/srv"), "/v"));
             assert_eq!(found.directory, Path::new("/srv/a"), "{options}");
         }
+    }
+
+    #[test]
+    fn a_script_may_have_several_lines_and_set_the_directory() {
+        let script = "set -e\nexport PGDATA=\"/v/a\"; prepare\npostgres -h 0.0.0.0\n";
+        let config = ContainerConfig {
+            cmd: Some(["sh", "-c", script].map(str::to_owned).into()),
+            env: vec!["PGDATA=/v".to_owned()],
+            ..ContainerConfig::default()
+        };
+        let found = DataUser::of("db", &config, &[bind(Path::new("/srv"), "/v")]).unwrap();
+        assert_eq!(found.program, Program::WrappedServer);
+        assert_eq!(found.directory, Path::new("/srv/a"));
     }
 
     #[test]
