@@ -10,9 +10,12 @@ mod data_user;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::containers::Containers;
+use crate::events::now;
+use crate::limits::POSTGRES_SCRIPT_TIME;
+use crate::ps::list_processes;
 use crate::threads::Threads;
-use crate::{ContainerError, ContainerRecord};
-use data_user::DataUser;
+use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
+use data_user::{DataUser, SERVER};
 
 #[derive(Debug)]
 pub(crate) struct PostgresServers {
@@ -61,13 +64,8 @@ impl PostgresServers {
             servers: self,
             id: record.id.clone(),
         };
-        let others: Vec<DataUser> = self
-            .containers
-            .all()
-            .iter()
-            .filter(|view| view.state.is_running() || earlier.contains(&view.record.id))
-            .filter_map(|view| data_user(&view.record))
-            .collect();
+        let mut others = self.containers.all();
+        others.retain(|view| view.state.is_running() || earlier.contains(&view.record.id));
         self.threads.run(&(), move |()| check_alone(&user, &others)).await?;
         Ok(Some(claim))
     }
@@ -82,12 +80,31 @@ fn data_user(record: &ContainerRecord) -> Option<DataUser> {
 }
 
 /// Blocks on the file system.
-fn check_alone(user: &DataUser, others: &[DataUser]) -> Result<(), ContainerError> {
-    match others.iter().find(|other| user.conflicts_with(other)) {
-        Some(other) => Err(ContainerError::DataInUse {
-            location: user.location.clone(),
-            holder: other.container.clone(),
-        }),
-        None => Ok(()),
+fn check_alone(user: &DataUser, others: &[ContainerView]) -> Result<(), ContainerError> {
+    for view in others {
+        if let Some(other) = data_user(&view.record)
+            && user.conflicts_with(&other, || may_have_server(view, user))
+        {
+            return Err(ContainerError::DataInUse {
+                location: user.location.clone(),
+                holder: other.container,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the container runs a server now, or may be about to. The second counts only against a container like
+/// itself, so that a backup tool that has just started does not keep the real server from starting.
+fn may_have_server(view: &ContainerView, newcomer: &DataUser) -> bool {
+    let RunState::Running { pid, started_at } = view.state else {
+        return !newcomer.names_server();
+    };
+    if !newcomer.names_server() && now().since(started_at) < POSTGRES_SCRIPT_TIME {
+        return true;
+    }
+    match list_processes(&view.record.id, pid) {
+        Ok(processes) => processes.iter().any(|process| process.name == SERVER),
+        Err(error) => !matches!(error, ContainerError::NotRunning(_)),
     }
 }

@@ -77,6 +77,25 @@ fn only_one_server_uses_the_data() {
 }
 
 #[test]
+fn a_one_off_task_does_not_repeat_a_start_script() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
+    let Databases { swarm, container, .. } = &databases;
+    let script = "exec /shared/docker-entrypoint.sh postgres";
+    fs::write(swarm.directory().join("shared/start"), script).expect("failed to write the script");
+    swarm.cli_ok(&format!("service create -d --name db {container} sh /shared/start"));
+    databases.query("db", "select");
+
+    for command in ["service run db".to_owned(), format!("run --rm {container} postgres")] {
+        let error = swarm.cli(0, &command.split(' ').collect::<Vec<_>>()).expect_failure();
+        assert!(error.contains("already runs PostgreSQL"), "{error}");
+    }
+    swarm.cli_ok("service run db test -e /data/db/postmaster.pid");
+    assert_eq!(databases.starts_on(0), 1);
+}
+
+#[test]
 fn a_move_does_not_wait_for_a_second_server() {
     let swarm = Swarm::new(Client::Shoal, 1, 1);
     let registry = swarm.start_registry();

@@ -1,6 +1,6 @@
 //! Recognizes the containers that may run PostgreSQL on mounted data, and decides which two would corrupt it.
 //!
-//! Only the container's settings are read, because two servers may start at once, and neither has a process yet.
+//! This goes by the container's settings, because two servers may start at once, and neither has a process yet.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +10,7 @@ use shoal_image::ContainerConfig;
 
 use crate::MountPoint;
 
-const SERVER: &str = "postgres";
+pub(super) const SERVER: &str = "postgres";
 const OFFICIAL_ENTRY_POINT: &str = "docker-entrypoint.sh";
 
 /// The data directories of the official image and of Bitnami's, for a script that sets `PGDATA` itself.
@@ -51,6 +51,8 @@ pub(super) struct DataUser {
     directory: PathBuf,
     program: Program,
     service: Option<String>,
+    /// The entry point followed by the command.
+    words: Vec<String>,
 }
 
 impl DataUser {
@@ -83,19 +85,29 @@ impl DataUser {
             directory,
             program: server.map_or(Program::Unknown, |(program, _)| program),
             service: config.labels.get(SERVICE_LABEL).cloned(),
+            words: words.iter().map(|word| (*word).to_owned()).collect(),
         })
     }
 
-    /// Returns whether the two must not run at once. Blocks on the file system.
-    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
-        let are_plain_servers = self.program == Program::Server && other.program == Program::Server;
-        let are_servers = self.program != Program::Unknown && other.program != Program::Unknown;
-        // Whatever their script is, two tasks of one service do the same with the data.
-        let are_of_one_service = self.service.is_some() && self.service == other.service;
-        if !(are_servers || are_of_one_service) || !is_same_directory(&self.directory, &other.directory) {
+    /// Returns whether this container must not start beside `running`. If the command of `running` does not name the
+    /// server, `has_server` is asked whether it runs one. Blocks on the file system.
+    pub(super) fn conflicts_with(&self, running: &Self, has_server: impl FnOnce() -> bool) -> bool {
+        let is_of_same_service = self.service.is_some() && self.service == running.service;
+        // A start script may ignore further arguments.
+        let has_same_script = self.words.starts_with(&running.words);
+        let may_be_server = self.names_server() || is_of_same_service || has_same_script;
+        if !may_be_server || !is_same_directory(&self.directory, &running.directory) {
             return false;
         }
-        are_plain_servers || self.has_database()
+        match running.program {
+            Program::Server if self.program == Program::Server => true,
+            Program::Server | Program::WrappedServer => self.has_database(),
+            Program::Unknown => self.has_database() && has_server(),
+        }
+    }
+
+    pub(super) fn names_server(&self) -> bool {
+        self.program != Program::Unknown
     }
 
     fn has_database(&self) -> bool {
@@ -238,6 +250,10 @@ mod tests {
         DataUser::of("db", &config, &[mount]).unwrap()
     }
 
+    fn conflict(new: &DataUser, running: &DataUser) -> bool {
+        new.conflicts_with(running, || true)
+    }
+
     #[test]
     fn only_a_command_that_starts_the_server_counts() {
         use Program::{Server, Unknown, WrappedServer};
@@ -302,27 +318,36 @@ mod tests {
         std::os::unix::fs::symlink(&parent, &link).unwrap();
         let on = |source: &Path, target: &str| user("", "postgres", bind(source, target));
 
-        assert!(on(&parent, DATA).conflicts_with(&on(&link, DATA)));
-        assert!(on(&link, "/var/lib/postgresql").conflicts_with(&on(&parent.join("data"), DATA)));
-        assert!(!on(&parent, "/var/lib/postgresql").conflicts_with(&on(&parent, DATA)));
-        assert!(!on(&parent.join("1"), DATA).conflicts_with(&on(&parent.join("2"), DATA)));
+        assert!(conflict(&on(&parent, DATA), &on(&link, DATA)));
+        assert!(conflict(
+            &on(&link, "/var/lib/postgresql"),
+            &on(&parent.join("data"), DATA)
+        ));
+        assert!(!conflict(&on(&parent, "/var/lib/postgresql"), &on(&parent, DATA)));
+        assert!(!conflict(&on(&parent.join("1"), DATA), &on(&parent.join("2"), DATA)));
     }
 
     #[test]
     fn a_wrapper_or_a_script_counts_once_the_directory_has_a_database() {
         let root = tempfile::tempdir().unwrap();
-        let wrapped = user("/wrapper", "postgres", bind(root.path(), DATA));
-        let task_of = |service: &str| DataUser {
-            service: Some(service.to_owned()),
-            ..user("/start", "", bind(root.path(), DATA))
+        let running = |command: &str| user(OFFICIAL_ENTRY_POINT, command, bind(root.path(), DATA));
+        let task = |command: &str| DataUser {
+            service: Some("db".to_owned()),
+            ..running(command)
         };
-        assert!(!wrapped.conflicts_with(&wrapped));
-        assert!(!task_of("db").conflicts_with(&task_of("db")));
+        let wrapped = running("exec postgres");
+        assert!(!conflict(&wrapped, &wrapped));
+        assert!(!conflict(&task("/start"), &task("/start")));
 
-        fs::write(root.path().join(VERSION_FILE), "17").unwrap();
-        assert!(wrapped.conflicts_with(&wrapped));
-        assert!(task_of("db").conflicts_with(&task_of("db")));
-        assert!(!task_of("backup").conflicts_with(&task_of("db")));
-        assert!(!task_of("backup").conflicts_with(&wrapped));
+        let subdirectory = root.path().join(USUAL_SUBDIRECTORY);
+        fs::create_dir(&subdirectory).unwrap();
+        fs::write(subdirectory.join(VERSION_FILE), "17").unwrap();
+        assert!(conflict(&wrapped, &wrapped));
+        assert!(conflict(&task("/start-2"), &task("/start")));
+        assert!(conflict(&running("/start psql"), &task("/start")));
+        assert!(conflict(&running("postgres"), &task("/start")));
+        assert!(!conflict(&running("/backup"), &task("/start")));
+        assert!(!conflict(&running("/backup"), &wrapped));
+        assert!(!task("/backup").conflicts_with(&task("/backup"), || false));
     }
 }
