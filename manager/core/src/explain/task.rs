@@ -420,7 +420,8 @@ fn waiting_for_data(tables: &Tables, task: &Task, node: &str) -> Diagnosis {
                 name
             };
             format!(
-                "stop the newer service until it has its own volume: service update --label-add {STOPPED}=true {newer}"
+                "give the newer service its own volume or remove it; to stop it until the next deploy: \
+                 service update --label-add {STOPPED}=true {newer}"
             )
         }
         None => format!("stop that container on {node}, and the task starts"),

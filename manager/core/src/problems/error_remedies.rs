@@ -8,7 +8,7 @@ use super::check::sentence;
 /// The words with which remedies begin. Those that also name a failed operation, as in `create NAME: ...`, need more.
 const OPENINGS: &str = "add ,allow ,ask ,bind a ,check ,choose ,correct ,create it,every A and AAAA ,free ,give ,install ,list it ,listen on ,\
     log in ,make ,mount its ,mount or ,open port ,point ,power ,remove it,remove some ,repair ,restore one,run ,set ,\
-    stop containers ,stop the service,upgrade ,use ";
+    stop containers ,stop that container ,stop the service,upgrade ,use ";
 
 /// Returns the error's remedy as a sentence, if it has one.
 pub(super) fn remedy_in(error: &str) -> Option<String> {

@@ -861,7 +861,7 @@ impl AvailabilityRules<'_> {
         let is_quotable = match explanation.stage {
             Stage::Allocation | Stage::Lost => true,
             Stage::Placement => !shares_with_other_stack(tables, self.name),
-            Stage::Start => task.failures == 0 && !may_quote_environment(task),
+            Stage::Start => waits_for_other_server(task) || (task.failures == 0 && !may_quote_environment(task)),
             // These quote the error of a task that has run.
             Stage::Held | Stage::Running | Stage::Stopping | Stage::Ended => false,
         };
