@@ -1,4 +1,4 @@
-//! Describes releases and failovers as events. [`lost_protection`] describes two further kinds.
+//! Describes releases and failovers as events. [`lost_protection`] describes further kinds.
 //!
 //! An event is derived from the change that completes it, not from the stored state. Releases and failovers that
 //! completed before the swarm recorded events therefore never get one.
@@ -26,38 +26,42 @@ pub(super) struct Event {
     pub(super) has_failed: bool,
 }
 
-impl Event {
-    fn announced(problem: Problem) -> Self {
-        Self {
-            problem,
-            has_failed: false,
-        }
-    }
-}
-
-/// Returns the event that a change completes, if any.
-pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Option<Event> {
+/// Returns the events that a change completes.
+pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Vec<Event> {
+    let mut events = Vec::new();
+    let mut warnings = Vec::new();
     match change {
         Change::StackRevision(Difference {
             before,
             after: Some(after),
-        }) if before.as_ref().is_none_or(|before| before.state.is_active()) => of_revision(tables, after),
+        }) if before.as_ref().is_none_or(|before| before.state.is_active()) => {
+            events.extend(of_revision(tables, after));
+            warnings = lost_protection::of_revision(tables, after, now);
+        }
         Change::Service(Difference {
             before: Some(old),
             after: Some(new),
-        }) => lost_protection::of_update(tables, old, new, now)
-            .map(Event::announced)
-            .or_else(|| of_update(tables, old, new, now)),
+        }) => {
+            events.extend(of_update(tables, old, new, now));
+            warnings.extend(lost_protection::of_update(tables, old, new, now));
+        }
         Change::Service(Difference {
             before: Some(old),
             after: None,
-        }) => lost_protection::of_removal(tables, old, now).map(Event::announced),
+        }) => warnings.extend(lost_protection::of_removal(tables, old, now)),
         Change::BackupRecord(Difference {
             before: Some(old),
             after: Some(new),
-        }) => of_failover(tables, old, new),
-        _ => None,
+        }) => events.extend(of_failover(tables, old, new)),
+        _ => {}
     }
+    for problem in warnings {
+        events.push(Event {
+            problem,
+            has_failed: false,
+        });
+    }
+    events
 }
 
 fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {

@@ -1,9 +1,12 @@
-//! Describes, as events, two changes that are often mistakes and that no rule would notice afterwards: the removal of a
-//! probed site, and the end of a service's backups. Their commands print a warning at most, which a script hides.
+//! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
+//! probed site, and the end of a service's backups or of a job's schedule.
 //!
-//! Each may be intended, so it gives one message and no open problem.
+//! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message and no open problem.
 
-use shoal_proto::model::{Problem, RevisionState, Rule, Service, ServiceSpec, Severity, Timestamp};
+use shoal_proto::model::{
+    Problem, RevisionEntry, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision, Timestamp,
+};
+use shoal_syntax::label::SCHEDULE;
 
 use super::check::{problem, service_subject};
 use super::lost_hosts::lost_hosts;
@@ -38,13 +41,52 @@ pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> 
     Some(warning(removed, now, &title, &cause, &fix))
 }
 
-/// Describes an update that has ended the service's backups.
+/// Describes what an update has ended. One that is part of a release is described by [`of_revision`], because it may yet
+/// be reverted.
 pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Problem> {
-    let remedy = for_ended_backups(tables, &before.spec, &after.spec)?;
-    let title = format!("Service {} is no longer backed up", after.spec.name);
-    let cause = "A change of its labels has ended its backups. The earlier ones stay in their repository.";
-    let fix = format!("If that was a mistake, {remedy}. Then check `shoal backup status`.");
-    Some(warning(after, now, &title, cause, &fix))
+    let release = after.spec.stack().and_then(|stack| tables.active_revision(stack));
+    if release.is_some_and(|release| tables.entry_named(release.id, &after.spec.name).is_some()) {
+        return None;
+    }
+    of_labels(tables, &before.spec, after, now)
+}
+
+/// Describes what a release has ended, once it is over and its specs are in place.
+pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timestamp) -> Vec<Problem> {
+    if revision.state.is_active() || revision.state == RevisionState::Recorded {
+        return Vec::new();
+    }
+    let describe = |entry: &RevisionEntry| {
+        let service = tables.service_named(&entry.name)?;
+        of_labels(tables, entry.before.as_deref()?, service, now)
+    };
+    tables
+        .entries_of(revision.id)
+        .iter()
+        .filter_map(|entry| describe(entry))
+        .collect()
+}
+
+fn of_labels(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
+    let after = &service.spec;
+    let name = &after.name;
+    if let Some(remedy) = for_ended_backups(tables, before, after) {
+        let title = format!("Service {name} is no longer backed up");
+        let cause = "A change of its labels has ended its backups. The earlier ones stay in their repository.";
+        let fix = format!("If that was a mistake, {remedy}. Then check `shoal backup status`.");
+        return Some(warning(service, now, &title, cause, &fix));
+    }
+    if !before.labels.contains_key(SCHEDULE) || after.labels.contains_key(SCHEDULE) {
+        return None;
+    }
+    let title = format!("Job {name} is no longer scheduled");
+    let cause = if after.task.container.labels.contains_key(SCHEDULE) {
+        format!("The label {SCHEDULE} has moved from the service to its containers, where it has no effect.")
+    } else {
+        format!("The label {SCHEDULE} was removed.")
+    };
+    let fix = "If that was a mistake, add the label again; a stack file needs it under deploy.labels.";
+    Some(warning(service, now, &title, &cause, fix))
 }
 
 fn warning(service: &Service, now: Timestamp, title: &str, cause: &str, fix: &str) -> Problem {

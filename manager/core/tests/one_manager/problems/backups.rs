@@ -488,6 +488,10 @@ fn the_end_of_a_service_s_backups_is_announced_with_the_label_to_remove() {
     let warnings = warnings::of_change(swarm.host.plane.tables(), &stored.spec, &disabled).concat();
     let remedy = "remove the label shoal.backup.enabled=false";
     assert!(warnings.contains(remedy), "{warnings}");
+    let mut failing = disabled.clone();
+    failing.task.container.image = "crash".to_owned();
+    swarm.release(failing, true);
+    swarm.wait(200);
     swarm.release(disabled, false);
     swarm.wait(10);
     let mut events = swarm.records(true);

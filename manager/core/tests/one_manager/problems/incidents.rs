@@ -569,3 +569,18 @@ fn only_the_removal_of_a_probed_site_is_announced() {
         );
     }
 }
+
+#[test]
+fn the_end_of_a_job_s_schedule_is_announced() {
+    let mut swarm = Swarm::new();
+    swarm.create(job("works"));
+    edit_web(&mut swarm, |spec| {
+        let misplaced = spec.labels.remove_entry("shoal.schedule");
+        spec.task.container.labels.extend(misplaced);
+    });
+    swarm.wait(10);
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.title == "Job web is no longer scheduled");
+    assert_eq!(events.len(), 1, "{:#?}", swarm.records(true));
+    assert!(events[0].problem.cause.contains("to its containers"), "{events:#?}");
+}
