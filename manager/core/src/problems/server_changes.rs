@@ -10,7 +10,7 @@ use super::dependencies::{Dependencies, names_host, needed_in_stack};
 use super::other_changes::{describe_scaling, is_shortly_before};
 use super::rollbacks::was_removed;
 use super::task_fixes::{logs_command, restart_command};
-use crate::limits::{ROUTE_RELEASE_PROVEN, SLOW_START};
+use crate::limits::{ROUTE_DOWN_DELAY, ROUTE_RELEASE_PROVEN, SLOW_START};
 use crate::named_hosts::{hosts, resolves_to};
 use crate::names::utc;
 use crate::predicates::is_live;
@@ -78,21 +78,45 @@ pub(super) fn restarted_server(
     onset: Timestamp,
 ) -> Option<(String, String)> {
     let started_at = oldest_running_task(tables, service)?;
+    // A probe would have noticed the effect of an earlier restart.
+    let is_probed = tables.route_spec(service.id).is_some_and(|routes| routes.has_probes());
+    let window = if is_probed {
+        ROUTE_DOWN_DELAY
+    } else {
+        ROUTE_RELEASE_PROVEN
+    };
+    // Services that are deployed together start at about the same time, in any order.
+    let is_restart = |at: &Timestamp| started_at + SLOW_START < *at && *at <= onset && onset < *at + window;
     for server in needed_in_stack(tables, service, dependencies) {
-        // Services that are deployed together start at about the same time, in any order.
-        let is_restart = |at: &Timestamp| started_at + SLOW_START < *at && is_shortly_before(*at, onset);
         let mut created = running_tasks(tables, server).map(|task| task.meta.created_at);
-        if let Some(at) = created.find(is_restart) {
-            let cause = format!(
-                "This began after {} was restarted at {}. It runs again, but the site may not have reconnected.",
-                server.spec.name,
-                utc(at)
+        let Some(at) = created.find(is_restart) else { continue };
+        let name = &server.spec.name;
+        let mut cause = format!(
+            "This began after {name} was restarted at {}. It runs again, but the site may not have reconnected.",
+            utc(at)
+        );
+        let mut fix = format!("Restart the site with {}.", restart_command(&service.spec.name));
+        if let Some(job) = filling_job(tables, server) {
+            cause += &format!(" Or {name} has lost its contents, because it has no volume.");
+            fix += &format!(
+                " If job {job} fills {name}, run it again with {}.",
+                restart_command(job)
             );
-            let fix = format!("Restart the site with {}.", restart_command(&service.spec.name));
-            return Some((cause, fix));
         }
+        return Some((cause, fix));
     }
     None
+}
+
+/// Returns the name of a job of the stack that uses the server, if the server keeps nothing across a restart.
+fn filling_job<'a>(tables: &'a Tables, server: &'a Service) -> Option<&'a str> {
+    if server.spec.task.container.mounts.iter().any(|mount| !mount.read_only) {
+        return None;
+    }
+    let mut services = tables.stack_services(server.spec.stack()?);
+    let job =
+        services.find(|other| other.spec.mode.is_job() && !other.spec.is_one_off() && is_client_of(other, server))?;
+    Some(&job.spec.name)
 }
 
 /// Returns the cause and the fix for a site whose backend has a new address.

@@ -700,3 +700,28 @@ fn a_site_is_restarted_after_a_restart_of_its_database() {
         "shoal service update --force shop_site",
     );
 }
+
+#[test]
+fn the_restart_of_a_cache_without_a_volume_names_the_job_that_may_fill_it() {
+    let mut swarm = site_with(in_stack("shop", "cache", service("cache", 1)), "pg");
+    let mut job = labelled("schedule", "0 0 29 2 *", in_stack("shop", "warm", service("works", 1)));
+    job.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    job.task.container.env.push("CACHE_HOST=shop_cache".to_owned());
+    swarm.create(job);
+    swarm.wait(1000);
+    swarm.crashing_image = Some("cache");
+    swarm.wait(1);
+    swarm.crashing_image = None;
+    swarm.wait(20);
+    swarm.fail_routes(&[SITE]);
+    expect(
+        &mut swarm,
+        "has lost its contents",
+        "shoal service update --force shop_site",
+    );
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("`shoal service update --force shop_warm`"), "{fix}");
+}
