@@ -87,7 +87,11 @@ fn a_one_off_task_does_not_repeat_a_start_script() {
     swarm.cli_ok(&format!("service create -d --name db {container} sh /shared/start"));
     databases.query("db", "select");
 
-    for command in ["service run db".to_owned(), format!("run --rm {container} postgres")] {
+    for command in [
+        "service run db".to_owned(),
+        "service run db /bin/sh /shared/start".to_owned(),
+        format!("run --rm {container} postgres"),
+    ] {
         let error = swarm.cli(0, &command.split(' ').collect::<Vec<_>>()).expect_failure();
         assert!(error.contains("already runs PostgreSQL"), "{error}");
     }

@@ -53,6 +53,8 @@ pub(super) struct DataUser {
     service: Option<String>,
     /// The entry point followed by the command.
     words: Vec<String>,
+    /// The file names of the scripts that it runs, in their order.
+    scripts: Vec<String>,
 }
 
 impl DataUser {
@@ -86,6 +88,7 @@ impl DataUser {
             program: server.map_or(Program::Unknown, |(program, _)| program),
             service: config.labels.get(SERVICE_LABEL).cloned(),
             words: words.iter().map(|word| (*word).to_owned()).collect(),
+            scripts: scripts(&words, command_start),
         })
     }
 
@@ -93,10 +96,8 @@ impl DataUser {
     /// server, `has_server` is asked whether it runs one. Blocks on the file system.
     pub(super) fn conflicts_with(&self, running: &Self, has_server: impl FnOnce() -> bool) -> bool {
         let is_of_same_service = self.service.is_some() && self.service == running.service;
-        // A start script may ignore further arguments.
-        let has_same_script = self.words.starts_with(&running.words);
-        let may_be_server = self.names_server() || is_of_same_service || has_same_script;
-        if !may_be_server || !is_same_directory(&self.directory, &running.directory) {
+        let may_be_server = self.names_server() || is_of_same_service || self.repeats_script_of(running);
+        if !may_be_server || !self.shares_directory_with(running) {
             return false;
         }
         match running.program {
@@ -104,6 +105,21 @@ impl DataUser {
             Program::Server | Program::WrappedServer => self.has_database(),
             Program::Unknown => self.has_database() && has_server(),
         }
+    }
+
+    fn repeats_script_of(&self, running: &Self) -> bool {
+        // A start script may ignore further arguments.
+        if self.words.starts_with(&running.words) {
+            return true;
+        }
+        // The earlier scripts are wrappers, which run clients too.
+        let start_script = running.scripts.last();
+        !running.names_server() && start_script.is_some_and(|script| self.scripts.contains(script))
+    }
+
+    /// Blocks on the file system.
+    pub(super) fn shares_directory_with(&self, other: &Self) -> bool {
+        is_same_directory(&self.directory, &other.directory)
     }
 
     pub(super) fn names_server(&self) -> bool {
@@ -157,12 +173,33 @@ fn server_options<'a>(words: &'a [&'a str], command_start: usize) -> Option<(Pro
     None
 }
 
+/// Returns the file names of the programs that the words run by a path or as a script, except the official entry point.
+fn scripts(words: &[&str], command_start: usize) -> Vec<String> {
+    let mut names = Vec::new();
+    for (index, word) in words.iter().enumerate() {
+        let before = &words[..index];
+        let is_run =
+            index == command_start || precedes_program(before) || before.last().is_some_and(|last| is_shell(last));
+        let is_file = word.contains('/') || word.ends_with(".sh");
+        if is_run && is_file && !is_shell(word) && !is_official(word) {
+            names.extend(word.rsplit('/').next().map(str::to_owned));
+        }
+    }
+    names
+}
+
+fn is_shell(word: &str) -> bool {
+    ["sh", "bash", "ash", "dash"]
+        .iter()
+        .any(|shell| is_program(word, shell))
+}
+
 /// Returns whether the word after these is a program to run. `postgres` is also the usual name of a user and a database.
 fn precedes_program(words: &[&str]) -> bool {
     match words {
         [] => true,
         [.., switch, _user] if is_program(switch, "gosu") || is_program(switch, "su-exec") => true,
-        [.., shell, "-c"] => shell.ends_with("sh"),
+        [.., shell, "-c"] => is_shell(shell),
         [.., last] => is_official(last) || ["exec", "--", "&&", ";", "then", "else"].contains(last),
     }
 }
@@ -345,6 +382,9 @@ mod tests {
         assert!(conflict(&wrapped, &wrapped));
         assert!(conflict(&task("/start-2"), &task("/start")));
         assert!(conflict(&running("/start psql"), &task("/start")));
+        assert!(conflict(&running("sh /start"), &task("/start")));
+        assert!(conflict(&running("sh -c ./start"), &task("bash /start")));
+        assert!(!conflict(&running("cat /start"), &task("/start")));
         assert!(conflict(&running("postgres"), &task("/start")));
         assert!(!conflict(&running("/backup"), &task("/start")));
         assert!(!conflict(&running("/backup"), &wrapped));
