@@ -166,6 +166,3 @@ pub(crate) const DISK_POLL_MAX: Duration = Duration::from_millis(500);
 /// The top speeds at which a disk is assumed to fill. They are those of the page cache.
 pub(crate) const DISK_BYTES_PER_MILLISECOND: u64 = 4 << 20;
 pub(crate) const DISK_INODES_PER_MILLISECOND: u64 = 200;
-
-/// How long a container's script may take to start PostgreSQL. Until then, a second container like it waits.
-pub(crate) const POSTGRES_SCRIPT_TIME: Duration = Duration::from_mins(1);

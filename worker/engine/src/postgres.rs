@@ -10,8 +10,6 @@ mod data_user;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::containers::Containers;
-use crate::events::now;
-use crate::limits::POSTGRES_SCRIPT_TIME;
 use crate::ps::list_processes;
 use crate::threads::Threads;
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
@@ -81,28 +79,33 @@ fn data_user(record: &ContainerRecord) -> Option<DataUser> {
 
 /// Blocks on the file system.
 fn check_alone(user: &DataUser, others: &[ContainerView]) -> Result<(), ContainerError> {
+    let mut sharers = Vec::new();
     for view in others {
         if let Some(other) = data_user(&view.record)
-            && user.conflicts_with(&other, || may_have_server(view, user))
+            && user.shares_directory_with(&other)
         {
+            sharers.push((view, other));
+        }
+    }
+    // While no server runs, a script may be about to start one. That counts only against a container like itself, so
+    // that a backup tool does not keep the real server from starting.
+    let may_be_starting = || !user.names_server() && !sharers.iter().any(|(view, _)| runs_server(view));
+    for (view, other) in &sharers {
+        if user.conflicts_with(other, || runs_server(view) || may_be_starting()) {
             return Err(ContainerError::DataInUse {
                 location: user.location.clone(),
-                holder: other.container,
+                holder: other.container.clone(),
             });
         }
     }
     Ok(())
 }
 
-/// Returns whether the container runs a server now, or may be about to. The second counts only against a container like
-/// itself, so that a backup tool that has just started does not keep the real server from starting.
-fn may_have_server(view: &ContainerView, newcomer: &DataUser) -> bool {
-    let RunState::Running { pid, started_at } = view.state else {
-        return !newcomer.names_server();
+/// A container whose processes cannot be read counts as a server.
+fn runs_server(view: &ContainerView) -> bool {
+    let RunState::Running { pid, .. } = view.state else {
+        return false;
     };
-    if !newcomer.names_server() && now().since(started_at) < POSTGRES_SCRIPT_TIME {
-        return true;
-    }
     match list_processes(&view.record.id, pid) {
         Ok(processes) => processes.iter().any(|process| process.name == SERVER),
         Err(error) => !matches!(error, ContainerError::NotRunning(_)),

@@ -97,6 +97,17 @@ fn a_one_off_task_does_not_repeat_a_start_script() {
     }
     swarm.cli_ok("service run db test -e /data/db/postmaster.pid");
     assert_eq!(databases.starts_on(0), 1);
+
+    // Two copies of a tool may run beside the server. Without the server, they look like slow start scripts.
+    let run_tool = format!("run -d {container} sleep 600");
+    swarm.cli_ok(&run_tool);
+    swarm.cli_ok(&run_tool);
+    swarm.cli_ok("service rm db");
+    wait_until_eq("the server has stopped", TIMEOUT, &String::new(), || {
+        swarm.cli_ok("ps -q --filter label=com.docker.swarm.service.name=db")
+    });
+    let error = swarm.cli(0, &run_tool.split(' ').collect::<Vec<_>>()).expect_failure();
+    assert!(error.contains("already runs PostgreSQL"), "{error}");
 }
 
 #[test]
@@ -154,7 +165,9 @@ impl Databases {
         let psql = psql.to_string_lossy();
         let server = "host=127.0.0.1 user=guest dbname=postgres";
         wait_for("the database answers", TIMEOUT, || {
-            let running = self.swarm.cli_ok(&format!("ps -q --filter name={service}."));
+            let running = self
+                .swarm
+                .cli_ok(&format!("ps -q --filter label=com.docker.swarm.service.name={service}"));
             let output = self.swarm.cli(0, &["exec", &running, &psql, "-XAtqc", sql, server]);
             if output.code == 0 {
                 Ok(output.out.trim().to_owned())
