@@ -3,7 +3,7 @@
 //! PostgreSQL's lock file holds a process ID, and its second defence is a System V memory segment. Neither means anything
 //! in another container, so both servers start and overwrite each other's commits.
 //!
-//! Other programs may share the directory, as backup tools do. [`data_user`] tells them from servers.
+//! Other programs may share the directory, as backup tools do. [`data_user`] distinguishes them from servers.
 
 mod data_user;
 

@@ -142,7 +142,7 @@ pub(super) fn before_shrink<'a>(backups: &'a [BackupEntry], tags: &[String], byt
 }
 
 /// Returns the backup that was recently kept because the data shrank, if the data has not come back. A later manual
-/// backup says that the user accepts the loss. `tags` and `bytes` are those of the new, scheduled backup.
+/// backup means that the user accepts the loss. `tags` and `bytes` are those of the new, scheduled backup.
 pub(super) fn open_shrink<'a>(
     backups: &'a [BackupEntry],
     tags: &[String],

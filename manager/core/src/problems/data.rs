@@ -282,7 +282,7 @@ fn add_intact_copy_problem(check: &mut Check<'_>, problem: &CopyProblem<'_>) -> 
     true
 }
 
-/// Everyone who may view the stack reads a problem's cause, so it must not reveal more than that.
+/// Returns whether a description of the slot's copies may name services that the stack's viewers must not learn of.
 fn may_name_other_services(slot: &BackedUpSlot<'_>, service: &str) -> bool {
     shares_with_other_stack(slot.tables, service) || !slot.foreign.is_empty()
 }

@@ -92,7 +92,7 @@ fn hosts_of(spec: &ServiceSpec) -> BTreeSet<String> {
 }
 
 /// Returns the hosts that `before` probed, that `after` lacks, and that no route serves now. A name in `.localhost` has no
-/// visitors, and is what a missing variable usually gives.
+/// visitors, and is the usual default for a missing variable.
 pub(super) fn lost_hosts(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     if before.labels == after.labels {
         return Vec::new();

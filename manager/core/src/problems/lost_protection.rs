@@ -1,7 +1,8 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
 //! probed site, and the end of a service's backups or of a job's schedule.
 //!
-//! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message and no open problem.
+//! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
+//! and no open problem.
 
 use shoal_proto::model::{
     Problem, RevisionEntry, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision, Timestamp,
@@ -41,8 +42,8 @@ pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> 
     Some(warning(removed, now, &title, &cause, &fix))
 }
 
-/// Describes what an update has ended. One that is part of a release is described by [`of_revision`], because it may yet
-/// be reverted.
+/// Describes an update that has ended a service's backups or schedule. An update that is part of a release may yet be
+/// reverted, so it is left to [`of_revision`].
 pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Problem> {
     let release = after.spec.stack().and_then(|stack| tables.active_revision(stack));
     if release.is_some_and(|release| tables.entry_named(release.id, &after.spec.name).is_some()) {
@@ -51,7 +52,7 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     of_labels(tables, &before.spec, after, now)
 }
 
-/// Describes what a release has ended, once it is over and its specs are in place.
+/// Describes each service whose backups or schedule a finished release has ended.
 pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timestamp) -> Vec<Problem> {
     if revision.state.is_active() || revision.state == RevisionState::Recorded {
         return Vec::new();

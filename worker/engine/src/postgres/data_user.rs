@@ -30,7 +30,7 @@ const INFORMATIVE_OPTIONS: [&str; 6] = ["--version", "-V", "--help", "-?", "--de
 /// Docker's label on the container of a service's task.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
 
-/// What a container's command says about its program.
+/// The kind of program that a container's command runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Program {
     /// The server itself, or the official entry point that starts it.
@@ -93,7 +93,7 @@ impl DataUser {
     }
 
     /// Returns whether this container must not start beside `running`. If the command of `running` does not name the
-    /// server, `has_server` is asked whether it runs one. Blocks on the file system.
+    /// server, `has_server` decides whether it is one. Blocks on the file system.
     pub(super) fn conflicts_with(&self, running: &Self, has_server: impl FnOnce() -> bool) -> bool {
         let is_of_same_service = self.service.is_some() && self.service == running.service;
         let may_be_server = self.names_server() || is_of_same_service || self.repeats_script_of(running);
