@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::ManagerHandle;
-use crate::leader_client::ForwardError;
+use crate::leader_client::{ForwardError, LeaderClient};
 use crate::limits::{CONNECT_TIMEOUT, LEADER_SEARCH_TIMEOUT};
 
 /// The result of a search for a leader.
@@ -49,10 +49,12 @@ impl ManagerHandle {
     }
 
     async fn ask(&self, address: &str) -> Answer {
+        // A connection that has stalled before this call may fail at once, which would look like a refusal.
+        let new_client = LeaderClient::new(self.connector().clone());
         let call = async {
             let began = Instant::now();
             let request = ControlRequest::GetCluster;
-            let reply = self.0.leader.call(address, &request, None, LEADER_SEARCH_TIMEOUT);
+            let reply = new_client.call(address, &request, None, LEADER_SEARCH_TIMEOUT);
             let reply = timeout(LEADER_SEARCH_TIMEOUT, reply).await;
             (reply, began.elapsed())
         };
