@@ -72,34 +72,44 @@ run_tests() {
     fi
 }
 
+# Usage: run_suite NAME COMMAND... The output of a failed suite is kept, and printed again at the end.
+run_suite() {
+    local log="target/suites/$1.log"
+    step "$1"
+    if "${@:2}" 2>&1 | tee "$log"; then rm "$log"; fi
+}
+
 run_tests_of_other_programs() {
-    local status=0
-    step "Traefik, buildx, Compose and SeaweedFS"
     if [ -d target/tools/bin ]; then
         SHOAL_TRAEFIK=$PWD/target/tools/bin/traefik SHOAL_DOCKER_PLUGINS=$PWD/target/tools \
-            run_tests 1 -- --ignored traefik:: buildx:: build_sources:: s3_backups:: compose::generated_ || status=1
-        tests/proxy/generated.sh || status=1
+            run_suite "Traefik, buildx, Compose and SeaweedFS" \
+            run_tests 1 -- --ignored traefik:: buildx:: build_sources:: s3_backups:: compose::generated_
+        run_suite "generated Traefik configurations" tests/proxy/generated.sh
     else
-        echo "SKIPPED, because these programs are installed with micromamba, which is missing"
+        echo "SKIPPED: Traefik, buildx, Compose and SeaweedFS are installed with micromamba, which is missing"
     fi
-    step "hosts with sshd"
-    tests/hosts/short.sh || status=1
-    step migration
-    tests/migrate/short.sh || status=1
-    step "random team"
-    tests/team/short.sh || status=1
-    step dashboard
-    SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug npm --prefix ctl/ui test || status=1
-    return $status
+    run_suite "hosts with sshd" tests/hosts/short.sh
+    run_suite migration tests/migrate/short.sh
+    run_suite "random team" tests/team/short.sh
+    SHOAL_BIN_DIR=${CARGO_TARGET_DIR:-target}/debug run_suite dashboard npm --prefix ctl/ui test
 }
 
 step tests
+rm -rf target/suites
+mkdir target/suites
 run_tests_of_other_programs >target/other-tests.log 2>&1 &
 others=$!
 # Most tests wait for much of their time. More of them than this would only add the load of idle daemons.
 run_tests $(($(nproc) + 2)) || failed+=(tests)
-wait $others || failed+=("Traefik, buildx, Compose, SeaweedFS, the hosts with sshd, the migration, the random team or the dashboard")
+wait $others || failed+=("the script that runs the other suites")
 cat target/other-tests.log
+for log in target/suites/*.log; do
+    [ -e "$log" ] || continue
+    suite=$(basename "$log" .log)
+    step "the end of the failed suite: $suite"
+    tail -n 40 "$log"
+    failed+=("$suite")
+done
 
 step leftovers
 if leftovers | grep -vxFf target/leftovers-before; then failed+=("the tests left these keepers or cgroups behind"); fi
