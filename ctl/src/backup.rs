@@ -11,6 +11,7 @@ mod drill;
 mod enable;
 mod keys;
 mod list;
+mod task_start;
 mod watch;
 
 use clap::{Args, Subcommand};
@@ -22,6 +23,7 @@ use shoal_console::streams::{agrees, note, print_line};
 use time::OffsetDateTime;
 
 use self::list::{age, utc};
+use self::task_start::await_tasks;
 use self::watch::follow;
 use crate::flags::WaitFlags;
 use crate::flags::timestamp::unix_timestamp;
@@ -271,6 +273,7 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
             }
         }
     }
+    await_tasks(client, &restored).await;
     Ok(())
 }
 
@@ -312,9 +315,11 @@ pub(crate) async fn failover(args: FailoverArgs, client: &Client) -> Result<u8, 
     let call = client
         .post(format!("{path}/failover"), "fail over")
         .query_if("force", is_forced.then_some("1"));
-    follow(client, call, &path, "failover", &args.wait)
-        .await
-        .map(|()| EXIT_SUCCESS)
+    follow(client, call, &path, "failover", &args.wait).await?;
+    if !args.wait.detach {
+        await_tasks(client, &slots).await;
+    }
+    Ok(EXIT_SUCCESS)
 }
 
 /// Returns whether the managers cannot prove that the slot's node has stopped writing. `fence_reason` then says why.

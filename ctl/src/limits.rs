@@ -114,3 +114,7 @@ pub(crate) const MARKED_FILE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) const SERVICE_FILES_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `backup enable` waits for the leader to act on the new labels. It covers an election.
 pub(crate) const BACKUP_SETUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a restore or a failover waits for its task to run. A container starts well within that time, and the command
+/// should not wait for a database's whole recovery.
+pub(crate) const RESTORED_TASK_WAIT: Duration = Duration::from_secs(10);
