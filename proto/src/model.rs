@@ -56,6 +56,7 @@ mod secret_config;
 mod service;
 mod service_routes;
 mod task;
+mod task_activity;
 mod traffic_split;
 mod traffic_stats;
 mod tunnel;
@@ -176,6 +177,7 @@ pub use shoal_syntax::label::{
 pub use shoal_syntax::problem::{ChannelKind, ProblemState, Rule, Severity, SubjectKind};
 pub use shoal_syntax::reason::{ErrorCode, TaskReason, UpdateReason};
 pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskStatus};
+pub use task_activity::{PeerWait, TaskActivity, TaskLoad};
 pub use traffic_split::{BURST_REQUESTS_MAX, RequestOutcome, Side, TrafficSplit};
 pub use traffic_stats::{EndpointState, TaskEndpoint, TaskTraffic};
 pub use tunnel::{TunnelKey, TunnelKeyError};

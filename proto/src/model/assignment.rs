@@ -80,6 +80,9 @@ pub struct TaskAssignment {
     /// The node reports its CPU use and its anonymous volumes, for autoscaling.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_cpu: bool,
+    /// A site that fails or is slow needs this task, so the node reports what it is doing. An older worker ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reports_activity: bool,
     /// Set if the task's service has routes. An older worker ignores it, and waits only briefly for their ports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route_check: Option<RouteCheck>,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ProbeFinding, ProbeVerdict, ServiceId, Timestamp};
+use super::{ProbeFinding, ProbeVerdict, ServiceId, TaskActivity, Timestamp};
 
 /// The complete current state. Apart from the results of probes, it lists only what has crossed a threshold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +58,9 @@ pub struct HealthReport {
     /// Set while the node cannot write to its data root, other than for lack of space. Added in format version 17.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_fault: Option<Box<DiskFault>>,
+    /// The tasks whose assignments have `reports_activity`. Added in format version 17.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub task_activity: Vec<TaskActivity>,
 }
 
 /// A write that has failed or does not finish.

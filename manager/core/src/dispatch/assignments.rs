@@ -65,6 +65,7 @@ pub(super) fn assignment(tables: &Tables, task: &Task) -> TaskAssignment {
         rollback_mount_images: rollback_mount_images.collect(),
         has_standby: has_standby(tables, task),
         reports_cpu: reports_cpu(tables, task),
+        reports_activity: false,
         route_check: route_check(tables, task),
         has_open_requests: false,
         inherits_files: inherits_files(tables, task),

@@ -105,6 +105,7 @@ pub(crate) fn task(n: u8, desired: TaskState, network: Option<u8>) -> TaskAssign
         rollback_mount_images: Vec::new(),
         has_standby: false,
         reports_cpu: false,
+        reports_activity: false,
         route_check: None,
         has_open_requests: false,
         inherits_files: false,

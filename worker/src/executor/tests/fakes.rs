@@ -42,6 +42,7 @@ pub(super) fn task(n: u128, desired: TaskState) -> TaskAssignment {
         rollback_mount_images: Vec::new(),
         has_standby: false,
         reports_cpu: false,
+        reports_activity: false,
         route_check: None,
         has_open_requests: false,
         inherits_files: false,

@@ -94,6 +94,7 @@ pub(super) fn task(n: u128, args: &[&str], program: Option<&[&str]>) -> TaskAssi
         rollback_mount_images: Vec::new(),
         has_standby: false,
         reports_cpu: false,
+        reports_activity: false,
         route_check: None,
         has_open_requests: false,
         inherits_files: false,

@@ -1,0 +1,37 @@
+//! What the tasks of a failing site are doing, as their nodes see it from outside. It is never stored.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::TaskId;
+
+/// One task's last half minute.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskActivity {
+    pub task: TaskId,
+    pub load: TaskLoad,
+    /// What the task has waited for while its own clients waited, the most frequent first.
+    pub waits: Vec<PeerWait>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TaskLoad {
+    /// A user has paused the container.
+    Paused,
+    /// It uses hardly any CPU time.
+    Idle,
+    Moderate,
+    /// It uses much of a CPU, or more.
+    Busy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum PeerWait {
+    /// The server neither accepts nor refuses a TCP connection.
+    Connection(SocketAddr),
+    /// The task has sent data over a TCP connection, and has received none since.
+    Answer(SocketAddr),
+    /// A DNS query has no answer.
+    NameLookup,
+}
