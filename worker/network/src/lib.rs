@@ -47,6 +47,7 @@ mod state;
 mod subnet;
 mod traffic;
 mod tunnel_keys;
+mod waits;
 mod wireguard;
 
 #[cfg(test)]
@@ -83,6 +84,7 @@ pub use resolver::{DnsSockets, ResolverSockets};
 pub use state::gateway_bridge_capacity;
 pub use traffic::count_traffic;
 pub use tunnel_keys::TunnelKeys;
+pub use waits::WaitObserver;
 pub use wireguard::{Tunnel, TunnelConfig, TunnelSetup, TunnelStatus, check_tunnel_keys};
 #[doc(hidden)]
 pub use {

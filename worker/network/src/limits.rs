@@ -178,6 +178,13 @@ pub(super) const LISTEN_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long to wait for sockets of the second IP family after finding the first. Programs open both together.
 pub(super) const LISTEN_SETTLE: Duration = Duration::from_millis(5);
 
+/// A request counts as waiting after this time. It is half of the default after which a route's probe is slow.
+pub(super) const WAIT_MIN: Duration = Duration::from_secs(1);
+/// The time after which a server that has no answer yet acknowledges a request. Linux waits 40 to 200 ms, and RFC 9293
+/// allows 500. An acknowledgement that comes later belongs to a keepalive probe.
+pub(super) const DELAYED_ACK: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(20)..=Duration::from_millis(500);
+
 /// The maximum number of host routes reported to the managers: enough for any host but an internet router, and small
 /// enough for a node record.
 pub(super) const HOST_ROUTES_MAX: usize = 256;

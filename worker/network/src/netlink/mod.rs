@@ -38,6 +38,6 @@ pub(super) use pmtu::VxlanParams;
 pub use pmtu::{FallbackSocket, PathSocket, ProbePort};
 pub(super) use reaper::Reaper;
 pub(super) use route::{FoundLink, RouteChannel};
-pub(super) use sock_diag::{Listeners, ListeningPorts};
+pub(super) use sock_diag::{Listeners, ListeningPorts, Sockets, TcpConnection};
 pub(super) use tun::TunQueue;
 pub(super) use xfrm::has_ipsec_policies;

@@ -1,14 +1,15 @@
-//! Inspects a container's sockets with `sock_diag`: lists listening ports, and closes sockets whose peer address is
-//! gone.
+//! Inspects a container's sockets with `sock_diag`: lists listening ports and connections, and closes sockets whose
+//! peer address is gone.
 //!
 //! A socket that was translated at connect time keeps its task's address forever. Without this, a client that only
 //! sends would send into the void, and one that waits would hang. UDP sockets are reconnected (see `reconnect`). Other
 //! sockets are destroyed, so the client gets ECONNABORTED and connects again. `actor` decides which addresses are gone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 
 use netlink_packet_core::{DecodeError, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
@@ -122,6 +123,53 @@ impl Listeners {
     }
 }
 
+/// The sockets of a namespace.
+#[derive(Debug, Default)]
+pub(crate) struct Sockets {
+    /// The TCP ports that have a listener, on any address.
+    pub(crate) listening: BTreeSet<u16>,
+    pub(crate) tcp: Vec<TcpConnection>,
+    /// The peers of the connected UDP sockets, by inode.
+    pub(crate) udp: BTreeMap<u32, SocketAddr>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TcpConnection {
+    pub(crate) local_port: u16,
+    pub(crate) peer: SocketAddr,
+    /// It has repeated its SYN, and has no reply.
+    pub(crate) is_connecting: bool,
+    /// The kernel counts these three times in jiffies, and from the handshake if the event has not occurred.
+    pub(crate) since_data_sent: Duration,
+    pub(crate) since_data_received: Duration,
+    pub(crate) since_ack_received: Duration,
+    pub(crate) has_sent_data: bool,
+    pub(crate) has_received_data: bool,
+}
+
+impl Sockets {
+    /// Lists the sockets of the namespace mounted at `namespace`.
+    pub(crate) fn read(namespace: &Path) -> io::Result<Self> {
+        let mut channel = Channel::open_inside(namespace, NETLINK_SOCK_DIAG)?;
+        let mut sockets = Self::default();
+        for family in [libc::AF_INET as u8, libc::AF_INET6 as u8] {
+            let states = LISTENING | 1 << SYN_SENT | 1 << ESTABLISHED | 1 << CLOSE_WAIT;
+            let request = SocketMessage::list_request(family, libc::IPPROTO_TCP as u8, states);
+            for socket in channel.dump(request.with_tcp_info())? {
+                if socket.state() == Some(LISTEN) {
+                    sockets.listening.extend(socket.local().map(|(_, port)| port));
+                } else {
+                    sockets.tcp.extend(socket.tcp_connection());
+                }
+            }
+            for socket in channel.dump(SocketMessage::list_request(family, libc::IPPROTO_UDP as u8, CONNECTED))? {
+                sockets.udp.extend(socket.inode().zip(socket.peer_with_port()));
+            }
+        }
+        Ok(sockets)
+    }
+}
+
 /// A raw `sock_diag` message (`linux/inet_diag.h`).
 #[derive(Debug)]
 struct SocketMessage {
@@ -129,24 +177,42 @@ struct SocketMessage {
     bytes: Vec<u8>,
 }
 
+/// The position of the mask of the attributes that a request asks for.
+const EXTENSIONS: usize = 2;
+/// The positions of the TCP state and of the number of retransmissions in a reply.
+const STATE: usize = 1;
+const RETRANSMISSIONS: usize = 3;
 /// The position of the socket ID in a reply: ports, addresses, interface and cookie.
 const IDENTITY: std::ops::Range<usize> = 4..52;
 /// The positions of the local port and the local address.
 const LOCAL_PORT: std::ops::Range<usize> = 4..6;
 const LOCAL_ADDRESS: std::ops::Range<usize> = 8..24;
-/// The position of the peer address.
+/// The positions of the peer's port and address.
+const PEER_PORT: std::ops::Range<usize> = 6..8;
 const PEER: std::ops::Range<usize> = 24..40;
 /// The position of the inode.
 const INODE: std::ops::Range<usize> = 68..72;
 /// The size of a reply before its attributes.
 const REPLY_HEADER_BYTES: usize = 72;
+/// INET_DIAG_INFO, which holds a `struct tcp_info`, and the positions of its fields.
+const ATTRIBUTE_INFO: u16 = 2;
+const LAST_DATA_SENT: usize = 44;
+const LAST_DATA_RECEIVED: usize = 52;
+const LAST_ACK_RECEIVED: usize = 56;
+const DATA_SEGMENTS_IN: usize = 152;
+const DATA_SEGMENTS_OUT: usize = 156;
 /// INET_DIAG_SKV6ONLY.
 const ATTRIBUTE_V6ONLY: u16 = 11;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const SOCK_DESTROY: u16 = 21;
 /// The mask of all states of a socket with a peer: not LISTEN (10), CLOSE (7), TIME_WAIT (6) or the unused bit 0.
 const CONNECTED: u32 = 0xfff & !(1 << 10 | 1 << 7 | 1 << 6 | 1);
-const LISTENING: u32 = 1 << 10;
+const LISTENING: u32 = 1 << LISTEN;
+/// TCP states.
+const ESTABLISHED: u8 = 1;
+const SYN_SENT: u8 = 2;
+const CLOSE_WAIT: u8 = 8;
+const LISTEN: u8 = 10;
 
 impl SocketMessage {
     /// Builds a request for all sockets in these states.
@@ -158,6 +224,11 @@ impl SocketMessage {
             kind: SOCK_DIAG_BY_FAMILY,
             bytes,
         }
+    }
+
+    fn with_tcp_info(mut self) -> Self {
+        self.bytes[EXTENSIONS] = 1 << (ATTRIBUTE_INFO - 1);
+        self
     }
 
     /// Builds a request to destroy the socket that this reply describes.
@@ -176,6 +247,32 @@ impl SocketMessage {
         self.address(PEER)
     }
 
+    fn peer_with_port(&self) -> Option<SocketAddr> {
+        let port = <[u8; 2]>::try_from(self.bytes.get(PEER_PORT)?).ok()?;
+        Some(SocketAddr::new(self.peer()?, u16::from_be_bytes(port)))
+    }
+
+    fn state(&self) -> Option<u8> {
+        self.bytes.get(STATE).copied()
+    }
+
+    fn tcp_connection(&self) -> Option<TcpConnection> {
+        let info = self.attribute(ATTRIBUTE_INFO)?;
+        let number = |at: usize| info.get(at..at + 4)?.try_into().ok().map(u32::from_ne_bytes);
+        let time = |at: usize| number(at).map(|millis| Duration::from_millis(millis.into()));
+        let (_, local_port) = self.local()?;
+        Some(TcpConnection {
+            local_port,
+            peer: self.peer_with_port()?,
+            is_connecting: self.state()? == SYN_SENT && *self.bytes.get(RETRANSMISSIONS)? > 0,
+            since_data_sent: time(LAST_DATA_SENT)?,
+            since_data_received: time(LAST_DATA_RECEIVED)?,
+            since_ack_received: time(LAST_ACK_RECEIVED)?,
+            has_sent_data: number(DATA_SEGMENTS_OUT)? > 0,
+            has_received_data: number(DATA_SEGMENTS_IN)? > 0,
+        })
+    }
+
     fn is_connected_to(&self, addresses: &BTreeSet<IpAddr>) -> bool {
         self.peer().is_some_and(|peer| addresses.contains(&peer))
     }
@@ -189,19 +286,24 @@ impl SocketMessage {
         Some((self.address(LOCAL_ADDRESS)?, u16::from_be_bytes(port)))
     }
 
-    /// Returns whether the socket has `IPV6_V6ONLY` set, which the kernel reports in an attribute.
+    /// Returns whether the socket has `IPV6_V6ONLY` set.
     fn is_v6_only(&self) -> bool {
+        let value = self.attribute(ATTRIBUTE_V6ONLY).and_then(<[u8]>::first);
+        value.is_some_and(|value| *value != 0)
+    }
+
+    fn attribute(&self, wanted: u16) -> Option<&[u8]> {
         let mut rest = self.bytes.get(REPLY_HEADER_BYTES..).unwrap_or_default();
         // Each attribute starts with its length and its type, and is padded to four bytes.
         while let [length_0, length_1, kind_0, kind_1, ..] = rest {
             let length = usize::from(u16::from_ne_bytes([*length_0, *length_1]));
             let kind = u16::from_ne_bytes([*kind_0, *kind_1]);
-            if kind == ATTRIBUTE_V6ONLY {
-                return rest.get(4).is_some_and(|value| *value != 0);
+            if kind == wanted {
+                return rest.get(4..length);
             }
             rest = rest.get(length.next_multiple_of(4).max(4)..).unwrap_or_default();
         }
-        false
+        None
     }
 
     /// Parses an address field. The reply's first byte is the family, and an IPv4 address takes the first 4 of the 16

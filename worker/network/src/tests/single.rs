@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use shoal_proto::model::{AddressFamilies, Cidr, PortProtocol};
+use shoal_proto::model::{AddressFamilies, Cidr, PeerWait, PortProtocol};
 
 use super::fabric::{
     Fabric, TestHost, connect, ingress, ip, query_udp, serve, service, task_address, task_request, within,
@@ -14,7 +14,8 @@ use super::fabric::{
 use crate::ebpf::remove_programs;
 use crate::netlink::{Channel, chains};
 use crate::{
-    Attachment, AttachmentNetwork, EndpointRequest, HostPort, NetworkError, NetworkPlanInput, await_listeners,
+    Attachment, AttachmentNetwork, EndpointRequest, HostPort, NetworkError, NetworkPlanInput, WaitObserver,
+    await_listeners,
 };
 
 fn bridged(container: &str, host_ports: Vec<HostPort>) -> EndpointRequest {
@@ -42,9 +43,7 @@ async fn egress_is_masqueraded_to_the_host_address() {
     let networks = host.start();
     let listener = within(&fabric.hosts[1].namespace, || TcpListener::bind("0.0.0.0:99").unwrap());
     let endpoint = networks.create_endpoint(bridged("a", Vec::new())).await.unwrap();
-    let stream = within(&endpoint.netns_path, || {
-        std::net::TcpStream::connect("192.168.77.2:99").unwrap()
-    });
+    let stream = within(&endpoint.netns_path, || TcpStream::connect("192.168.77.2:99").unwrap());
     assert_eq!(listener.accept().unwrap().1.ip(), host.address());
     drop(stream);
 }
@@ -181,6 +180,35 @@ async fn a_taken_host_port_is_refused_with_its_holder() {
     // Shoal's own reservation blocks other processes too.
     let late = within(&host.namespace, || TcpListener::bind("0.0.0.0:8081").unwrap_err());
     assert_eq!(late.kind(), ErrorKind::AddrInUse);
+}
+
+#[tokio::test]
+async fn a_wait_for_a_server_is_seen_until_it_answers() {
+    let fabric = Fabric::new(1);
+    let networks = fabric.hosts[0].start();
+    let endpoint = networks.create_endpoint(bridged("a", Vec::new())).await.unwrap();
+    let namespace = &endpoint.netns_path;
+    let host = &fabric.hosts[0];
+    let server = within(&host.namespace, || TcpListener::bind((host.address(), 5432)).unwrap());
+    let address = server.local_addr().unwrap();
+    let site = within(namespace, || TcpListener::bind("0.0.0.0:80").unwrap());
+    let mut query = within(namespace, || TcpStream::connect(address).unwrap());
+    let site_address = (query.local_addr().unwrap().ip(), site.local_addr().unwrap().port());
+    let mut visitor = within(&host.namespace, || TcpStream::connect(site_address).unwrap());
+    visitor.write_all(b"request").unwrap();
+    query.write_all(b"query").unwrap();
+
+    let mut observer = WaitObserver::default();
+    let mut await_waits = |expected: &[PeerWait]| {
+        let begin = Instant::now();
+        while !observer.observe(namespace).unwrap().iter().eq(expected) {
+            assert!(begin.elapsed() < Duration::from_secs(10), "{expected:?}");
+        }
+    };
+    await_waits(&[PeerWait::Answer(address)]);
+    let (mut accepted, _) = server.accept().unwrap();
+    accepted.write_all(b"answer").unwrap();
+    await_waits(&[]);
 }
 
 #[tokio::test]

@@ -1,0 +1,177 @@
+//! Finds the servers for which a container waits, from the state of its sockets. No traffic is read.
+//!
+//! Many programs wait all the time, as for a queue, and an idle connection may end with a message that needs no answer.
+//! A wait therefore counts only while one of the container's own clients waits, and only if it began after that
+//! client's request.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use shoal_proto::model::PeerWait;
+
+use crate::firewall::ResolverPorts;
+use crate::limits::{DELAYED_ACK, WAIT_MIN};
+use crate::netlink::{Sockets, TcpConnection};
+
+const DNS_PORT: u16 = 53;
+
+/// Observes one container repeatedly, about once a second.
+#[derive(Debug, Default)]
+pub struct WaitObserver {
+    /// The inodes of the DNS sockets in the first observation. Some programs, such as nginx, never close theirs.
+    first_lookups: Option<BTreeSet<u32>>,
+    /// The inodes of the other DNS sockets in the previous observation.
+    previous_lookups: BTreeSet<u32>,
+}
+
+impl WaitObserver {
+    /// Returns the present waits in the namespace mounted at `namespace`. It blocks while the kernel lists the sockets.
+    ///
+    /// # Errors
+    /// Fails if the namespace is gone or the kernel lacks `sock_diag`.
+    pub fn observe(&mut self, namespace: &Path) -> io::Result<BTreeSet<PeerWait>> {
+        Sockets::read(namespace).map(|sockets| self.waits(&sockets))
+    }
+
+    fn waits(&mut self, sockets: &Sockets) -> BTreeSet<PeerWait> {
+        let has_slow_lookup = self.has_slow_lookup(sockets);
+        let (incoming, outgoing): (Vec<&TcpConnection>, Vec<&TcpConnection>) = sockets
+            .tcp
+            .iter()
+            .filter(|connection| !connection.peer.ip().is_loopback())
+            .partition(|connection| sockets.listening.contains(&connection.local_port));
+        let mut waits = BTreeSet::new();
+        let Some(longest) = incoming.into_iter().filter_map(client_wait).max() else {
+            return waits;
+        };
+        for connection in outgoing {
+            if connection.is_connecting {
+                waits.insert(PeerWait::Connection(connection.peer));
+            } else if awaits_answer(connection) && (WAIT_MIN..=longest + WAIT_MIN).contains(&connection.since_data_sent)
+            {
+                waits.insert(PeerWait::Answer(connection.peer));
+            }
+        }
+        if has_slow_lookup {
+            waits.insert(PeerWait::NameLookup);
+        }
+        waits
+    }
+
+    /// Returns whether a new DNS socket has stayed open since the previous observation.
+    fn has_slow_lookup(&mut self, sockets: &Sockets) -> bool {
+        let dns_sockets = sockets.udp.iter().filter(|(_, peer)| is_name_server(**peer));
+        let open: BTreeSet<u32> = dns_sockets.map(|(inode, _)| *inode).collect();
+        let first = self.first_lookups.get_or_insert_with(|| open.clone());
+        let lookups = &open - first;
+        let is_slow = !lookups.is_disjoint(&self.previous_lookups);
+        self.previous_lookups = lookups;
+        is_slow
+    }
+}
+
+/// The embedded resolver's port may have been translated.
+fn is_name_server(peer: SocketAddr) -> bool {
+    peer.port() == DNS_PORT || peer.ip() == ResolverPorts::ADDRESS
+}
+
+/// Returns how long the client of an incoming connection has waited for an answer, if that is long enough to count.
+fn client_wait(connection: &TcpConnection) -> Option<Duration> {
+    let waited = connection.since_data_received;
+    let is_unanswered = !connection.has_sent_data || waited < connection.since_data_sent;
+    (connection.has_received_data && is_unanswered && waited >= WAIT_MIN).then_some(waited)
+}
+
+/// Returns whether the last data on an outgoing connection was the container's own.
+fn awaits_answer(connection: &TcpConnection) -> bool {
+    if !connection.has_sent_data {
+        return false;
+    }
+    if !connection.has_received_data || connection.since_data_sent < connection.since_data_received {
+        return true;
+    }
+    // Data in both directions within one jiffy is either a request and its answer, or an answer and the next request.
+    // Only the next request is acknowledged later.
+    let ack_delay = connection.since_data_sent.saturating_sub(connection.since_ack_received);
+    connection.since_data_sent == connection.since_data_received && DELAYED_ACK.contains(&ack_delay)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn server() -> SocketAddr {
+        SocketAddr::from(([10, 0, 1, 5], 5432))
+    }
+
+    /// Returns a connection to the server. The times are in milliseconds.
+    fn outgoing(sent: u64, received: u64, acknowledged: u64) -> TcpConnection {
+        TcpConnection {
+            local_port: 40000,
+            peer: server(),
+            is_connecting: false,
+            since_data_sent: Duration::from_millis(sent),
+            since_data_received: Duration::from_millis(received),
+            since_ack_received: Duration::from_millis(acknowledged),
+            has_sent_data: true,
+            has_received_data: true,
+        }
+    }
+
+    /// Returns the sockets of a container whose client has waited for five seconds.
+    fn with_waiting_client() -> Sockets {
+        let client = TcpConnection {
+            local_port: 80,
+            has_sent_data: false,
+            ..outgoing(5000, 5000, 5000)
+        };
+        Sockets {
+            listening: [80].into(),
+            tcp: vec![client],
+            ..Sockets::default()
+        }
+    }
+
+    #[test]
+    fn only_an_unanswered_request_since_the_clients_own_is_a_wait() {
+        for (case, connection, is_wait) in [
+            ("a slow query", outgoing(4000, 60_000, 3960), true),
+            ("a query right after an answer", outgoing(4000, 4000, 3960), true),
+            ("a fast answer", outgoing(4000, 4000, 4000), false),
+            ("a fast answer, then a keepalive", outgoing(4000, 4000, 100), false),
+            ("a slow answer", outgoing(4000, 2000, 2000), false),
+            ("a query that has just begun", outgoing(200, 60_000, 160), false),
+            ("a long poll from before", outgoing(30_000, 60_000, 29_960), false),
+        ] {
+            let mut sockets = with_waiting_client();
+            sockets.tcp.push(connection);
+            let waits = WaitObserver::default().waits(&sockets);
+            assert_eq!(waits.contains(&PeerWait::Answer(server())), is_wait, "{case}");
+        }
+    }
+
+    #[test]
+    fn nothing_counts_while_no_client_waits() {
+        let mut sockets = with_waiting_client();
+        sockets.tcp = vec![outgoing(4000, 60_000, 3960)];
+        assert_eq!(WaitObserver::default().waits(&sockets), BTreeSet::new());
+    }
+
+    #[test]
+    fn a_lookup_is_slow_if_its_new_socket_stays_open() {
+        let mut observer = WaitObserver::default();
+        let mut is_slow = |inodes: &[u32]| {
+            let mut sockets = with_waiting_client();
+            let resolver = SocketAddr::from((ResolverPorts::ADDRESS, DNS_PORT));
+            sockets.udp = inodes.iter().map(|inode| (*inode, resolver)).collect();
+            observer.waits(&sockets).contains(&PeerWait::NameLookup)
+        };
+        assert!(!is_slow(&[1]));
+        assert!(!is_slow(&[1, 2]));
+        assert!(!is_slow(&[1, 3]));
+        assert!(is_slow(&[1, 3]));
+    }
+}
