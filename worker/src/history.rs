@@ -19,8 +19,8 @@ use shoal_history::{ContainerReading, Frame, Grid, ProxyReading, Reading, Record
 use shoal_network::BlockedPorts;
 use shoal_network::FloatingProbes;
 use shoal_proto::model::{
-    AssignmentSet, DiskFault, HealthReport, RestartCondition, ServiceId, ShippingFailure, TaskState, Timestamp,
-    Workload,
+    AssignmentSet, DiskFault, HealthReport, RestartCondition, ServiceId, ShippingFailure, TaskActivity, TaskState,
+    Timestamp, Workload,
 };
 use shoal_proxy::control::{ProbeResults, ProxyRequest, Traffic};
 use shoal_spawn::spawn_blocking;
@@ -136,6 +136,7 @@ pub(crate) struct HistorySampler {
     pub(crate) floating_error: watch::Receiver<Option<String>>,
     pub(crate) floating_probes: watch::Receiver<FloatingProbes>,
     pub(crate) route_probes: watch::Receiver<ProbeResults>,
+    pub(crate) task_activity: watch::Receiver<Vec<TaskActivity>>,
     /// From the proxy's last answer.
     pub(crate) headerless_peer: watch::Sender<Option<IpAddr>>,
     /// `None` until the previous daemon's report has been read.
@@ -317,6 +318,7 @@ impl HistorySampler {
         let mut floating_error = self.floating_error.clone();
         let mut floating_probes = self.floating_probes.clone();
         let mut route_probes = self.route_probes.clone();
+        let mut task_activity = self.task_activity.clone();
         loop {
             let mut report = lock(recorder).report().clone();
             let blocked = blocked_ports.borrow_and_update().clone();
@@ -330,6 +332,7 @@ impl HistorySampler {
             let results = route_probes.borrow_and_update().clone();
             report.route_probes = results.findings;
             report.probe_verdicts = results.verdicts;
+            report.task_activity.clone_from(&task_activity.borrow_and_update());
             // Every sample wakes this loop, so the proxy and the shippers need not.
             report.headerless_peer = *self.headerless_peer.borrow();
             report.shipping_failure = self.shipping_failure().map(Box::new);
@@ -344,6 +347,7 @@ impl HistorySampler {
                 Ok(()) = floating_error.changed() => {}
                 Ok(()) = floating_probes.changed() => {}
                 Ok(()) = route_probes.changed() => {}
+                Ok(()) = task_activity.changed() => {}
             }
         }
     }

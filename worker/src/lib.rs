@@ -8,6 +8,7 @@
 //! Invariants: the core makes every decision about tasks. Restarting the daemon disturbs no container. While no manager
 //! is reachable, the last assignments stay in force.
 
+mod activity;
 pub mod config;
 mod confinement;
 mod connection;

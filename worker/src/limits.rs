@@ -245,6 +245,21 @@ pub(crate) const MANIFEST_BYTES_MAX: u64 = 4 << 20;
 /// How often the load of autoscaled services is reported. The leader takes a sample to be missing after three periods.
 pub(crate) const LOAD_PERIOD: Duration = Duration::from_secs(1);
 
+/// How often the tasks of a failing site are sampled. A request that is slow for a probe spans two samples.
+pub(crate) const ACTIVITY_PERIOD: Duration = Duration::from_secs(1);
+/// The pause is at least this multiple of the sampling's duration, which grows with the number of sockets.
+pub(crate) const ACTIVITY_PAUSE_FACTOR: u32 = 10;
+/// The samples of one report. The most span a failing probe's timeout and the pause before the next probe.
+pub(crate) const ACTIVITY_SAMPLES: std::ops::RangeInclusive<usize> = 4..=30;
+/// The tasks that a node samples. For each, the kernel walks through the sockets of the whole host.
+pub(crate) const ACTIVITY_TASKS_MAX: usize = 20;
+/// The waits that are reported for one task. An alert describes only one, and names the others.
+pub(crate) const ACTIVITY_WAITS_MAX: usize = 3;
+/// A task is busy from this average use of CPUs. It is well below 1, because an overloaded host gives it less.
+pub(crate) const BUSY_CPUS: f64 = 0.3;
+/// A task is idle below this average use of CPUs, which leaves room for health checks and new connections.
+pub(crate) const IDLE_CPUS: f64 = 0.05;
+
 /// How often the counts of a canary are reported.
 pub(crate) const CANARY_PERIOD: Duration = Duration::from_millis(250);
 

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::parts::Parts;
+use crate::activity::sample_activity;
 use crate::data_jobs::JobRunner;
 use crate::executor::{
     ActionRunner, Driver, DriverHandle, DriverParts, StoreImages, SwarmEndpoints, TaskContainers, TaskShutdown,
@@ -293,6 +294,12 @@ impl Membership {
         tasks.spawn(boxed(sampler.run()));
         let (results, route_probes) = watch::channel(ProbeResults::default());
         tasks.spawn(boxed(drive_probes(self.parts.proxy.clone(), node, results)));
+        let (activity, task_activity) = watch::channel(Vec::new());
+        tasks.spawn(boxed(sample_activity(
+            self.parts.containers.clone(),
+            self.parts.assignments.subscribe(),
+            activity,
+        )));
         let disks = watch::Sender::default();
         let sampler = HistorySampler {
             history: self.parts.history.clone(),
@@ -303,6 +310,7 @@ impl Membership {
             floating_error: endpoints.floating_error(),
             floating_probes: endpoints.floating_probes(),
             route_probes,
+            task_activity,
             headerless_peer: watch::Sender::default(),
             health,
         };
