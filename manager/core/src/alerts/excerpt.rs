@@ -8,12 +8,24 @@ use shoal_proto::model::{
 use shoal_syntax::colors::without_colors;
 
 use super::message::{shorten, without_controls};
-use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES};
+use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES, EXCERPT_LINES_READ};
 use crate::names::task_name;
 use crate::predicates::{has_failed, is_live};
 use crate::store::Tables;
 
-/// The last lines of a program's output.
+/// The words with which common programs and log formats mark an error.
+const ERROR_WORDS: [&str; 8] = [
+    "error",
+    "exception",
+    "fatal",
+    "panic",
+    "[crit",
+    "[emerg",
+    "failed",
+    "denied",
+];
+
+/// The last lines of a program's output, and its last errors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Excerpt {
     /// Whose output it is, such as `shop_web.1`.
@@ -39,15 +51,15 @@ impl LogSource {
             stdout: true,
             stderr: true,
             until: Some(self.until),
-            // Blank and repeated lines are left out, so more are read than kept.
-            tail: Some(EXCERPT_LINES as u64 * 4),
+            tail: Some(EXCERPT_LINES_READ),
             ..LogOptions::default()
         }
     }
 }
 
 impl Excerpt {
-    /// Appends a line, made safe and short, and drops the oldest if there are too many.
+    /// Appends a line, made safe and short. If there are too many, it drops the oldest that tells of no error, because
+    /// an access log would otherwise hide the errors. The last two lines always stay.
     pub fn push(&mut self, text: &str) {
         let text = without_controls(&without_colors(text));
         let line = shorten(text.trim().to_owned(), EXCERPT_LINE_BYTES);
@@ -56,7 +68,9 @@ impl Excerpt {
         }
         self.lines.retain(|earlier| *earlier != line);
         if self.lines.len() == EXCERPT_LINES {
-            self.lines.remove(0);
+            let mut older = self.lines[..EXCERPT_LINES - 1].iter();
+            let dropped = older.position(|line| !tells_of_error(line)).unwrap_or(0);
+            self.lines.remove(dropped);
         }
         self.lines.push(line);
     }
@@ -80,6 +94,11 @@ impl Excerpt {
         }
         if quoted.is_empty() { quoted } else { heading + &quoted }
     }
+}
+
+fn tells_of_error(line: &str) -> bool {
+    let line = line.to_lowercase();
+    ERROR_WORDS.iter().any(|word| line.contains(word))
 }
 
 /// Returns the excerpt for the message about an open problem. Returns `None` if no output would explain it.

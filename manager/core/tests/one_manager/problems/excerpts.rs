@@ -78,3 +78,27 @@ fn the_quoted_log_reaches_the_failure_of_its_task() {
     assert!(failed_at > swarm.announced()[0].meta.created_at);
     assert_eq!(source.options().until, Some(failed_at));
 }
+
+#[test]
+fn an_access_log_does_not_hide_the_errors() {
+    let mut excerpt = Excerpt::default();
+    for line in [
+        "starting",
+        "ERROR no table orders",
+        "GET /1",
+        "GET /2",
+        "GET /3",
+        "GET /4",
+        "GET /5",
+    ] {
+        excerpt.push(line);
+    }
+    assert_eq!(
+        excerpt.lines(),
+        ["ERROR no table orders", "GET /2", "GET /3", "GET /4", "GET /5"]
+    );
+    for line in ["error 1", "error 2", "error 3", "error 4", "GET /6", "GET /7"] {
+        excerpt.push(line);
+    }
+    assert_eq!(excerpt.lines(), ["error 2", "error 3", "error 4", "GET /6", "GET /7"]);
+}
