@@ -54,6 +54,8 @@ pub(crate) struct Dispatcher {
     drains: Drains,
     /// The nodes that their peers cannot reach.
     suspects: BTreeSet<NodeId>,
+    /// The services whose tasks' activity the nodes report.
+    observed_services: BTreeSet<ServiceId>,
     driver_requests: DriverRequests,
     /// The number of data-path verifications requested so far.
     verifications: u64,
@@ -180,6 +182,17 @@ impl Dispatcher {
             }
         }
         !changed.is_empty()
+    }
+
+    /// Sets the services whose tasks' activity the nodes report.
+    pub(crate) fn set_observed_services(&mut self, services: BTreeSet<ServiceId>, tables: &Tables) {
+        let changed = &self.observed_services ^ &services;
+        self.observed_services = services;
+        for task in changed.into_iter().flat_map(|service| tables.service_tasks(service)) {
+            if let Some(node) = task.node {
+                self.mark_stale(node, |stale| stale.tasks.insert(task.id));
+            }
+        }
     }
 
     /// Returns whether the node's peers cannot reach it.
@@ -503,6 +516,7 @@ impl Dispatcher {
             sessions,
             drains,
             suspects,
+            observed_services,
             discovery,
             driver_requests,
             routes,
@@ -516,6 +530,7 @@ impl Dispatcher {
             tables,
             routes,
             suspects,
+            observed_services,
             drains,
             discovery,
             driver_requests,
@@ -554,6 +569,7 @@ impl Dispatcher {
             sessions,
             drains,
             suspects,
+            observed_services,
             discovery,
             driver_requests,
             routes,
@@ -564,6 +580,7 @@ impl Dispatcher {
             tables,
             routes,
             suspects,
+            observed_services,
             drains,
             discovery,
             driver_requests,

@@ -42,6 +42,8 @@ mod task_fixes;
 mod tracker;
 mod undo;
 mod views;
+mod wait_advice;
+mod waits;
 mod workloads;
 
 pub use services::last_run;

@@ -81,6 +81,7 @@ pub(super) struct StaleAssignments {
 pub(super) struct FlushContext<'a> {
     pub(super) tables: &'a Tables,
     pub(super) suspects: &'a BTreeSet<NodeId>,
+    pub(super) observed_services: &'a BTreeSet<ServiceId>,
     pub(super) drains: &'a Drains,
     pub(super) routes: &'a Routes,
     pub(super) discovery: &'a mut Discovery,
@@ -95,19 +96,22 @@ struct SentTask {
     attachments: Vec<NetworkAttachment>,
     has_standby: bool,
     reports_cpu: bool,
+    reports_activity: bool,
     route_check: Option<RouteCheck>,
     has_open_requests: bool,
 }
 
 impl SentTask {
-    fn from_task(tables: &Tables, task: &Task, has_open_requests: bool) -> Self {
+    fn from_task(flush: &FlushContext<'_>, task: &Task) -> Self {
+        let tables = flush.tables;
         Self {
             desired: task.desired,
             attachments: task.attachments.clone(),
             has_standby: has_standby(tables, task),
             reports_cpu: assignments::reports_cpu(tables, task),
+            reports_activity: flush.observed_services.contains(&task.service),
             route_check: route_check(tables, task),
-            has_open_requests,
+            has_open_requests: flush.drains.has_open_requests(task.id),
         }
     }
 }
@@ -310,14 +314,14 @@ impl Session {
             }
             return;
         };
-        let has_open_requests = flush.drains.has_open_requests(id);
-        let sent = SentTask::from_task(tables, task, has_open_requests);
+        let sent = SentTask::from_task(flush, task);
         if self.tasks.get(&id) != Some(&sent) {
-            self.tasks.insert(id, sent);
             let assignment = TaskAssignment {
-                has_open_requests,
+                reports_activity: sent.reports_activity,
+                has_open_requests: sent.has_open_requests,
                 ..assignments::assignment(tables, task)
             };
+            self.tasks.insert(id, sent);
             diff.tasks.insert(id, Some(Arc::new(assignment)));
         }
     }

@@ -42,6 +42,10 @@ impl LeaderState {
                 self.problems
                     .advance(self.pending_state.tables(), members, &mut self.random, self.now),
             );
+            if let Some(services) = self.problems.services_to_observe.take() {
+                self.dispatcher
+                    .set_observed_services(services, self.pending_state.tables());
+            }
         }
         self.perform(raft, Plan { steps, wake: None })
     }

@@ -138,6 +138,12 @@ pub(crate) const ROUTE_RELEASE_SUSPECTED: Duration = Duration::from_mins(15);
 
 /// How many of a failing site's dependencies its problem names.
 pub(crate) const DEPENDENCIES_NAMED_MAX: usize = 3;
+
+/// The services in a chain of waits: enough for a web server, an application and its database.
+pub(crate) const WAIT_CHAIN_MAX: usize = 3;
+/// The services whose tasks' activity the nodes report. More sites fail at once only for a shared cause, which has its
+/// own problem.
+pub(crate) const OBSERVED_SERVICES_MAX: usize = 50;
 /// The side effects of a rollback that an alert names, so that it stays readable on a phone. The rollback warns of all.
 pub(crate) const SIDE_EFFECTS_NAMED_MAX: usize = 3;
 

@@ -15,7 +15,7 @@ use shoal_proto::model::{
 
 use super::check::{Check, Key, Maintenance, MaintenancePhase, Observations, Subject};
 use super::tracker::{self, Tracker};
-use super::{data, events, nodes, releases, routes, services, swarm, views, workloads};
+use super::{data, events, nodes, releases, routes, services, swarm, views, waits, workloads};
 use crate::access;
 use crate::limits::{
     PLANNED_ABSENCE, PROBLEM_PERIOD, PROBLEM_SLOW_PERIOD, PROBLEM_WORK, PROBLEM_WORK_PER_TICK, SURVIVAL_DELAY,
@@ -53,6 +53,8 @@ pub(crate) struct Controller {
     events: Vec<events::Event>,
     /// When the loss of each node should be simulated again.
     pub(crate) survival_at: Option<Timestamp>,
+    /// The services whose tasks' activity the nodes should report. It is set after each batch, for the dispatcher.
+    pub(crate) services_to_observe: Option<BTreeSet<ServiceId>>,
 }
 
 impl Controller {
@@ -93,6 +95,7 @@ impl Controller {
             slow_pass_at: now,
             events: Vec::new(),
             survival_at: Some(now + SURVIVAL_DELAY),
+            services_to_observe: None,
         }
     }
 
@@ -234,6 +237,11 @@ impl Controller {
         if let Some(previous) = &previous {
             self.mark_reported(node, previous);
         }
+        let activity_before = previous.as_ref().map(|previous| &previous.task_activity);
+        if activity_before != report.as_ref().map(|report| &report.task_activity) {
+            let routes = self.tracker.failing_routes().map(|(route, _)| route.clone());
+            self.dirty.extend(routes);
+        }
         let had_disk_fault = previous.is_some_and(|previous| previous.disk_fault.is_some());
         if let Some(report) = report {
             if report.disk_fault.is_some() && !had_disk_fault {
@@ -350,6 +358,8 @@ impl Controller {
         self.work = 0;
         self.batch_at = now + PROBLEM_PERIOD * u32::try_from(periods).unwrap_or(1);
         steps.extend(self.tracker.settle(tables, random, now));
+        let sites = self.tracker.failing_routes().map(|(_, service)| service).collect();
+        self.services_to_observe = Some(waits::services_to_observe(tables, &self.observed, sites));
         // Problems are still tracked and listed while a manager is too old to store them, but nothing is written.
         if !can_store(tables, FormatVersion::V14) {
             self.observed.recording_since = now;

@@ -15,13 +15,14 @@ use super::rollbacks::{
     rollback_before_errors,
 };
 use super::route_labels::set_option;
-use super::route_symptoms::{for_symptom, label_advice, live_nodes, mounted_files, slowness_advice};
+use super::route_symptoms::{for_busy_site, for_slowness, for_symptom, label_advice, live_nodes, mounted_files};
 use super::server_changes::{
     ambiguous_server, competing_client, readdressed_server, recreated_server, restarted_server,
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
+use super::wait_advice::{Activity, activity};
 use super::workloads::has_raised_limit;
 use crate::alerts::causes;
 use crate::explain::remedies;
@@ -54,6 +55,10 @@ pub(super) fn likely_cause(
     // A rollback would wait for the same task.
     if let Some(found) = awaited_stop(check, service) {
         return found;
+    }
+    let activity = activity(check, service, dependencies);
+    if let Activity::Paused(cause, fix) = activity {
+        return (cause, fix);
     }
     let since = failing_since(check, url, fault);
     let mut leads = Vec::new();
@@ -98,7 +103,7 @@ pub(super) fn likely_cause(
                     .or_else(|| other_change_nearby(tables, service, dependencies, onset));
                 leads.extend(change);
             }
-            leads.push((String::new(), slowness_advice(tables, service, dependencies)));
+            leads.push(for_slowness(tables, service, url, dependencies, activity));
         } else if let Some(ProbeFault::Status(status @ (403 | 404))) = fault
             && !has_rollback
         {
@@ -107,11 +112,7 @@ pub(super) fn likely_cause(
         leads.push((String::new(), advice));
     } else {
         if !lacks_server {
-            leads.extend(absent_nearby(check, service, dependencies));
-            let new_address = recreated_server(tables, service, dependencies, onset)
-                .or_else(|| readdressed_server(tables, service, dependencies, onset));
-            leads.extend(new_address);
-            leads.extend(ambiguous_server(tables, service, dependencies, onset));
+            leads.extend(unreachable_servers(check, service, dependencies, onset));
         }
         // The site's own release often is that of its neighbours too.
         if fault.is_none() && !has_rollback && was_just_rolled_back(check, service, since) {
@@ -124,19 +125,54 @@ pub(super) fn likely_cause(
         if leads.is_empty() {
             leads.extend(change_or_restart(tables, service, dependencies, onset));
         }
-        let (cause, fix) = for_symptom(tables, service, dependencies, fault);
-        // Its cause is only a guess, which would distract from the others.
-        let cause = if leads.is_empty() { cause } else { String::new() };
-        // Without a probe, the leader does not know whether the site or its sign-in service has failed.
-        if fault.is_none() {
-            leads.extend(sign_in_suspicion(tables, service, url));
+        match activity {
+            Activity::Waiting(cause, fix) if !lacks_server => leads.push((cause, fix)),
+            Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
+            Activity::Paused(..) | Activity::Waiting(..) | Activity::Busy | Activity::Unknown => {
+                add_guesses(&mut leads, tables, service, url, dependencies, fault);
+            }
         }
-        leads.push((cause, fix));
     }
     leads.extend(release);
     let (mut causes, fixes): (Vec<String>, Vec<String>) = leads.into_iter().unzip();
     causes.retain(|cause| !cause.is_empty());
     (causes.join(" "), fixes.join(" "))
+}
+
+/// Adds what the kind of failure alone suggests.
+fn add_guesses(
+    leads: &mut Vec<(String, String)>,
+    tables: &Tables,
+    service: &Service,
+    url: &str,
+    dependencies: &Dependencies<'_>,
+    fault: Option<ProbeFault>,
+) {
+    let (cause, fix) = for_symptom(tables, service, dependencies, fault);
+    // Its cause is only a guess, which would distract from the others.
+    let cause = if leads.is_empty() { cause } else { String::new() };
+    // Without a probe, the leader does not know whether the site or its sign-in service has failed.
+    if fault.is_none() {
+        leads.extend(sign_in_suspicion(tables, service, url));
+    }
+    leads.push((cause, fix));
+}
+
+/// Returns the causes and the fixes for servers that are down, have a new address or share their name.
+fn unreachable_servers(
+    check: &Check<'_>,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    onset: Timestamp,
+) -> Vec<(String, String)> {
+    let tables = check.tables;
+    let mut leads = Vec::new();
+    leads.extend(absent_nearby(check, service, dependencies));
+    let new_address = recreated_server(tables, service, dependencies, onset)
+        .or_else(|| readdressed_server(tables, service, dependencies, onset));
+    leads.extend(new_address);
+    leads.extend(ambiguous_server(tables, service, dependencies, onset));
+    leads
 }
 
 /// Returns the cause and the fix if the site's only running tasks are stopping, and their replacements wait for that.

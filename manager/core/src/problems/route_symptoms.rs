@@ -11,6 +11,7 @@ use super::probes::has_task_tls;
 use super::route_labels::set_option;
 use super::sign_in::sign_in_of;
 use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
+use super::wait_advice::Activity;
 use crate::explain::remedies;
 use crate::limits::DEPENDENCIES_NAMED_MAX;
 use crate::names::node_name;
@@ -22,6 +23,9 @@ use crate::volumes::advice::for_damaged_files;
 
 /// The highest value that `shoal.route.probe-slow` accepts.
 const PROBE_SLOW_SECONDS_MAX: u64 = 300;
+
+/// A visitor can load a page with many files at once, but a crawler gets only one request a second.
+const SUGGESTED_RATE_LIMIT: &str = "60/1m";
 
 const FORBIDDEN: u16 = 403;
 
@@ -115,7 +119,35 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
     Some((cause, fix))
 }
 
-pub(super) fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {
+/// Returns the cause, if one is known, and the fix for a site whose probes are slow.
+pub(super) fn for_slowness(
+    tables: &Tables,
+    service: &Service,
+    url: &str,
+    dependencies: &Dependencies<'_>,
+    activity: Activity,
+) -> (String, String) {
+    match activity {
+        Activity::Paused(cause, fix) | Activity::Waiting(cause, fix) => (cause, fix),
+        Activity::Busy => for_busy_site(service, url),
+        Activity::Unknown => (String::new(), slowness_advice(tables, service, dependencies)),
+    }
+}
+
+/// Returns the cause and the fix for a site that answers late or never, and uses much CPU time.
+pub(super) fn for_busy_site(service: &Service, url: &str) -> (String, String) {
+    let name = &service.spec.name;
+    let cause = "The program is busy: it gets too many requests, or one of them keeps it computing.";
+    let fix = format!(
+        "`shoal route logs {name}` shows the requests and their clients. If one client sends most of them, limit each \
+         client {}. If there are many, add replicas. If there are few requests, restart it with {}.",
+        set_option(service, url, ROUTE_RATE_LIMIT, SUGGESTED_RATE_LIMIT),
+        restart_command(name)
+    );
+    (cause.to_owned(), fix)
+}
+
+fn slowness_advice(tables: &Tables, service: &Service, dependencies: &Dependencies<'_>) -> String {
     let needed = needed_in_stack(tables, service, dependencies);
     let services = std::iter::once(service).chain(needed.into_iter().take(DEPENDENCIES_NAMED_MAX));
     let logs: Vec<String> = services.map(|service| logs_command(&service.spec.name)).collect();

@@ -159,6 +159,14 @@ impl Tracker {
             .then_some((entry.finding.problem.rule, entry.rule_since))
     }
 
+    /// Returns the routes that have errors or are slow, each with the name of its service.
+    pub(super) fn failing_routes(&self) -> impl Iterator<Item = (&Subject, &str)> {
+        self.entries
+            .iter()
+            .filter(|(key, entry)| key.family == Rule::RouteErrors && entry.cleared.is_none())
+            .map(|(key, entry)| (&key.subject, entry.finding.problem.subject.service.as_str()))
+    }
+
     /// Takes the result of a subject's evaluation.
     pub(super) fn update(&mut self, subject: &Subject, mut check: Check<'_>) {
         let mut found_families = Vec::new();

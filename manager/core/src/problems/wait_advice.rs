@@ -1,0 +1,188 @@
+//! Gives the cause and the fix for a site that waits for a server. The fix concerns the end of the chain that `waits`
+//! has found.
+
+use std::net::SocketAddr;
+
+use shoal_proto::model::{PeerWait, Service, TaskLoad, short_container_id};
+
+use super::check::Check;
+use super::dependencies::Dependencies;
+use super::task_fixes::{logs_command, restart_command};
+use super::waits::{Link, Peer, chain, peer_at};
+use crate::names::{node_name, task_name};
+use crate::store::Tables;
+
+const POSTGRES_PORT: u16 = 5432;
+
+/// What the nodes have seen of a failing site.
+pub(super) enum Activity {
+    /// The site, or a server for which it waits, is paused. The texts are the cause and the fix.
+    Paused(String, String),
+    /// The site waits for a server. The texts are the cause and the fix.
+    Waiting(String, String),
+    /// The site waits for no server, and uses much CPU time.
+    Busy,
+    Unknown,
+}
+
+pub(super) fn activity(check: &Check<'_>, site: &Service, dependencies: &Dependencies<'_>) -> Activity {
+    let tables = check.tables;
+    let links = chain(tables, check.observed, site);
+    let Some(last) = links.last() else {
+        return Activity::Unknown;
+    };
+    let mut causes = Vec::new();
+    let mut fix = None;
+    for link in &links {
+        let Some(wait) = link.main_wait() else { continue };
+        let (clause, advice) = describe_wait(tables, link, wait, dependencies);
+        causes.push(format!(
+            "Task {} on {} {clause}.",
+            task_name(link.task),
+            host(tables, link)
+        ));
+        fix = Some(advice);
+    }
+    let name = task_name(last.task);
+    match (last.activity.load, fix) {
+        (TaskLoad::Paused, _) => {
+            causes.push(format!("Task {name} is paused."));
+            let container = short_container_id(last.task.id);
+            let fix = format!("On {}, run `shoal unpause {container}`.", host(tables, last));
+            Activity::Paused(causes.join(" "), fix)
+        }
+        (TaskLoad::Busy, None) => Activity::Busy,
+        (TaskLoad::Idle | TaskLoad::Moderate, None) => Activity::Unknown,
+        (load, Some(fix)) => {
+            if last.main_wait().is_none() {
+                causes.extend(describe_server(&name, load));
+            }
+            let restart = restart_command(&site.spec.name);
+            let fix = format!("{fix} If the site does not recover after that, restart it with {restart}.");
+            Activity::Waiting(causes.join(" "), fix)
+        }
+    }
+}
+
+fn host(tables: &Tables, link: &Link<'_>) -> String {
+    link.task.node.map(|node| node_name(tables, node)).unwrap_or_default()
+}
+
+/// Explains why a server that waits for no other does not answer.
+fn describe_server(task: &str, load: TaskLoad) -> Option<String> {
+    match load {
+        TaskLoad::Busy => Some(format!(
+            "Task {task} is busy, as with a slow query or too many requests."
+        )),
+        TaskLoad::Idle => Some(format!(
+            "Task {task} is idle, so it hangs, or waits for a lock or its disk."
+        )),
+        TaskLoad::Moderate | TaskLoad::Paused => None,
+    }
+}
+
+/// Returns a clause that follows the task's name, and the fix.
+fn describe_wait(
+    tables: &Tables,
+    link: &Link<'_>,
+    wait: PeerWait,
+    dependencies: &Dependencies<'_>,
+) -> (String, String) {
+    let host = host(tables, link);
+    let (symptom, address) = match wait {
+        PeerWait::Connection(address) => ("gets no reply when it connects to", address),
+        PeerWait::Answer(address) => ("waits for an answer from", address),
+        PeerWait::NameLookup => {
+            return (
+                "waits for a name server".to_owned(),
+                for_name_server(link.service, &host),
+            );
+        }
+    };
+    let is_connected = wait == PeerWait::Answer(address);
+    let port = address.port();
+    match peer_at(tables, link.task, address.ip()) {
+        Peer::Service(server) if server.spec.stack() == link.service.spec.stack() => {
+            let name = &server.spec.name;
+            let fix = if is_connected {
+                for_slow_server(name, port)
+            } else {
+                for_unreachable_server(name)
+            };
+            (format!("{symptom} {name} on port {port}"), fix)
+        }
+        Peer::Service(server) if dependencies.external.iter().any(|named| named.id == server.id) => {
+            let name = &server.spec.name;
+            let fix = format!("Start with `shoal explain {name}` and {}.", logs_command(name));
+            (format!("{symptom} {name} on port {port}"), fix)
+        }
+        Peer::Service(_) => (
+            format!("{symptom} {address}, a service of another stack"),
+            "Repair that service.".to_owned(),
+        ),
+        Peer::Gone => (
+            format!("{symptom} {address}, which no task has any more"),
+            format!(
+                "So that it looks the address up again, run {}.",
+                restart_command(&link.service.spec.name)
+            ),
+        ),
+        Peer::Outside if is_connected => (
+            format!("{symptom} {address}, which is no service of the swarm"),
+            "That server has accepted the connection, but is slow or hangs. Repair it, or tell its operator."
+                .to_owned(),
+        ),
+        Peer::Outside => (
+            format!("{symptom} {address}. That server is down, or a firewall drops the packets"),
+            for_unreachable_address(address, &host),
+        ),
+    }
+}
+
+fn for_slow_server(name: &str, port: u16) -> String {
+    let restart = restart_command(name);
+    if port != POSTGRES_PORT {
+        return format!(
+            "{} may show what it is doing. If it hangs, restart it with {restart}.",
+            logs_command(name)
+        );
+    }
+    let query = "select pid, state, wait_event_type, query from pg_stat_activity";
+    format!(
+        "List its queries with `shoal service exec {name} sh -c 'psql -U ${{POSTGRES_USER:-postgres}} postgres -c \
+         \"{query}\"'`. Give a slow query an index. To end the session that holds a lock, run that command with select \
+         pg_terminate_backend(PID). If the database hangs, restart it with {restart}."
+    )
+}
+
+fn for_unreachable_server(name: &str) -> String {
+    format!(
+        "`shoal doctor` checks the network between the nodes. If {name} hangs, and so has stopped accepting \
+         connections, restart it with {}.",
+        restart_command(name)
+    )
+}
+
+fn for_unreachable_address(address: SocketAddr, host: &str) -> String {
+    format!(
+        "On {host}, try `nc -vz -w 5 {} {}`. If that connects, or works only on other machines, find the rule that \
+         drops the packets with `nft list ruleset` on {host}, or in your provider's firewall. Otherwise check that \
+         address, and start its server.",
+        address.ip(),
+        address.port()
+    )
+}
+
+fn for_name_server(service: &Service, host: &str) -> String {
+    if service.spec.task.container.dns.nameservers.is_empty() {
+        format!(
+            "Names outside the swarm go to the name servers of {host}. Repair those, or name a working one in \
+             /etc/resolv.conf there, which Shoal reads again by itself. If the daemon has --dns, correct that instead."
+        )
+    } else {
+        format!(
+            "Service {} has its own name servers (dns in the Compose file). Repair those, or deploy it with a working one.",
+            service.spec.name
+        )
+    }
+}

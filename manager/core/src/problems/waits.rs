@@ -1,0 +1,133 @@
+//! Finds what a failing site waits for, from the nodes' reports of its tasks' activity. `wait_advice` describes it.
+//!
+//! A site may wait for a backend that waits for a database. That *chain* is followed only within the site's stack,
+//! because the stack's viewers must not learn the state of other stacks' services.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use shoal_proto::model::{PeerWait, Service, ServiceId, Task, TaskActivity, TaskLoad, TaskState};
+
+use super::check::Observations;
+use crate::limits::{OBSERVED_SERVICES_MAX, WAIT_CHAIN_MAX};
+use crate::predicates::is_live;
+use crate::store::Tables;
+
+/// One task of a chain.
+#[derive(Clone, Copy)]
+pub(super) struct Link<'a> {
+    pub(super) service: &'a Service,
+    pub(super) task: &'a Task,
+    pub(super) activity: &'a TaskActivity,
+}
+
+/// Who has an address to which a task connects.
+pub(super) enum Peer<'a> {
+    Service(&'a Service),
+    /// The address is on one of the task's networks, but no live task or service has it.
+    Gone,
+    /// Anything else, such as a host or a standalone container.
+    Outside,
+}
+
+impl Link<'_> {
+    /// Returns the most frequent wait. A paused task waits for nothing.
+    pub(super) fn main_wait(&self) -> Option<PeerWait> {
+        if self.activity.load == TaskLoad::Paused {
+            return None;
+        }
+        self.activity.waits.first().copied()
+    }
+
+    /// Returns the service of the same stack for which the task waits.
+    fn server<'t>(&self, tables: &'t Tables) -> Option<&'t Service> {
+        let address = match self.main_wait()? {
+            PeerWait::Connection(address) | PeerWait::Answer(address) => address,
+            PeerWait::NameLookup => return None,
+        };
+        match peer_at(tables, self.task, address.ip()) {
+            Peer::Service(server) if server.spec.stack() == self.service.spec.stack() => Some(server),
+            Peer::Service(_) | Peer::Gone | Peer::Outside => None,
+        }
+    }
+}
+
+/// Returns a task of the site, and then a task of each service for which the previous one waits. The chain ends before
+/// a service that has no report yet.
+pub(super) fn chain<'a>(tables: &'a Tables, observed: &'a Observations, site: &'a Service) -> Vec<Link<'a>> {
+    let mut links: Vec<Link<'_>> = Vec::new();
+    let mut next = Some(site);
+    while let Some(service) = next
+        && links.len() < WAIT_CHAIN_MAX
+        && links.iter().all(|link| link.service.id != service.id)
+        && let Some(link) = most_affected_task(tables, observed, service)
+    {
+        links.push(link);
+        next = link.server(tables);
+    }
+    links
+}
+
+/// Returns the services whose activity the nodes should report: the failing sites, and those for which they wait.
+pub(super) fn services_to_observe(
+    tables: &Tables,
+    observed: &Observations,
+    sites: BTreeSet<&str>,
+) -> BTreeSet<ServiceId> {
+    let mut services = BTreeSet::new();
+    for site in sites.into_iter().filter_map(|name| tables.service_named(name)) {
+        if services.len() + WAIT_CHAIN_MAX >= OBSERVED_SERVICES_MAX {
+            break;
+        }
+        services.insert(site.id);
+        let links = chain(tables, observed, site);
+        let servers = links.iter().filter_map(|link| link.server(tables));
+        services.extend(servers.map(|server| server.id));
+    }
+    services
+}
+
+fn most_affected_task<'a>(tables: &'a Tables, observed: &'a Observations, service: &'a Service) -> Option<Link<'a>> {
+    let running = tables
+        .service_tasks(service.id)
+        .filter(|task| is_live(task) && task.status.state == TaskState::Running);
+    let links = running.filter_map(|task| {
+        let report = observed.reports.get(&task.node?)?;
+        let activity = report.task_activity.iter().find(|activity| activity.task == task.id)?;
+        Some(Link {
+            service,
+            task,
+            activity,
+        })
+    });
+    links.max_by_key(|link| {
+        let load = link.activity.load;
+        (
+            load == TaskLoad::Paused,
+            link.main_wait().is_some(),
+            load == TaskLoad::Busy,
+        )
+    })
+}
+
+/// Looks an address up on the client's networks. It may be a task's, or a virtual IP that is translated after the socket.
+pub(super) fn peer_at<'a>(tables: &'a Tables, client: &Task, address: IpAddr) -> Peer<'a> {
+    let mut attachments = client.attachments.iter();
+    let Some(attachment) = attachments.find(|attachment| attachment.address.contains(address)) else {
+        return Peer::Outside;
+    };
+    for task in tables.network_tasks(attachment.network).filter(|task| is_live(task)) {
+        let Some(service) = tables.service(task.service) else {
+            continue;
+        };
+        let own = task.attachments.iter().map(|attachment| attachment.address);
+        let virtual_ips = service.endpoint.virtual_ips.iter().map(|ip| ip.address);
+        if own.chain(virtual_ips).any(|known| known.address == address) {
+            return Peer::Service(service);
+        }
+    }
+    let may_be_standalone = tables
+        .network(attachment.network)
+        .is_some_and(|network| network.spec.attachable);
+    if may_be_standalone { Peer::Outside } else { Peer::Gone }
+}
