@@ -13,6 +13,7 @@ mod rate_limits;
 mod rejoined;
 mod reverts;
 mod surroundings;
+mod waits;
 
 use std::net::IpAddr;
 use std::sync::Arc;

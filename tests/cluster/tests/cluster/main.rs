@@ -118,5 +118,6 @@ mod volume_backups;
 mod volume_commands;
 mod volume_files;
 mod volume_plugins;
+mod waiting_sites;
 mod web_application;
 mod web_application_faults;

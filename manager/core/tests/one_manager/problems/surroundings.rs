@@ -15,7 +15,7 @@ use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_worker, service, shop, wit
 use crate::changes::{change, update};
 use crate::host::{SESSION, get, node};
 
-fn attached(alias: &str, mut spec: ServiceSpec) -> ServiceSpec {
+pub(super) fn attached(alias: &str, mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.networks = vec![NetworkAttachmentSpec {
         target: "net".to_owned(),
         aliases: vec![alias.to_owned()],

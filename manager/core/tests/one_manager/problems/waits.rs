@@ -1,0 +1,176 @@
+//! The alert of a failing site says what its tasks wait for.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use shoal_manager_core::Input;
+use shoal_proto::model::{
+    ControlRequest, HealthReport, IpamConfig, NetworkSpec, PeerWait, ProbeFault, ProbeFinding, Problem, Task,
+    TaskActivity, TaskLoad, short_container_id,
+};
+
+use super::advice::probed;
+use super::surroundings::attached;
+use super::{SITE, Swarm, in_stack, on_manager, service};
+use crate::host::{SESSION, node};
+
+/// Runs a probed site, its API and its database, and a database of another stack, all on the manager.
+fn chain_of_services() -> Swarm {
+    let mut swarm = Swarm::new();
+    let spec = Box::new(NetworkSpec {
+        name: "net".to_owned(),
+        ipam: vec![IpamConfig {
+            subnet: "10.9.0.0/24".parse().unwrap(),
+            range: None,
+            gateway: None,
+        }],
+        ..NetworkSpec::default()
+    });
+    swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
+    for (stack, name) in [("bank", "vault"), ("shop", "db"), ("shop", "api"), ("shop", "web")] {
+        let spec = attached(name, on_manager(in_stack(stack, name, service(name, 1))));
+        swarm.create(if name == "web" { probed(spec) } else { spec });
+    }
+    swarm.wait(30);
+    swarm
+}
+
+fn task(swarm: &Swarm, service: &str) -> Arc<Task> {
+    let mut tasks = swarm.host.plane.tables().tasks();
+    Arc::clone(tasks.find(|task| task.service_name == service).unwrap())
+}
+
+fn address(swarm: &Swarm, service: &str, port: u16) -> SocketAddr {
+    let network = swarm.host.plane.tables().network_named("net").unwrap().id;
+    let task = task(swarm, service);
+    let attachment = task.attachments.iter().find(|it| it.network == network).unwrap();
+    SocketAddr::new(attachment.address.address, port)
+}
+
+/// Returns the services whose activity the node should report.
+fn observed(swarm: &Swarm) -> Vec<&str> {
+    let assigned = swarm.host.assignments.tasks.values();
+    let observed = assigned.filter(|assigned| assigned.reports_activity);
+    let mut names: Vec<&str> = observed.map(|assigned| assigned.task.service_name.as_str()).collect();
+    names.sort_unstable();
+    names
+}
+
+/// Fails the probe until the problem is announced. The node reports a service's activity only once it is asked to.
+fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, Option<PeerWait>)]) -> Problem {
+    for _ in 0..80 {
+        let mut report = HealthReport::default();
+        report.route_probes.push(ProbeFinding {
+            url: SITE.to_owned(),
+            task: "shop_web.1".to_owned(),
+            fault,
+        });
+        for (name, load, wait) in services.iter().filter(|(name, ..)| observed(swarm).contains(name)) {
+            report.task_activity.push(TaskActivity {
+                task: task(swarm, name).id,
+                load: *load,
+                waits: Vec::from_iter(*wait),
+            });
+        }
+        send(swarm, report);
+        swarm.wait(5);
+        if let [record] = swarm.announced().as_slice() {
+            return record.problem.clone();
+        }
+    }
+    panic!("{:#?}", swarm.announced());
+}
+
+fn send(swarm: &mut Swarm, report: HealthReport) {
+    swarm.host.input(Input::Health {
+        node: node(),
+        session: SESSION,
+        report,
+    });
+}
+
+#[test]
+fn the_fix_concerns_the_end_of_a_chain_and_only_a_failure_is_observed() {
+    let mut swarm = chain_of_services();
+    assert!(observed(&swarm).is_empty());
+    let api = PeerWait::Answer(address(&swarm, "shop_api", 8000));
+    let database = PeerWait::Answer(address(&swarm, "shop_db", 5432));
+    let activity = [
+        ("shop_web", TaskLoad::Idle, Some(api)),
+        ("shop_api", TaskLoad::Idle, Some(database)),
+        ("shop_db", TaskLoad::Busy, None),
+    ];
+    let problem = fail_with(&mut swarm, ProbeFault::Slow, &activity);
+    let chain = "Task shop_web.1 on one waits for an answer from shop_api on port 8000. Task shop_api.1 on one waits for \
+                 an answer from shop_db on port 5432. Task shop_db.1 is busy";
+    assert!(problem.cause.contains(chain), "{problem:?}");
+    let first_command = problem.fix.split('`').nth(1).unwrap();
+    assert!(first_command.starts_with("shoal service exec shop_db"), "{problem:?}");
+    assert_eq!(observed(&swarm), ["shop_api", "shop_db", "shop_web"]);
+
+    send(&mut swarm, HealthReport::default());
+    swarm.report(HealthReport::default());
+    swarm.wait(5);
+    assert!(observed(&swarm).is_empty());
+}
+
+#[test]
+fn a_paused_server_is_the_only_cause() {
+    let mut swarm = chain_of_services();
+    let api = PeerWait::Answer(address(&swarm, "shop_api", 8000));
+    let activity = [
+        ("shop_web", TaskLoad::Idle, Some(api)),
+        ("shop_api", TaskLoad::Paused, None),
+    ];
+    let problem = fail_with(&mut swarm, ProbeFault::Status(504), &activity);
+    assert!(problem.cause.ends_with("Task shop_api.1 is paused."), "{problem:?}");
+    let container = short_container_id(task(&swarm, "shop_api").id);
+    let fix = format!("On one, run `shoal unpause {container}`. For details");
+    assert!(problem.fix.starts_with(&fix), "{problem:?}");
+}
+
+#[test]
+fn each_wait_has_its_own_advice() {
+    let outside = SocketAddr::from(([203, 0, 113, 5], 443));
+    let unused = SocketAddr::from(([10, 9, 0, 200], 5432));
+    for (wait, cause, fix) in [
+        (
+            PeerWait::Connection(outside),
+            "a firewall",
+            "nc -vz -w 5 203.0.113.5 443",
+        ),
+        (PeerWait::Answer(outside), "from 203.0.113.5:443", "is slow or hangs"),
+        (PeerWait::Connection(unused), "no task has any more", "--force shop_web"),
+        (PeerWait::NameLookup, "waits for a name server", "/etc/resolv.conf"),
+    ] {
+        let mut swarm = chain_of_services();
+        let activity = [("shop_web", TaskLoad::Idle, Some(wait))];
+        let problem = fail_with(&mut swarm, ProbeFault::Timeout, &activity);
+        assert!(
+            problem.cause.contains(cause) && problem.fix.contains(fix),
+            "{problem:?}"
+        );
+    }
+}
+
+#[test]
+fn a_busy_site_gets_a_rate_limit() {
+    let mut swarm = chain_of_services();
+    let problem = fail_with(&mut swarm, ProbeFault::Timeout, &[("shop_web", TaskLoad::Busy, None)]);
+    assert!(problem.cause.contains("The program is busy"), "{problem:?}");
+    assert!(problem.fix.contains("shoal.route.rate-limit=60/1m"), "{problem:?}");
+}
+
+#[test]
+fn a_service_of_another_stack_is_neither_named_nor_observed() {
+    let mut swarm = chain_of_services();
+    let vault = PeerWait::Answer(address(&swarm, "bank_vault", 8200));
+    let activity = [
+        ("shop_web", TaskLoad::Idle, Some(vault)),
+        ("bank_vault", TaskLoad::Paused, None),
+    ];
+    let problem = fail_with(&mut swarm, ProbeFault::Timeout, &activity);
+    assert!(problem.cause.contains("a service of another stack"), "{problem:?}");
+    assert!(!format!("{problem:?}").contains("bank"), "{problem:?}");
+    assert_eq!(observed(&swarm), ["shop_web"]);
+}
