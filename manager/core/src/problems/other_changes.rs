@@ -1,12 +1,13 @@
 //! Finds a change other than a release shortly before a service began to fail: a restore of its data, or a scaling, a
 //! restart or a move of its tasks. No rollback undoes these.
 
-use shoal_proto::model::{Activity, Node, Service, Task, TaskState, Timestamp};
+use shoal_proto::model::{Activity, Node, Service, Task, TaskState, Timestamp, short_container_id};
+use shoal_syntax::label::COMPOSE_CONTAINER;
 
 use super::check::sentence;
 use crate::constraint::first_unmet;
 use crate::explain::remedies::in_compose_file;
-use crate::limits::{RESTORE_ERRORS_LEAD, ROUTE_RELEASE_PROVEN};
+use crate::limits::{RESTORE_ERRORS_LEAD, ROUTE_DOWN_DELAY, ROUTE_RELEASE_PROVEN, SLOW_START};
 use crate::names::{display_name, node_name, task_name, utc};
 use crate::predicates::{accepts_tasks, has_failed, is_live};
 use crate::store::mounts::{local_mounts, writes_local_data};
@@ -74,6 +75,43 @@ pub(super) fn describe_scaling(service: &Service, since: Timestamp) -> Option<(S
         cause,
         sentence(&format!("run `shoal service scale {name}={before}`{keep}")),
     ))
+}
+
+/// Returns the cause and the fix if the site has got a new container shortly before `since`, although its
+/// image is the same.
+pub(super) fn replaced_container(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
+    let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
+    let (task, earlier) = live.find_map(|task| Some((task, predecessor_with_files(tables, task)?)))?;
+    let at = task.meta.created_at;
+    // A probe would have noticed the effect of an earlier replacement.
+    if at > since || since.since(at) >= ROUTE_DOWN_DELAY {
+        return None;
+    }
+    let name = task_name(task);
+    let cause = format!(
+        "This began when {name} got a new container at {}. That lacks any file that was changed inside the earlier one.",
+        utc(at)
+    );
+    let container = short_container_id(earlier.id);
+    let fix = format!(
+        "On {}, `shoal diff {container}` lists those files. Fetch what the program needs with shoal cp {container}:PATH ., \
+         and add it to the image or a volume. Do that before a restart, which may remove the earlier container.",
+        node_name(tables, earlier.node?)
+    );
+    Some((cause, fix))
+}
+
+/// Returns the slot's previous task if it had the same image, and ran long enough for someone to change its files.
+fn predecessor_with_files<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Task> {
+    let container = &task.spec.container;
+    // A Compose container keeps its files when it is restarted.
+    if container.read_only || container.labels.contains_key(COMPOSE_CONTAINER) {
+        return None;
+    }
+    let history = tables.slot_tasks((task.service, Slot::of(task)));
+    let earlier = history.into_iter().take_while(|other| other.id != task.id).last()?;
+    let has_run = earlier.status.container_id.is_some() && earlier.meta.created_at + SLOW_START < task.meta.created_at;
+    (has_run && earlier.spec.container.image == container.image).then_some(earlier)
 }
 
 /// A restart gives a service whose image is not pinned whatever its tag names by then.

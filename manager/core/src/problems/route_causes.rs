@@ -8,7 +8,7 @@ use shoal_syntax::label::ROUTE_TIMEOUT;
 use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence};
 use super::dependencies::{Dependencies, needed_in_stack, removed_dependency, removed_external, without_tasks};
 use super::disks;
-use super::other_changes::change_before;
+use super::other_changes::{change_before, replaced_container};
 use super::reverts::incomplete_revert;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
@@ -107,7 +107,7 @@ pub(super) fn likely_cause(
         } else if let Some(ProbeFault::Status(status @ (403 | 404))) = fault
             && !has_rollback
         {
-            leads.extend(mounted_files(tables, service, status));
+            leads.extend(mounted_files(tables, service, status).or_else(|| replaced_container(tables, service, onset)));
         }
         leads.push((String::new(), advice));
     } else {
@@ -124,6 +124,9 @@ pub(super) fn likely_cause(
         // A release often moves its tasks too.
         if leads.is_empty() {
             leads.extend(change_or_restart(tables, service, dependencies, onset));
+        }
+        if leads.is_empty() && matches!(fault, Some(ProbeFault::Status(_))) {
+            leads.extend(replaced_container(tables, service, onset));
         }
         match activity {
             Activity::Waiting(cause, fix) if !lacks_server => leads.push((cause, fix)),

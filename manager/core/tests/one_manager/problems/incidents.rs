@@ -9,7 +9,8 @@ use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, HealthReport, HostPause, Id, Mount, MountKind,
     NodePressure, PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition,
-    RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, StackSpecs, VolumeReport, Workload,
+    RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, StackSpecs, TaskReport, TaskState, TaskStatus, VolumeReport,
+    Workload, container_id, short_container_id,
 };
 
 use super::advice::{edit_web, probed};
@@ -583,4 +584,25 @@ fn the_end_of_a_job_s_schedule_is_announced() {
     events.retain(|event| event.problem.title == "Job web is no longer scheduled");
     assert_eq!(events.len(), 1, "{:#?}", swarm.records(true));
     assert!(events[0].problem.cause.contains("to its containers"), "{events:#?}");
+}
+
+#[test]
+fn a_site_that_fails_in_a_new_container_is_shown_the_earlier_one() {
+    let mut swarm = Swarm::new();
+    swarm.create(on_worker(probed(service("web@sha256:1", 1))));
+    swarm.wait(1200);
+    let first = swarm.host.plane.tables().tasks().next().unwrap().id;
+    let status = TaskStatus {
+        container_id: Some(container_id(first)),
+        ..TaskStatus::new(TaskState::Failed, "", swarm.host.now)
+    };
+    swarm.host.input(Input::Reports {
+        node: worker(),
+        session: WORKER_SESSION,
+        reports: vec![TaskReport { task: first, status }],
+    });
+    swarm.wait(30);
+    report_throttled(&mut swarm, ProbeFault::Status(500));
+    let command = format!("shoal diff {}", short_container_id(first));
+    expect(&mut swarm, "got a new container", &command);
 }
