@@ -23,7 +23,7 @@ mod newer_data;
 pub(crate) mod one_off;
 pub(crate) mod probed_sites;
 mod progress;
-mod replaced_volumes;
+pub(crate) mod replaced_volumes;
 mod rerun;
 mod route_guards;
 mod second_writers;

@@ -1,11 +1,12 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
-//! probed site, and the end of a service's backups or of a job's schedule.
+//! probed site, the end of a service's backups or of a job's schedule, and a release that takes a volume away.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
 //! and no open problem.
 
 use shoal_proto::model::{
-    Problem, RevisionEntry, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision, Timestamp,
+    Problem, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
+    Timestamp,
 };
 use shoal_syntax::label::SCHEDULE;
 
@@ -14,6 +15,7 @@ use super::lost_hosts::lost_hosts;
 use crate::backups::warnings::for_ended_backups;
 use crate::explain::remedies::up_command;
 use crate::names::name_list;
+use crate::releases::replaced_volumes::replaced_volumes;
 use crate::store::Tables;
 
 /// Describes the removal of a service that had the last route of a probed host.
@@ -52,20 +54,52 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     of_labels(tables, &before.spec, after, now)
 }
 
-/// Describes each service whose backups or schedule a finished release has ended.
+/// Describes each service whose backups or schedule a finished release has ended, or whose volume it has taken away.
 pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timestamp) -> Vec<Problem> {
     if revision.state.is_active() || revision.state == RevisionState::Recorded {
         return Vec::new();
     }
     let describe = |entry: &RevisionEntry| {
         let service = tables.service_named(&entry.name)?;
-        of_labels(tables, entry.before.as_deref()?, service, now)
+        let before = entry.before.as_deref()?;
+        of_volumes(tables, revision, before, service, now).or_else(|| of_labels(tables, before, service, now))
     };
     tables
         .entries_of(revision.id)
         .iter()
         .filter_map(|entry| describe(entry))
         .collect()
+}
+
+fn of_volumes(
+    tables: &Tables,
+    revision: &StackRevision,
+    before: &ServiceSpec,
+    service: &Service,
+    now: Timestamp,
+) -> Option<Problem> {
+    let name = &service.spec.name;
+    let change = replaced_volumes(before, &service.spec).into_iter().next()?;
+    // A release that returns to earlier mounts is the repair.
+    let revisions = tables.stack_revisions(&revision.stack);
+    let is_undo = revisions
+        .iter()
+        .filter_map(|earlier| tables.entry_named(earlier.id, name)?.before.as_deref())
+        .any(|spec| spec.task.container.mounts == service.spec.task.container.mounts);
+    if is_undo || revision.origin != RevisionOrigin::Deploy {
+        return None;
+    }
+    let title = format!("Service {name} no longer has its earlier data");
+    let cause = format!(
+        "Since revision {} of stack {}, {change}.",
+        revision.number, revision.stack
+    );
+    let fix = format!(
+        "If that was a mistake, undo the edit of its volumes, and run `{}` in the project's directory. Do that soon, \
+         because what the service writes until then is not added to the earlier data.",
+        up_command(&service.spec)
+    );
+    Some(warning(service, now, &title, &cause, &fix))
 }
 
 fn of_labels(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {

@@ -19,7 +19,7 @@ use super::canary::UpdateKind;
 use super::internal_networks::egress_warning;
 use super::judged_routes;
 use super::probed_sites::ProbeReports;
-use super::replaced_volumes::replaced_volume_warnings;
+use super::replaced_volumes::replaced_volumes;
 use super::second_writers::{self, RestoredSpecs, second_writer};
 use super::services::{create_service, update_service};
 use super::side_effects::side_effect_warnings;
@@ -228,7 +228,8 @@ fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> Rev
     if revision.origin == RevisionOrigin::Deploy {
         warnings.extend(changes().filter_map(|(before, after)| canary_warning(tables, before?, after)));
         for (before, after) in changes() {
-            warnings.extend(before.iter().flat_map(|before| replaced_volume_warnings(before, after)));
+            let replaced = before.iter().flat_map(|before| replaced_volumes(before, after));
+            warnings.extend(replaced.map(|change| format!("WARNING: {change}")));
             warnings.extend(egress_warning(tables, after));
         }
         warnings.extend(route_guards::lost_host_warnings(tables, &changes().collect::<Vec<_>>()));

@@ -1,4 +1,4 @@
-//! Warns of a release that takes a volume away from the path where a service kept its data, as after an edit of the
+//! Describes a release that takes a volume away from the path where a service kept its data, as after an edit of the
 //! volume's name or target in a Compose file, or the removal of its line. Nothing is deleted, but a database starts empty
 //! and its clients keep writing to it.
 
@@ -7,8 +7,9 @@ use shoal_syntax::label::FILL_FROM;
 
 use crate::store::mounts::{is_per_task, written_volumes};
 
-pub(super) fn replaced_volume_warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
-    let mut warnings = Vec::new();
+/// Returns one clause for each such volume.
+pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    let mut changes = Vec::new();
     for mount in &before.task.container.mounts {
         let Some(old) = named_volume(mount) else { continue };
         let mounts_after = &after.task.container.mounts;
@@ -18,28 +19,28 @@ pub(super) fn replaced_volume_warnings(before: &ServiceSpec, after: &ServiceSpec
             && let Some(moved) = moved
             && !before.task.container.mounts.contains(moved)
         {
-            warnings.push(format!(
-                "WARNING: {} gets the volume {old} at {} in place of {}; if its program still uses the old path, it starts \
+            changes.push(format!(
+                "{} gets the volume {old} at {} in place of {}; if its program still uses the old path, it starts \
                  without its data",
                 after.name, moved.target, mount.target
             ));
         } else if let Some(new) = successor.and_then(named_volume)
             && !written_volumes(&after.task).any(|kept| kept == old)
         {
-            warnings.push(format!(
-                "WARNING: {} gets the volume {new} at {} in place of {old}, and its data is not copied; to keep using \
+            changes.push(format!(
+                "{} gets the volume {new} at {} in place of {old}, and its data is not copied; to keep using \
                  that data, give the volume the name {old}",
                 after.name, mount.target
             ));
         } else if !mounts_after.iter().any(|other| volume_name(other) == Some(old)) {
-            warnings.push(format!(
-                "WARNING: {} no longer gets the volume {old} at {}, and starts without that data; the volume is kept, so \
+            changes.push(format!(
+                "{} no longer gets the volume {old} at {}, and starts without that data; the volume is kept, so \
                  mount it again if the program needs it",
                 after.name, mount.target
             ));
         }
     }
-    warnings
+    changes
 }
 
 fn volume_name(mount: &Mount) -> Option<&str> {

@@ -606,3 +606,23 @@ fn a_site_that_fails_in_a_new_container_is_shown_the_earlier_one() {
     let command = format!("shoal diff {}", short_container_id(first));
     expect(&mut swarm, "got a new container", &command);
 }
+
+#[test]
+fn a_renamed_volume_is_announced_and_its_return_is_not() {
+    let mut swarm = Swarm::new();
+    for name in ["data", "db-data", "data"] {
+        let mut spec = in_stack("shop", "db", service("db", 1));
+        let kind = MountKind::Volume {
+            source: name.to_owned(),
+            options: Default::default(),
+        };
+        spec.task.container.mounts.push(Mount::new(kind, "/data"));
+        swarm.release(spec, true);
+        swarm.wait(30);
+    }
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.title == "Service shop_db no longer has its earlier data");
+    assert_eq!(events.len(), 1, "{:#?}", swarm.records(true));
+    let cause = "Since revision 2 of stack shop, shop_db gets the volume db-data at /data in place of data";
+    assert!(events[0].problem.cause.starts_with(cause), "{events:#?}");
+}
