@@ -56,8 +56,15 @@ pub(super) fn diff(paths: &Paths, chain_id: &Digest) -> PathBuf {
     directory(paths, chain_id).join("diff")
 }
 
-/// Reads the layer's metadata, or returns `None` if the layer is not in the store.
+/// Reads the layer's metadata. Returns `None` if the layer is not in the store, or someone has deleted its files.
 pub(super) fn find(paths: &Paths, chain_id: &Digest) -> Result<Option<LayerFile>, ImageError> {
+    let files = diff(paths, chain_id);
+    let has_files = files
+        .try_exists()
+        .map_err(|error| ImageError::storage("read", &files, error))?;
+    if !has_files {
+        return Ok(None);
+    }
     let path = directory(paths, chain_id).join("layer.json");
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
@@ -84,12 +91,7 @@ pub(super) fn check(paths: &Paths, chain_id: &Digest) -> Result<(), ImageError> 
         path: directory(paths, chain_id),
         reason: "the layer is missing".into(),
     };
-    let file = find(paths, chain_id)?;
-    if file.is_some() && diff(paths, chain_id).is_dir() {
-        Ok(())
-    } else {
-        Err(missing())
-    }
+    find(paths, chain_id)?.map(drop).ok_or_else(missing)
 }
 
 /// Returns the descriptor of the gzip archive that the last push made from the layer's tar. Knowing it only saves work,
@@ -141,7 +143,7 @@ pub(super) fn commit(paths: &Paths, tree: TempPath, file: &LayerFile) -> Result<
     let bytes = serde_json::to_vec(file).map_err(|error| ImageError::malformed("layer file", error.to_string()))?;
     fs::write(&metadata_path, bytes).map_err(|error| ImageError::storage("write", &metadata_path, error))?;
     let target = directory(paths, &file.chain_id);
-    // A directory without layer.json is not a layer, so nothing can be using it.
+    // A directory without layer.json or without files is not a layer, so nothing can be using it.
     files::discard(&target);
     tree.persist_unsynced(&target)
 }

@@ -42,8 +42,9 @@ pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
     } else if error.contains("has a damaged image") {
         "`shoal info` names the damaged image. Remove it with shoal rmi -f ID, so that it is fetched again".to_owned()
     } else if error.contains("/image/layers/") {
-        "the image's files are damaged. If a registry or another node has it, find it with `shoal images`, and \
-         remove it with shoal rmi -f ID, so that it is fetched again"
+        "the image's files are missing, so none of its services can start there. Run `systemctl restart shoald`, which \
+         keeps the containers running. The daemon then notices the damage, and fetches the image from its registry or \
+         another node"
             .to_owned()
     } else if error.contains("volume.json") {
         format!(

@@ -396,6 +396,10 @@ async fn an_unreadable_image_is_kept_until_it_is_repaired_or_removed() {
     );
     assert_eq!(fs::read(record.with_extension("damaged")).unwrap(), b"{");
 
+    fs::remove_dir_all(&layers[0]).unwrap();
+    with_image(scratch.path(), &image("web")).await;
+    assert!(layers[0].is_dir(), "pulling brings back the files of a layer");
+
     fs::remove_file(record.with_extension("damaged")).unwrap();
     fs::remove_dir_all(layers[0].parent().unwrap()).unwrap();
     open(scratch.path()).remove(id.0.short(), false).await.unwrap();
