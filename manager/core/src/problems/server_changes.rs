@@ -216,10 +216,14 @@ fn describe_run(tables: &Tables, job: &Service, onset: Timestamp) -> Option<(Str
         "This began after job {name} started at {}, and it still runs.",
         utc(began_at)
     );
+    let consequence = if job.spec.is_one_off() {
+        "If the job is a pre_start step, its release then fails, and the next deploy runs it again."
+    } else {
+        "Correct the job before you remove that label or deploy the stack again, because it may then run at once."
+    };
     let fix = format!(
         "{} shows what the job is doing. To stop it, run `shoal service update --label-add {STOPPED}=true {name}`. If \
-         the site still fails then, the job's last query goes on: restart the database. Correct the job before you \
-         remove that label or deploy the stack again, because it may then run at once.",
+         the site still fails then, the job's last query goes on: restart the database. {consequence}",
         logs_command(name)
     );
     Some((cause, fix))

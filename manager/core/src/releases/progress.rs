@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Condition, EntryStage, ReleaseFailure, RevisionEntry, RevisionState, Service, StackRevision, Task, TaskState,
-    Timestamp, UpdateState,
+    Condition, EntryStage, ReleaseFailure, RevisionEntry, RevisionState, Service, ServiceMode, StackRevision, Task,
+    TaskState, Timestamp, UpdateState,
 };
 
 use crate::limits::{PLACEMENT_SETTLE, PLACEMENT_WAIT};
@@ -37,9 +37,7 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
         (EntryStage::Waiting, _) => dependencies(tables, after),
         (EntryStage::Hook { index, job }, _) => {
             let step = format!("pre_start step {}/{}", index + 1, entry.hooks.len());
-            let job_state = tables
-                .service(job)
-                .map(|job| readiness(tables, job, Condition::Completed));
+            let job_state = tables.service(job).map(|job| of_hook(tables, job));
             match job_state {
                 Some(Readiness::Ready) => Readiness::Ready,
                 Some(Readiness::Pending(detail)) => Readiness::Pending(format!("{step}: {detail}")),
@@ -54,6 +52,16 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
         (EntryStage::Applied(_), None) => Readiness::Failed(failure(&entry.name, "it was removed")),
         (EntryStage::Blocked, _) => Readiness::Failed(failure(&entry.name, "it was not released")),
     }
+}
+
+/// Judges the job of a `pre_start` step. Any other service that has no task to run counts as ready.
+fn of_hook(tables: &Tables, job: &Service) -> Readiness {
+    let has_no_task = matches!(job.spec.mode, ServiceMode::ReplicatedJob { max_concurrent, total_completions }
+        if max_concurrent == 0 || total_completions == 0);
+    if job.spec.is_stopped() || has_no_task {
+        return Readiness::Failed(failure(&job.spec.name, "its job was stopped"));
+    }
+    readiness(tables, job, Condition::Completed)
 }
 
 /// Judges a service to which the release gave its spec at `since`.

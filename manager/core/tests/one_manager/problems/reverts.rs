@@ -254,6 +254,32 @@ fn a_failed_migration_is_announced_with_its_exit_code() {
     expect(&mut swarm, "failed with exit code 3.", "shoal up");
 }
 
+fn stop(swarm: &mut Swarm, name: &str) {
+    let stored = swarm.host.plane.tables().service_named(name).unwrap();
+    let request = ControlRequest::UpdateService {
+        service: stored.id,
+        version: stored.meta.version,
+        spec: Box::new(labelled("stopped", "true", stored.spec.clone())),
+        rollback: Rollback::No,
+    };
+    swarm.send(request);
+}
+
+#[test]
+fn a_stopped_migration_fails_its_release() {
+    let mut swarm = release_with_migration("web:2", "endless");
+    swarm.wait(10);
+    stop(&mut swarm, "shop_web-pre-start");
+    swarm.wait(30);
+    let tables = swarm.host.plane.tables();
+    let failure = tables.stack_revisions("shop").last().unwrap().failure.clone();
+    assert_eq!(failure.unwrap().reason, "pre_start step 1/1: its job was stopped");
+    assert_eq!(
+        tables.service_named("shop_web").unwrap().spec.task.container.image,
+        "web:1"
+    );
+}
+
 #[test]
 fn a_migration_that_outlasts_its_revert_explains_the_errors() {
     let mut swarm = release_with_migration("crash", "migrate");
