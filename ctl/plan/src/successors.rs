@@ -117,7 +117,8 @@ fn warn_of_second_writer(input: Input<'_>, new: &ServiceSpec, other: &ServiceSpe
     let target = &shared_mount(input, new, other)?.target;
     let fix = removal_advice(input, new, other);
     Some(format!(
-        "WARNING: {} and {} both write the data at {target}; {fix}",
+        "WARNING: {} and {} both write the data at {target}, which can corrupt a database; if each should have its own \
+         data, rename the volume or the path; {fix}",
         new.name, other.name
     ))
 }

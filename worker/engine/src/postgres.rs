@@ -4,8 +4,10 @@
 //! in another container, so both servers start and overwrite each other's commits.
 //!
 //! Other programs may share the directory, as backup tools do. [`data_user`] distinguishes them from servers.
+//! [`scripted`] finds a directory that only a start script knows.
 
 mod data_user;
+mod scripted;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,7 +15,7 @@ use crate::containers::Containers;
 use crate::ps::list_processes;
 use crate::threads::Threads;
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
-use data_user::{DataUser, SERVER};
+use data_user::{DataUser, SERVER, USUAL_DIRECTORIES};
 
 #[derive(Debug)]
 pub(crate) struct PostgresServers {
@@ -49,7 +51,7 @@ impl PostgresServers {
     /// until the container runs, or its start has failed. Requires the container's lock.
     pub(crate) async fn claim(&self, record: &ContainerRecord) -> Result<Option<Claim<'_>>, ContainerError> {
         let Some(user) = data_user(record) else {
-            return Ok(None);
+            return self.check_scripted(record).await.map(|()| None);
         };
         // Of two servers that start at once, only the later one sees the other, so exactly one is refused.
         let earlier = {
@@ -68,13 +70,27 @@ impl PostgresServers {
         Ok(Some(claim))
     }
 
+    async fn check_scripted(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
+        if !record.mounts.iter().any(|mount| mount.writable) {
+            return Ok(());
+        }
+        let sharers = scripted::sharers(record, self.containers.all());
+        if sharers.is_empty() {
+            return Ok(());
+        }
+        let record = record.clone();
+        self.threads
+            .run(&(), move |()| scripted::check(&record, &sharers))
+            .await
+    }
+
     fn starting(&self) -> MutexGuard<'_, Vec<String>> {
         self.starting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 fn data_user(record: &ContainerRecord) -> Option<DataUser> {
-    DataUser::of(&record.name, &record.config, &record.mounts)
+    DataUser::of(&record.name, &record.config, &record.mounts, &USUAL_DIRECTORIES)
 }
 
 /// Blocks on the file system.

@@ -111,6 +111,32 @@ fn a_one_off_task_does_not_repeat_a_start_script() {
 }
 
 #[test]
+fn a_directory_that_only_a_script_knows_has_one_server() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
+    let swarm = &databases.swarm;
+    let container = databases.container.replace("-e PGDATA=/data/db ", "");
+    let script = "export PGDATA=/data/$NAME; exec /shared/docker-entrypoint.sh postgres";
+    fs::write(swarm.directory().join("shared/start"), script).expect("failed to write the script");
+    let create = |name: &str, directory: &str| {
+        swarm.cli_ok(&format!(
+            "service create -d --name {name} -e NAME={directory} {container} sh /shared/start"
+        ));
+    };
+    create("db", "orders");
+    databases.query("db", "select");
+
+    create("staging", "orders");
+    databases.wait_for_text("explain staging", "because container db.");
+    assert_eq!(databases.starts_on(0), 1);
+    swarm.cli_ok("service rm staging");
+
+    create("other", "invoices");
+    databases.query("other", "select");
+}
+
+#[test]
 fn a_move_does_not_wait_for_a_second_server() {
     let swarm = Swarm::new(Client::Shoal, 1, 1);
     let registry = swarm.start_registry();

@@ -14,7 +14,7 @@ pub(super) const SERVER: &str = "postgres";
 const OFFICIAL_ENTRY_POINT: &str = "docker-entrypoint.sh";
 
 /// The data directories of the official image and of Bitnami's, for a script that sets `PGDATA` itself.
-const USUAL_DIRECTORIES: [&str; 2] = ["/var/lib/postgresql/data", "/bitnami/postgresql/data"];
+pub(super) const USUAL_DIRECTORIES: [&str; 2] = ["/var/lib/postgresql/data", "/bitnami/postgresql/data"];
 
 /// The official image's manual advises this subdirectory, and a script may choose it unseen.
 const USUAL_SUBDIRECTORY: &str = "pgdata";
@@ -58,7 +58,13 @@ pub(super) struct DataUser {
 }
 
 impl DataUser {
-    pub(super) fn of(container: &str, config: &ContainerConfig, mounts: &[MountPoint]) -> Option<Self> {
+    /// `script_paths` are the data directories that a script may choose, if the settings name none.
+    pub(super) fn of(
+        container: &str,
+        config: &ContainerConfig,
+        mounts: &[MountPoint],
+        script_paths: &[&str],
+    ) -> Option<Self> {
         if mounts.is_empty() {
             return None;
         }
@@ -75,7 +81,7 @@ impl DataUser {
         });
         let (mount, directory) = match from_option.or(from_variable) {
             Some(path) => on_host(path, mounts)?,
-            None => USUAL_DIRECTORIES.iter().find_map(|path| on_host(path, mounts))?,
+            None => script_paths.iter().find_map(|path| on_host(path, mounts))?,
         };
         let location = match &mount.name {
             Some(volume) => format!("volume {volume}"),
@@ -284,7 +290,7 @@ mod tests {
             cmd: words(command),
             ..ContainerConfig::default()
         };
-        DataUser::of("db", &config, &[mount]).unwrap()
+        DataUser::of("db", &config, &[mount], &USUAL_DIRECTORIES).unwrap()
     }
 
     fn conflict(new: &DataUser, running: &DataUser) -> bool {
@@ -341,7 +347,7 @@ mod tests {
             env: vec!["PGDATA=/v".to_owned()],
             ..ContainerConfig::default()
         };
-        let found = DataUser::of("db", &config, &[bind(Path::new("/srv"), "/v")]).unwrap();
+        let found = DataUser::of("db", &config, &[bind(Path::new("/srv"), "/v")], &USUAL_DIRECTORIES).unwrap();
         assert_eq!(found.program, Program::WrappedServer);
         assert_eq!(found.directory, Path::new("/srv/a"));
     }
