@@ -1,7 +1,6 @@
 //! Samples what the tasks of a failing site are doing: their CPU use, and the servers for which they wait. The leader
 //! selects the tasks, and no timer runs while it selects none.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -14,8 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::executor::task_of;
 use crate::limits::{
-    ACTIVITY_PAUSE_FACTOR, ACTIVITY_PERIOD, ACTIVITY_SAMPLES, ACTIVITY_TASKS_MAX, ACTIVITY_WAITS_MAX, BUSY_CPUS,
-    IDLE_CPUS,
+    ACTIVITY_PAUSE_FACTOR, ACTIVITY_PERIOD, ACTIVITY_SAMPLES, ACTIVITY_TASKS_MAX, BUSY_CPUS, IDLE_CPUS,
 };
 
 /// Runs until the future is dropped.
@@ -93,14 +91,15 @@ struct Sample {
     at: Instant,
     cpu_nanos: u64,
     is_paused: bool,
-    waits: BTreeSet<PeerWait>,
+    /// `None` if no client of the task waits.
+    waits: Option<BTreeSet<PeerWait>>,
 }
 
 impl Window {
     fn observe(&mut self, container: &ContainerUsage) {
         // A namespace that is shared, as with the host, has the sockets of other programs too.
         let has_own_network = container.network.is_some();
-        let mut waits = BTreeSet::new();
+        let mut waits = None;
         if has_own_network && let Some(namespace) = &container.record.network.namespace {
             match self.observer.observe(namespace) {
                 Ok(found) => waits = found,
@@ -130,7 +129,7 @@ impl Window {
         Some(TaskActivity {
             task,
             load: self.load()?,
-            waits: self.frequent_waits(),
+            wait: self.main_wait(),
         })
     }
 
@@ -150,15 +149,15 @@ impl Window {
         })
     }
 
-    fn frequent_waits(&self) -> Vec<PeerWait> {
+    /// Returns the most frequent wait, if it was seen in at least half of the samples in which a client waited.
+    fn main_wait(&self) -> Option<PeerWait> {
+        let relevant: Vec<&BTreeSet<PeerWait>> = self.samples.iter().flat_map(|sample| &sample.waits).collect();
         let mut counts: BTreeMap<PeerWait, usize> = BTreeMap::new();
-        for wait in self.samples.iter().flat_map(|sample| &sample.waits) {
+        for wait in relevant.iter().copied().flatten() {
             *counts.entry(*wait).or_default() += 1;
         }
-        let mut waits: Vec<PeerWait> = counts.keys().copied().collect();
-        waits.sort_by_key(|wait| Reverse(counts[wait]));
-        waits.truncate(ACTIVITY_WAITS_MAX);
-        waits
+        let (wait, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+        (count * 2 >= relevant.len()).then_some(wait)
     }
 }
 
@@ -185,16 +184,17 @@ mod tests {
                     at: began + Duration::from_secs(seconds),
                     cpu_nanos,
                     is_paused: false,
-                    waits: waits.iter().copied().collect(),
+                    waits: Some(waits.iter().copied().collect()),
                 });
             }
             let activity = window.activity(TaskId::from_random(1))?;
-            Some((activity.load, activity.waits))
+            Some((activity.load, activity.wait))
         };
         assert_eq!(after(2, 900, &[database]), None);
-        let both = vec![PeerWait::NameLookup, database];
-        assert_eq!(after(5, 900, &[PeerWait::NameLookup]), Some((TaskLoad::Busy, both)));
-        assert_eq!(after(30, 100, &[database]), Some((TaskLoad::Moderate, vec![database])));
-        assert_eq!(after(30, 1, &[]), Some((TaskLoad::Idle, Vec::new())));
+        let lookup = PeerWait::NameLookup;
+        assert_eq!(after(5, 900, &[lookup]), Some((TaskLoad::Busy, Some(lookup))));
+        assert_eq!(after(30, 100, &[database]), Some((TaskLoad::Moderate, Some(database))));
+        assert_eq!(after(20, 100, &[]), Some((TaskLoad::Moderate, None)));
+        assert_eq!(after(30, 1, &[]), Some((TaskLoad::Idle, None)));
     }
 }

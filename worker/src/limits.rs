@@ -253,8 +253,6 @@ pub(crate) const ACTIVITY_PAUSE_FACTOR: u32 = 10;
 pub(crate) const ACTIVITY_SAMPLES: std::ops::RangeInclusive<usize> = 4..=30;
 /// The tasks that a node samples. For each, the kernel walks through the sockets of the whole host.
 pub(crate) const ACTIVITY_TASKS_MAX: usize = 20;
-/// The waits that are reported for one task. An alert describes only one, and names the others.
-pub(crate) const ACTIVITY_WAITS_MAX: usize = 3;
 /// A task is busy from this average use of CPUs. It is well below 1, because an overloaded host gives it less.
 pub(crate) const BUSY_CPUS: f64 = 0.3;
 /// A task is idle below this average use of CPUs, which leaves room for health checks and new connections.

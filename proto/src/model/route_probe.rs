@@ -36,6 +36,9 @@ pub struct ProbeFinding {
     /// `SERVICE.SLOT` of the last task that was tried. It is empty if none was.
     pub task: String,
     pub fault: ProbeFault,
+    /// The probe took long enough for the task to have waited for another server.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_late: bool,
 }
 
 /// Whether a route has passed or failed its probes during a release. A route that has done neither yet has no verdict.

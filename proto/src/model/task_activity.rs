@@ -11,8 +11,8 @@ use super::TaskId;
 pub struct TaskActivity {
     pub task: TaskId,
     pub load: TaskLoad,
-    /// What the task has waited for while its own clients waited, the most frequent first.
-    pub waits: Vec<PeerWait>,
+    /// What the task has mostly waited for while its own clients waited.
+    pub wait: Option<PeerWait>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,7 @@
 //! Finds the servers for which a container waits, from the state of its sockets. No traffic is read.
 //!
-//! Many programs wait all the time, as for a queue, and an idle connection may end with a message that needs no answer.
-//! A wait therefore counts only while one of the container's own clients waits, and only if it began after that
-//! client's request.
+//! Many programs wait all the time in the background, as for a queue, and an idle connection may end with a message that
+//! needs no answer. A wait therefore counts only if it can explain why the container's own clients wait.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,37 +27,47 @@ pub struct WaitObserver {
 }
 
 impl WaitObserver {
-    /// Returns the present waits in the namespace mounted at `namespace`. It blocks while the kernel lists the sockets.
+    /// Returns the present waits in the namespace mounted at `namespace`, or `None` if no client waits. It blocks while
+    /// the kernel lists the sockets.
     ///
     /// # Errors
     /// Fails if the namespace is gone or the kernel lacks `sock_diag`.
-    pub fn observe(&mut self, namespace: &Path) -> io::Result<BTreeSet<PeerWait>> {
+    pub fn observe(&mut self, namespace: &Path) -> io::Result<Option<BTreeSet<PeerWait>>> {
         Sockets::read(namespace).map(|sockets| self.waits(&sockets))
     }
 
-    fn waits(&mut self, sockets: &Sockets) -> BTreeSet<PeerWait> {
+    fn waits(&mut self, sockets: &Sockets) -> Option<BTreeSet<PeerWait>> {
         let has_slow_lookup = self.has_slow_lookup(sockets);
         let (incoming, outgoing): (Vec<&TcpConnection>, Vec<&TcpConnection>) = sockets
             .tcp
             .iter()
-            .filter(|connection| !connection.peer.ip().is_loopback())
+            .filter(|connection| connection.has_owner && !connection.peer.ip().is_loopback())
             .partition(|connection| sockets.listening.contains(&connection.local_port));
+        let clients: Vec<Duration> = incoming.into_iter().filter_map(client_wait).collect();
+        let longest = *clients.iter().max()?;
+
         let mut waits = BTreeSet::new();
-        let Some(longest) = incoming.into_iter().filter_map(client_wait).max() else {
-            return waits;
-        };
+        let mut seen = BTreeSet::new();
         for connection in outgoing {
-            if connection.is_connecting {
-                waits.insert(PeerWait::Connection(connection.peer));
-            } else if awaits_answer(connection) && (WAIT_MIN..=longest + WAIT_MIN).contains(&connection.since_data_sent)
-            {
-                waits.insert(PeerWait::Answer(connection.peer));
+            let age = connection.since_data_sent;
+            let (wait, began_with_first_client) = if connection.is_connecting {
+                (PeerWait::Connection(connection.peer), false)
+            } else if awaits_answer(connection) && (WAIT_MIN..=longest + WAIT_MIN).contains(&age) {
+                (PeerWait::Answer(connection.peer), age + WAIT_MIN >= longest)
+            } else {
+                continue;
+            };
+            // Several clients wait on several connections, or queue behind the first. One connection among many
+            // clients is otherwise taken for background work.
+            let is_repeated = !seen.insert(wait);
+            if clients.len() == 1 || is_repeated || began_with_first_client {
+                waits.insert(wait);
             }
         }
         if has_slow_lookup {
             waits.insert(PeerWait::NameLookup);
         }
-        waits
+        Some(waits)
     }
 
     /// Returns whether a new DNS socket has stayed open since the previous observation.
@@ -112,6 +121,7 @@ mod tests {
         TcpConnection {
             local_port: 40000,
             peer: server(),
+            has_owner: true,
             is_connecting: false,
             since_data_sent: Duration::from_millis(sent),
             since_data_received: Duration::from_millis(received),
@@ -148,8 +158,30 @@ mod tests {
         ] {
             let mut sockets = with_waiting_client();
             sockets.tcp.push(connection);
-            let waits = WaitObserver::default().waits(&sockets);
+            let waits = WaitObserver::default().waits(&sockets).unwrap();
             assert_eq!(waits.contains(&PeerWait::Answer(server())), is_wait, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_single_connection_among_several_clients_is_background_work() {
+        let connecting = TcpConnection {
+            is_connecting: true,
+            ..outgoing(0, 0, 0)
+        };
+        let poll = outgoing(2000, 60_000, 1960);
+        for (case, connections, is_wait) in [
+            ("a long poll", vec![poll], false),
+            ("a blocked connection", vec![connecting], false),
+            ("a query for each client", vec![poll, poll], true),
+            ("a connection for each client", vec![connecting, connecting], true),
+            ("the first client's query", vec![outgoing(4990, 60_000, 4950)], true),
+        ] {
+            let mut sockets = with_waiting_client();
+            sockets.tcp.push(sockets.tcp[0]);
+            sockets.tcp.extend(connections);
+            let waits = WaitObserver::default().waits(&sockets).unwrap();
+            assert_eq!(!waits.is_empty(), is_wait, "{case}");
         }
     }
 
@@ -157,7 +189,7 @@ mod tests {
     fn nothing_counts_while_no_client_waits() {
         let mut sockets = with_waiting_client();
         sockets.tcp = vec![outgoing(4000, 60_000, 3960)];
-        assert_eq!(WaitObserver::default().waits(&sockets), BTreeSet::new());
+        assert_eq!(WaitObserver::default().waits(&sockets), None);
     }
 
     #[test]
@@ -167,7 +199,7 @@ mod tests {
             let mut sockets = with_waiting_client();
             let resolver = SocketAddr::from((ResolverPorts::ADDRESS, DNS_PORT));
             sockets.udp = inodes.iter().map(|inode| (*inode, resolver)).collect();
-            observer.waits(&sockets).contains(&PeerWait::NameLookup)
+            observer.waits(&sockets).unwrap().contains(&PeerWait::NameLookup)
         };
         assert!(!is_slow(&[1]));
         assert!(!is_slow(&[1, 2]));

@@ -201,5 +201,8 @@ pub(crate) const ROUTE_PROBE_BODY_BYTES: usize = 64 << 10;
 /// A probe that is redirected more often is in a loop. Browsers have the same limit.
 pub(crate) const ROUTE_PROBE_REDIRECTS_MAX: usize = 20;
 
+/// A probe that fails after this time may have waited for another server. Nodes do not see shorter waits.
+pub(crate) const ROUTE_PROBE_LATE: Duration = Duration::from_secs(1);
+
 /// The failing and slow routes that a node reports. The leader accepts no more.
 pub(crate) const ROUTE_PROBE_FINDINGS_MAX: usize = 1000;

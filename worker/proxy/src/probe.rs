@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::body::Body;
 use crate::forward::Forward;
 use crate::forward_auth::AuthRequest;
-use crate::limits::{ATTEMPTS_MAX, AUTH_TIME, ROUTE_PROBE_BODY_BYTES, ROUTE_PROBE_REDIRECTS_MAX};
+use crate::limits::{ATTEMPTS_MAX, AUTH_TIME, ROUTE_PROBE_BODY_BYTES, ROUTE_PROBE_LATE, ROUTE_PROBE_REDIRECTS_MAX};
 use crate::matched::Matched;
 use crate::middleware;
 use crate::page::Answer;
@@ -44,6 +44,7 @@ pub(crate) async fn run(table: Arc<Table>, rule: Arc<Rule>, turn: usize) -> Opti
             url: rule.route.to_string(),
             task: String::new(),
             fault: ProbeFault::NoSignInService,
+            is_late: false,
         });
     }
     let url = first_url(&rule, probe)?;
@@ -62,6 +63,7 @@ pub(crate) async fn run(table: Arc<Table>, rule: Arc<Rule>, turn: usize) -> Opti
             url: rule.route.to_string(),
             task,
             fault: ProbeFault::NoSignInService,
+            is_late: false,
         });
     }
     let mut record = new_record();
@@ -79,6 +81,7 @@ pub(crate) async fn run(table: Arc<Table>, rule: Arc<Rule>, turn: usize) -> Opti
         url: rule.route.to_string(),
         task: record.task.map(|task| task.name.clone()).unwrap_or_default(),
         fault,
+        is_late: record.start.elapsed() >= ROUTE_PROBE_LATE,
     })
 }
 

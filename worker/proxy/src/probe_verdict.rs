@@ -85,6 +85,7 @@ mod tests {
                 url: String::new(),
                 task: String::new(),
                 fault,
+                is_late: false,
             });
             probes.add(finding.as_ref(), now);
         }

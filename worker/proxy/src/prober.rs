@@ -158,6 +158,7 @@ impl ProbedRoute {
             url: url.to_owned(),
             task: String::new(),
             fault: ProbeFault::Connection,
+            is_late: false,
         };
         if let Some(probes) = &mut self.for_release {
             probes.add(Some(&finding), now);
@@ -221,6 +222,7 @@ mod tests {
                 url: String::new(),
                 task: String::new(),
                 fault,
+                is_late: false,
             });
             route.finish(outcome, 0);
             assert_eq!(route.reported.as_ref().map(|finding| finding.fault), expected);

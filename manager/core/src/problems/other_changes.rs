@@ -5,6 +5,7 @@ use shoal_proto::model::{Activity, Node, Service, Task, TaskState, Timestamp, sh
 use shoal_syntax::label::COMPOSE_CONTAINER;
 
 use super::check::sentence;
+use super::task_fixes::logs_command;
 use crate::constraint::first_unmet;
 use crate::explain::remedies::in_compose_file;
 use crate::limits::{RESTORE_ERRORS_LEAD, ROUTE_DOWN_DELAY, ROUTE_RELEASE_PROVEN, SLOW_START};
@@ -94,9 +95,9 @@ pub(super) fn replaced_container(tables: &Tables, service: &Service, since: Time
     );
     let container = short_container_id(earlier.id);
     let fix = format!(
-        "On {}, `shoal diff {container}` lists those files. Fetch what the program needs with shoal cp {container}:PATH ., \
-         and add it to the image or a volume. Do that before a restart, which may remove the earlier container.",
-        node_name(tables, earlier.node?)
+        "If {} names such a file, fetch it with shoal cp {container}:PATH . and add it to the image or a volume. Do \
+         that before a restart, which may remove the earlier container.",
+        logs_command(&service.spec.name)
     );
     Some((cause, fix))
 }

@@ -14,6 +14,10 @@ use crate::store::mounts::writes_local_data;
 /// A route whose probe fails or is slow.
 pub(super) struct FailingProbe {
     pub(super) fault: ProbeFault,
+    /// The name of the task that it has asked.
+    pub(super) task: String,
+    /// The task has answered with an error at once, so it has waited for nothing.
+    pub(super) has_failed_fast: bool,
     pub(super) cause: String,
     /// The last resort, in sentences that each begin with a space. It is empty unless the service runs on several nodes.
     pub(super) node_advice: String,
@@ -50,6 +54,8 @@ pub(super) fn failing(check: &mut Check<'_>, service: &Service, url: &str) -> Op
         }
         return Some(FailingProbe {
             fault: finding.fault,
+            task: finding.task.clone(),
+            has_failed_fast: matches!(finding.fault, ProbeFault::Status(_)) && !finding.is_late,
             cause,
             node_advice,
         });

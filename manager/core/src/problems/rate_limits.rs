@@ -17,6 +17,9 @@ use crate::store::Tables;
 /// The factor by which the advice raises a limit. The rate that the visitors need is unknown.
 const RAISE_FACTOR: u32 = 10;
 
+/// A visitor can load a page with many files at once, but a crawler gets only one request a second.
+const SUGGESTED_RATE_LIMIT: &str = "60/1m";
+
 pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str) {
     let tables = check.tables;
     let Some((percent, node)) = highest_share(check, url) else {
@@ -93,4 +96,13 @@ fn for_program(service: &Service) -> (String, String) {
         logs_command(name)
     );
     (cause, fix)
+}
+
+/// Returns the advice for a site that a single client may overload.
+pub(super) fn for_one_client(service: &Service, url: &str) -> String {
+    format!(
+        "If `shoal route logs {}` shows that one client sends most of the requests, limit each client {}.",
+        service.spec.name,
+        set_option(service, url, ROUTE_RATE_LIMIT, SUGGESTED_RATE_LIMIT)
+    )
 }

@@ -9,6 +9,7 @@ use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence}
 use super::dependencies::{Dependencies, needed_in_stack, removed_dependency, removed_external, without_tasks};
 use super::disks;
 use super::other_changes::{change_before, replaced_container};
+use super::probes::FailingProbe;
 use super::reverts::incomplete_revert;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
@@ -40,9 +41,10 @@ pub(super) fn likely_cause(
     service: &Service,
     url: &str,
     dependencies: &Dependencies<'_>,
-    fault: Option<ProbeFault>,
+    probe: Option<&FailingProbe>,
 ) -> (String, String) {
     let tables = check.tables;
+    let fault = probe.map(|probe| probe.fault);
     // The stack's viewers must not learn the names of other stacks' services, unless its own spec has them.
     let is_in_stack = |other: &&Service| other.spec.stack() == service.spec.stack();
     let mut declared = dependencies.declared.iter().copied().filter(is_in_stack);
@@ -56,7 +58,7 @@ pub(super) fn likely_cause(
     if let Some(found) = awaited_stop(check, service) {
         return found;
     }
-    let activity = activity(check, service, dependencies);
+    let activity = activity(check, service, url, dependencies, probe);
     if let Activity::Paused(cause, fix) = activity {
         return (cause, fix);
     }

@@ -8,6 +8,7 @@ use shoal_syntax::label::{ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE
 use super::check::sentence;
 use super::dependencies::{Dependencies, needed_in_stack};
 use super::probes::has_task_tls;
+use super::rate_limits::for_one_client;
 use super::route_labels::set_option;
 use super::sign_in::sign_in_of;
 use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
@@ -23,9 +24,6 @@ use crate::volumes::advice::for_damaged_files;
 
 /// The highest value that `shoal.route.probe-slow` accepts.
 const PROBE_SLOW_SECONDS_MAX: u64 = 300;
-
-/// A visitor can load a page with many files at once, but a crawler gets only one request a second.
-const SUGGESTED_RATE_LIMIT: &str = "60/1m";
 
 const FORBIDDEN: u16 = 403;
 
@@ -139,9 +137,8 @@ pub(super) fn for_busy_site(service: &Service, url: &str) -> (String, String) {
     let name = &service.spec.name;
     let cause = "The program is busy: it gets too many requests, or one of them keeps it computing.";
     let fix = format!(
-        "`shoal route logs {name}` shows the requests and their clients. If one client sends most of them, limit each \
-         client {}. If there are many, add replicas. If there are few requests, restart it with {}.",
-        set_option(service, url, ROUTE_RATE_LIMIT, SUGGESTED_RATE_LIMIT),
+        "{} If there are many clients, add replicas. If there are few requests, restart it with {}.",
+        for_one_client(service, url),
         restart_command(name)
     );
     (cause.to_owned(), fix)

@@ -111,7 +111,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let (cause, fix) = outage.unwrap_or_else(|| {
         let (hint, advice) = match short_timeout(check, service, url) {
             Some(found) if has_slow_probe && fault.is_none() => found,
-            Some(_) | None => likely_cause(check, service, url, &dependencies, fault),
+            Some(_) | None => likely_cause(check, service, url, &dependencies, probe.as_ref()),
         };
         let advice = advice + probe.as_ref().map_or("", |probe| &probe.node_advice);
         (format!("{symptom} {hint}"), with_details(&advice, service, url))

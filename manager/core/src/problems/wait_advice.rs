@@ -1,12 +1,12 @@
 //! Gives the cause and the fix for a site that waits for a server. The fix concerns the end of the chain that `waits`
 //! has found.
 
-use std::net::SocketAddr;
-
 use shoal_proto::model::{PeerWait, Service, TaskLoad, short_container_id};
 
 use super::check::Check;
 use super::dependencies::Dependencies;
+use super::probes::FailingProbe;
+use super::rate_limits::for_one_client;
 use super::task_fixes::{logs_command, restart_command};
 use super::waits::{Link, Peer, chain, peer_at};
 use crate::names::{node_name, task_name};
@@ -25,16 +25,25 @@ pub(super) enum Activity {
     Unknown,
 }
 
-pub(super) fn activity(check: &Check<'_>, site: &Service, dependencies: &Dependencies<'_>) -> Activity {
+pub(super) fn activity(
+    check: &Check<'_>,
+    site: &Service,
+    url: &str,
+    dependencies: &Dependencies<'_>,
+    probe: Option<&FailingProbe>,
+) -> Activity {
+    if probe.is_some_and(|probe| probe.has_failed_fast) {
+        return Activity::Unknown;
+    }
     let tables = check.tables;
-    let links = chain(tables, check.observed, site);
+    let links = chain(tables, check.observed, site, probe.map(|probe| probe.task.as_str()));
     let Some(last) = links.last() else {
         return Activity::Unknown;
     };
     let mut causes = Vec::new();
     let mut fix = None;
     for link in &links {
-        let Some(wait) = link.main_wait() else { continue };
+        let Some(wait) = link.wait() else { continue };
         let (clause, advice) = describe_wait(tables, link, wait, dependencies);
         causes.push(format!(
             "Task {} on {} {clause}.",
@@ -54,12 +63,18 @@ pub(super) fn activity(check: &Check<'_>, site: &Service, dependencies: &Depende
         (TaskLoad::Busy, None) => Activity::Busy,
         (TaskLoad::Idle | TaskLoad::Moderate, None) => Activity::Unknown,
         (load, Some(fix)) => {
-            if last.main_wait().is_none() {
+            let mut fixes = vec![fix];
+            if last.wait().is_none() {
                 causes.extend(describe_server(&name, load));
+                if load == TaskLoad::Busy {
+                    fixes.push(for_one_client(site, url));
+                }
             }
             let restart = restart_command(&site.spec.name);
-            let fix = format!("{fix} If the site does not recover after that, restart it with {restart}.");
-            Activity::Waiting(causes.join(" "), fix)
+            fixes.push(format!(
+                "If that server works and the site still does not, the site itself hangs: restart it with {restart}."
+            ));
+            Activity::Waiting(causes.join(" "), fixes.join(" "))
         }
     }
 }
@@ -133,8 +148,8 @@ fn describe_wait(
                 .to_owned(),
         ),
         Peer::Outside => (
-            format!("{symptom} {address}. That server is down, or a firewall drops the packets"),
-            for_unreachable_address(address, &host),
+            format!("{symptom} {address}. That server is down, or a firewall or a route keeps the packets from it"),
+            for_unreachable_address(&host),
         ),
     }
 }
@@ -147,10 +162,10 @@ fn for_slow_server(name: &str, port: u16) -> String {
             logs_command(name)
         );
     }
-    let query = "select pid, state, wait_event_type, query from pg_stat_activity";
+    let query = "select pid, pg_blocking_pids(pid), state, query from pg_stat_activity";
     format!(
         "List its queries with `shoal service exec {name} sh -c 'psql -U ${{POSTGRES_USER:-postgres}} postgres -c \
-         \"{query}\"'`. Give a slow query an index. To end the session that holds a lock, run that command with select \
+         \"{query}\"'`. Give a slow query an index. To end a session that blocks others, run that command with select \
          pg_terminate_backend(PID). If the database hangs, restart it with {restart}."
     )
 }
@@ -163,13 +178,11 @@ fn for_unreachable_server(name: &str) -> String {
     )
 }
 
-fn for_unreachable_address(address: SocketAddr, host: &str) -> String {
+fn for_unreachable_address(host: &str) -> String {
     format!(
-        "On {host}, try `nc -vz -w 5 {} {}`. If that connects, or works only on other machines, find the rule that \
-         drops the packets with `nft list ruleset` on {host}, or in your provider's firewall. Otherwise check that \
-         address, and start its server.",
-        address.ip(),
-        address.port()
+        "If other machines cannot reach it either, check that address, and start its server. Otherwise look on {host} \
+         for the rule that drops the packets, with `nft list ruleset`, or diverts them, with `ip rule` and `ip route`. \
+         Also check your provider's firewall."
     )
 }
 

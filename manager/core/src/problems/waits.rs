@@ -10,6 +10,7 @@ use shoal_proto::model::{PeerWait, Service, ServiceId, Task, TaskActivity, TaskL
 
 use super::check::Observations;
 use crate::limits::{OBSERVED_SERVICES_MAX, WAIT_CHAIN_MAX};
+use crate::names::task_name;
 use crate::predicates::is_live;
 use crate::store::Tables;
 
@@ -31,17 +32,23 @@ pub(super) enum Peer<'a> {
 }
 
 impl Link<'_> {
-    /// Returns the most frequent wait. A paused task waits for nothing.
-    pub(super) fn main_wait(&self) -> Option<PeerWait> {
+    /// A paused task waits for nothing.
+    pub(super) fn wait(&self) -> Option<PeerWait> {
         if self.activity.load == TaskLoad::Paused {
             return None;
         }
-        self.activity.waits.first().copied()
+        self.activity.wait
+    }
+
+    /// Orders the tasks of one service by how well they explain a failure.
+    fn rank(&self) -> (bool, bool, bool) {
+        let load = self.activity.load;
+        (load == TaskLoad::Paused, self.wait().is_some(), load == TaskLoad::Busy)
     }
 
     /// Returns the service of the same stack for which the task waits.
     fn server<'t>(&self, tables: &'t Tables) -> Option<&'t Service> {
-        let address = match self.main_wait()? {
+        let address = match self.wait()? {
             PeerWait::Connection(address) | PeerWait::Answer(address) => address,
             PeerWait::NameLookup => return None,
         };
@@ -52,18 +59,24 @@ impl Link<'_> {
     }
 }
 
-/// Returns a task of the site, and then a task of each service for which the previous one waits. The chain ends before
-/// a service that has no report yet.
-pub(super) fn chain<'a>(tables: &'a Tables, observed: &'a Observations, site: &'a Service) -> Vec<Link<'a>> {
+/// Returns a task of the site, and then a task of each service for which the previous one waits. The chain begins with
+/// the task that a probe has asked, if there is one, and ends before a service that has no report yet.
+pub(super) fn chain<'a>(
+    tables: &'a Tables,
+    observed: &'a Observations,
+    site: &'a Service,
+    probed_task: Option<&str>,
+) -> Vec<Link<'a>> {
+    let mut candidates = reported_tasks(tables, observed, site);
+    candidates.retain(|link| probed_task.is_none_or(|name| task_name(link.task) == name));
     let mut links: Vec<Link<'_>> = Vec::new();
-    let mut next = Some(site);
-    while let Some(service) = next
-        && links.len() < WAIT_CHAIN_MAX
-        && links.iter().all(|link| link.service.id != service.id)
-        && let Some(link) = most_affected_task(tables, observed, service)
-    {
+    while let Some(link) = candidates.into_iter().max_by_key(Link::rank) {
         links.push(link);
-        next = link.server(tables);
+        let Some(server) = link.server(tables) else { break };
+        if links.len() == WAIT_CHAIN_MAX || links.iter().any(|earlier| earlier.service.id == server.id) {
+            break;
+        }
+        candidates = reported_tasks(tables, observed, server);
     }
     links
 }
@@ -74,20 +87,22 @@ pub(super) fn services_to_observe(
     observed: &Observations,
     sites: BTreeSet<&str>,
 ) -> BTreeSet<ServiceId> {
+    let sites = sites.into_iter().filter_map(|name| tables.service_named(name));
+    let mut next: Vec<&Service> = sites.map(AsRef::as_ref).collect();
     let mut services = BTreeSet::new();
-    for site in sites.into_iter().filter_map(|name| tables.service_named(name)) {
-        if services.len() + WAIT_CHAIN_MAX >= OBSERVED_SERVICES_MAX {
-            break;
+    for _ in 0..WAIT_CHAIN_MAX {
+        for service in std::mem::take(&mut next) {
+            if services.len() < OBSERVED_SERVICES_MAX && services.insert(service.id) {
+                let links = reported_tasks(tables, observed, service);
+                next.extend(links.iter().filter_map(|link| link.server(tables)));
+            }
         }
-        services.insert(site.id);
-        let links = chain(tables, observed, site);
-        let servers = links.iter().filter_map(|link| link.server(tables));
-        services.extend(servers.map(|server| server.id));
     }
     services
 }
 
-fn most_affected_task<'a>(tables: &'a Tables, observed: &'a Observations, service: &'a Service) -> Option<Link<'a>> {
+/// Returns the service's running tasks whose activity is known.
+fn reported_tasks<'a>(tables: &'a Tables, observed: &'a Observations, service: &'a Service) -> Vec<Link<'a>> {
     let running = tables
         .service_tasks(service.id)
         .filter(|task| is_live(task) && task.status.state == TaskState::Running);
@@ -100,14 +115,7 @@ fn most_affected_task<'a>(tables: &'a Tables, observed: &'a Observations, servic
             activity,
         })
     });
-    links.max_by_key(|link| {
-        let load = link.activity.load;
-        (
-            load == TaskLoad::Paused,
-            link.main_wait().is_some(),
-            load == TaskLoad::Busy,
-        )
-    })
+    links.collect()
 }
 
 /// Looks an address up on the client's networks. It may be a task's, or a virtual IP that is translated after the socket.

@@ -1293,6 +1293,7 @@ fn a_site_that_times_out_names_its_cpu_limit() {
             url: SITE.to_owned(),
             task: "web.1".to_owned(),
             fault: ProbeFault::Timeout,
+            is_late: false,
         }],
         ..HealthReport::default()
     });
@@ -1385,6 +1386,7 @@ fn a_probed_site_has_one_problem_that_grows_from_slow_to_critical() {
             url: url.to_owned(),
             task: "web.1".to_owned(),
             fault,
+            is_late: false,
         });
         swarm.report(HealthReport {
             route_probes: findings.to_vec(),

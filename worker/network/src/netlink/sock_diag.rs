@@ -137,6 +137,8 @@ pub(crate) struct Sockets {
 pub(crate) struct TcpConnection {
     pub(crate) local_port: u16,
     pub(crate) peer: SocketAddr,
+    /// A process has it. A connection has no owner before it is accepted, or after it is closed.
+    pub(crate) has_owner: bool,
     /// It has repeated its SYN, and has no reply.
     pub(crate) is_connecting: bool,
     /// The kernel counts these three times in jiffies, and from the handshake if the event has not occurred.
@@ -153,8 +155,7 @@ impl Sockets {
         let mut channel = Channel::open_inside(namespace, NETLINK_SOCK_DIAG)?;
         let mut sockets = Self::default();
         for family in [libc::AF_INET as u8, libc::AF_INET6 as u8] {
-            let states = LISTENING | 1 << SYN_SENT | 1 << ESTABLISHED | 1 << CLOSE_WAIT;
-            let request = SocketMessage::list_request(family, libc::IPPROTO_TCP as u8, states);
+            let request = SocketMessage::list_request(family, libc::IPPROTO_TCP as u8, LISTENING | CONNECTED);
             for socket in channel.dump(request.with_tcp_info())? {
                 if socket.state() == Some(LISTEN) {
                     sockets.listening.extend(socket.local().map(|(_, port)| port));
@@ -209,9 +210,7 @@ const SOCK_DESTROY: u16 = 21;
 const CONNECTED: u32 = 0xfff & !(1 << 10 | 1 << 7 | 1 << 6 | 1);
 const LISTENING: u32 = 1 << LISTEN;
 /// TCP states.
-const ESTABLISHED: u8 = 1;
 const SYN_SENT: u8 = 2;
-const CLOSE_WAIT: u8 = 8;
 const LISTEN: u8 = 10;
 
 impl SocketMessage {
@@ -264,6 +263,7 @@ impl SocketMessage {
         Some(TcpConnection {
             local_port,
             peer: self.peer_with_port()?,
+            has_owner: self.inode()? != 0,
             is_connecting: self.state()? == SYN_SENT && *self.bytes.get(RETRANSMISSIONS)? > 0,
             since_data_sent: time(LAST_DATA_SENT)?,
             since_data_received: time(LAST_DATA_RECEIVED)?,

@@ -195,13 +195,14 @@ async fn a_wait_for_a_server_is_seen_until_it_answers() {
     let mut query = within(namespace, || TcpStream::connect(address).unwrap());
     let site_address = (query.local_addr().unwrap().ip(), site.local_addr().unwrap().port());
     let mut visitor = within(&host.namespace, || TcpStream::connect(site_address).unwrap());
+    let _request = site.accept().unwrap();
     visitor.write_all(b"request").unwrap();
     query.write_all(b"query").unwrap();
 
     let mut observer = WaitObserver::default();
     let mut await_waits = |expected: &[PeerWait]| {
         let begin = Instant::now();
-        while !observer.observe(namespace).unwrap().iter().eq(expected) {
+        while observer.observe(namespace).unwrap() != Some(expected.iter().copied().collect()) {
             assert!(begin.elapsed() < Duration::from_secs(10), "{expected:?}");
         }
     };

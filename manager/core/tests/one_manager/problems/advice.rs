@@ -85,6 +85,7 @@ fn earlier_slowness_does_not_clear_a_release() {
             url: SITE.to_owned(),
             task: "web.1".to_owned(),
             fault,
+            is_late: false,
         });
         swarm.report(report);
     };
@@ -112,6 +113,7 @@ fn a_redirect_loop_names_the_route_s_own_redirect_and_the_forwarded_header() {
                 url: SITE.to_owned(),
                 task: "web.1".to_owned(),
                 fault: ProbeFault::Status(301),
+                is_late: false,
             }],
             ..HealthReport::default()
         });
@@ -242,6 +244,7 @@ fn a_task_that_fails_its_tls_handshake_is_not_restarted() {
             url: SITE.to_owned(),
             task: "web.1".to_owned(),
             fault: ProbeFault::Connection,
+            is_late: false,
         }],
         ..HealthReport::default()
     });
@@ -291,6 +294,7 @@ fn a_probe_names_the_node_of_a_failing_replica() {
             url: SITE.to_owned(),
             task: format!("web.{slot}"),
             fault: ProbeFault::Status(500),
+            is_late: false,
         }],
         ..HealthReport::default()
     });

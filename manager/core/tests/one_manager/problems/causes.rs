@@ -149,6 +149,7 @@ fn only_a_hang_gets_a_restart_first() {
             url: SITE.to_owned(),
             task: "web.1".to_owned(),
             fault,
+            is_late: false,
         });
         swarm.report(report);
         expect(&mut swarm, cause, command);
@@ -183,6 +184,7 @@ fn a_recent_update_leaves_a_hung_site_its_restart() {
             url: SITE.to_owned(),
             task: "web.1".to_owned(),
             fault: ProbeFault::Timeout,
+            is_late: false,
         });
         swarm.report(report);
         expect(&mut swarm, "changed environment", command);
@@ -290,6 +292,7 @@ fn a_slow_site_gets_a_short_timeout() {
         url: SITE.to_owned(),
         task: "web.1".to_owned(),
         fault: ProbeFault::Slow,
+        is_late: false,
     });
     swarm.report(report);
     swarm.wait(330);
@@ -584,6 +587,7 @@ fn the_sign_in_service_of_two_stacks_hangs() {
             url: url.to_owned(),
             task: "site.1".to_owned(),
             fault: ProbeFault::NoSignInService,
+            is_late: false,
         });
     }
     swarm.report(report);

@@ -44,6 +44,7 @@ fn report_throttled(swarm: &mut Swarm, fault: ProbeFault) {
             url: SITE.to_owned(),
             task: "web.1".to_owned(),
             fault,
+            is_late: false,
         }],
         ..HealthReport::default()
     });
@@ -513,6 +514,7 @@ fn a_slow_site_names_the_release_of_its_backend() {
             url: SITE.to_owned(),
             task: "shop_web.1".to_owned(),
             fault: ProbeFault::Slow,
+            is_late: false,
         }],
         ..HealthReport::default()
     });
@@ -603,8 +605,12 @@ fn a_site_that_fails_in_a_new_container_is_shown_the_earlier_one() {
     });
     swarm.wait(30);
     report_throttled(&mut swarm, ProbeFault::Status(500));
-    let command = format!("shoal diff {}", short_container_id(first));
-    expect(&mut swarm, "got a new container", &command);
+    expect(&mut swarm, "got a new container", "shoal service logs --tail 20 web");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(
+        fix.contains(&format!("shoal cp {}:", short_container_id(first))),
+        "{fix}"
+    );
 }
 
 #[test]

@@ -49,6 +49,7 @@ fn finding() -> ProbeFinding {
         url: SITE.to_owned(),
         task: "shop_web.1".to_owned(),
         fault: ProbeFault::Status(500),
+        is_late: false,
     }
 }
 

@@ -205,6 +205,7 @@ fn a_release_of_the_sign_in_service_explains_a_site_s_errors() {
             url: SITE.to_owned(),
             task: "shop_site.1".to_owned(),
             fault: ProbeFault::NoSignInService,
+            is_late: false,
         }],
         ..HealthReport::default()
     });

@@ -14,6 +14,9 @@ use super::surroundings::attached;
 use super::{SITE, Swarm, in_stack, on_manager, service};
 use crate::host::{SESSION, node};
 
+/// Stands for an error that the task returns at once.
+const FAST_ERROR: ProbeFault = ProbeFault::Status(500);
+
 /// Runs a probed site, its API and its database, and a database of another stack, all on the manager.
 fn chain_of_services() -> Swarm {
     let mut swarm = Swarm::new();
@@ -64,12 +67,13 @@ fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, 
             url: SITE.to_owned(),
             task: "shop_web.1".to_owned(),
             fault,
+            is_late: fault != FAST_ERROR,
         });
         for (name, load, wait) in services.iter().filter(|(name, ..)| observed(swarm).contains(name)) {
             report.task_activity.push(TaskActivity {
                 task: task(swarm, name).id,
                 load: *load,
-                waits: Vec::from_iter(*wait),
+                wait: *wait,
             });
         }
         send(swarm, report);
@@ -134,11 +138,7 @@ fn each_wait_has_its_own_advice() {
     let outside = SocketAddr::from(([203, 0, 113, 5], 443));
     let unused = SocketAddr::from(([10, 9, 0, 200], 5432));
     for (wait, cause, fix) in [
-        (
-            PeerWait::Connection(outside),
-            "a firewall",
-            "nc -vz -w 5 203.0.113.5 443",
-        ),
+        (PeerWait::Connection(outside), "a firewall", "nft list ruleset"),
         (PeerWait::Answer(outside), "from 203.0.113.5:443", "is slow or hangs"),
         (PeerWait::Connection(unused), "no task has any more", "--force shop_web"),
         (PeerWait::NameLookup, "waits for a name server", "/etc/resolv.conf"),
@@ -151,6 +151,14 @@ fn each_wait_has_its_own_advice() {
             "{problem:?}"
         );
     }
+}
+
+#[test]
+fn a_site_that_fails_at_once_waits_for_nothing() {
+    let mut swarm = chain_of_services();
+    let long_poll = PeerWait::Answer(address(&swarm, "shop_api", 8000));
+    let problem = fail_with(&mut swarm, FAST_ERROR, &[("shop_web", TaskLoad::Idle, Some(long_poll))]);
+    assert!(problem.cause.contains("The program itself answers"), "{problem:?}");
 }
 
 #[test]
