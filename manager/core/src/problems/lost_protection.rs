@@ -1,19 +1,21 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
-//! probed site, the end of a service's backups or of a job's schedule, and a release that takes a volume away.
+//! probed site, the end of a service's backups or of a job's schedule, and a release that takes a volume or a
+//! probed path away.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
 //! and no open problem.
 
 use shoal_proto::model::{
-    Problem, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
+    Problem, RevisionEntry, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity, StackRevision,
     Timestamp,
 };
-use shoal_syntax::label::SCHEDULE;
+use shoal_syntax::label::{ROUTE, SCHEDULE};
 
 use super::check::{problem, service_subject};
 use super::lost_hosts::lost_hosts;
 use crate::backups::warnings::for_ended_backups;
 use crate::explain::remedies::up_command;
+use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::releases::replaced_volumes::replaced_volumes;
 use crate::store::Tables;
@@ -54,7 +56,7 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     of_labels(tables, &before.spec, after, now)
 }
 
-/// Describes each service whose backups or schedule a finished release has ended, or whose volume it has taken away.
+/// Describes each service from which a finished release has taken a volume, a probed path, its backups or its schedule.
 pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timestamp) -> Vec<Problem> {
     if revision.state.is_active() || revision.state == RevisionState::Recorded {
         return Vec::new();
@@ -62,7 +64,9 @@ pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timest
     let describe = |entry: &RevisionEntry| {
         let service = tables.service_named(&entry.name)?;
         let before = entry.before.as_deref()?;
-        of_volumes(tables, revision, before, service, now).or_else(|| of_labels(tables, before, service, now))
+        of_volumes(tables, revision, before, service, now)
+            .or_else(|| of_paths(tables, revision, before, service, now))
+            .or_else(|| of_labels(tables, before, service, now))
     };
     tables
         .entries_of(revision.id)
@@ -80,13 +84,8 @@ fn of_volumes(
 ) -> Option<Problem> {
     let name = &service.spec.name;
     let change = replaced_volumes(before, &service.spec).into_iter().next()?;
-    // A release that returns to earlier mounts is the repair.
-    let revisions = tables.stack_revisions(&revision.stack);
-    let is_undo = revisions
-        .iter()
-        .filter_map(|earlier| tables.entry_named(earlier.id, name)?.before.as_deref())
-        .any(|spec| spec.task.container.mounts == service.spec.task.container.mounts);
-    if is_undo || revision.origin != RevisionOrigin::Deploy {
+    let mounts = &service.spec.task.container.mounts;
+    if is_undo(tables, revision, name, |spec| spec.task.container.mounts == *mounts) {
         return None;
     }
     let title = format!("Service {name} no longer has its earlier data");
@@ -100,6 +99,59 @@ fn of_volumes(
         up_command(&service.spec)
     );
     Some(warning(service, now, &title, &cause, &fix))
+}
+
+/// Describes a probed route that has gone while its host keeps others. `lost_hosts` reports the loss of a whole host.
+fn of_paths(
+    tables: &Tables,
+    revision: &StackRevision,
+    before: &ServiceSpec,
+    service: &Service,
+    now: Timestamp,
+) -> Option<Problem> {
+    let name = &service.spec.name;
+    let earlier = effective_routes(before);
+    let mut probed = earlier.probes().map(|(route, _)| route);
+    let lost = probed.find(|route| is_lost_path(tables, service, route))?;
+    let routes = effective_routes(&service.spec).routes;
+    if is_undo(tables, revision, name, |spec| effective_routes(spec).routes == routes) {
+        return None;
+    }
+    let title = format!("Service {name} no longer serves {lost}");
+    let cause = format!(
+        "Revision {} of stack {} removed that route, with its probe. Its requests now go to another service, or get 404.",
+        revision.number, revision.stack
+    );
+    let fix = format!(
+        "If that was a mistake, correct the label {ROUTE}, and run `{}` in the project's directory.",
+        up_command(&service.spec)
+    );
+    Some(warning(service, now, &title, &cause, &fix))
+}
+
+/// Returns whether the route's host has routes, but none for its path, and `service` has no wider one.
+fn is_lost_path(tables: &Tables, service: &Service, lost: &Route) -> bool {
+    let mut has_routes = false;
+    for (owner, spec, _) in tables.host_services(&lost.host) {
+        has_routes = true;
+        for route in spec.routes.iter().filter(|route| route.host == lost.host) {
+            let is_wider = lost.path.starts_with(&format!("{}/", route.path));
+            if route.path == lost.path || (is_wider && owner.id == service.id) {
+                return false;
+            }
+        }
+    }
+    has_routes
+}
+
+/// Returns whether the revision is a rollback, or returns the service to settings that it had before. It is then the
+/// repair of a mistake.
+fn is_undo(tables: &Tables, revision: &StackRevision, name: &str, is_present: impl Fn(&ServiceSpec) -> bool) -> bool {
+    let revisions = tables.stack_revisions(&revision.stack);
+    let mut earlier_specs = revisions
+        .iter()
+        .filter_map(|earlier| tables.entry_named(earlier.id, name)?.before.as_deref());
+    revision.origin != RevisionOrigin::Deploy || earlier_specs.any(is_present)
 }
 
 fn of_labels(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {

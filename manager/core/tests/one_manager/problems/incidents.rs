@@ -591,7 +591,7 @@ fn the_end_of_a_job_s_schedule_is_announced() {
 #[test]
 fn a_site_that_fails_in_a_new_container_is_shown_the_earlier_one() {
     let mut swarm = Swarm::new();
-    swarm.create(on_worker(probed(service("web@sha256:1", 1))));
+    swarm.create(on_worker(probed(service("web", 1))));
     swarm.wait(1200);
     let first = swarm.host.plane.tables().tasks().next().unwrap().id;
     let status = TaskStatus {
@@ -631,4 +631,22 @@ fn a_renamed_volume_is_announced_and_its_return_is_not() {
     assert_eq!(events.len(), 1, "{:#?}", swarm.records(true));
     let cause = "Since revision 2 of stack shop, shop_db gets the volume db-data at /data in place of data";
     assert!(events[0].problem.cause.starts_with(cause), "{events:#?}");
+}
+
+#[test]
+fn a_mistyped_path_is_announced_and_its_correction_is_not() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_routes(&[SITE], in_stack("shop", "web", service("web", 1))));
+    for path in ["api", "apl", "api"] {
+        let api = with_routes(&[&format!("{SITE}/{path}")], in_stack("shop", "api", service("api", 1)));
+        swarm.release(labelled("route.probe", "/", api), false);
+        swarm.wait(30);
+    }
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.title.contains("no longer serves"));
+    assert_eq!(events.len(), 1, "{:#?}", swarm.records(true));
+    assert_eq!(
+        events[0].problem.title,
+        "Service shop_api no longer serves http://a.example/api"
+    );
 }
