@@ -1,5 +1,6 @@
 //! Checks that every relative link in a Markdown file, and every page that a source file names, exists with its
-//! heading, that the indexes link to every page, and that the tutorial stays short.
+//! heading, that the managers advise only commands that have a page, that the indexes link to every page, and that
+//! the tutorial stays short.
 
 #![expect(clippy::unwrap_used, reason = "a rule that cannot be checked has failed")]
 
@@ -112,6 +113,26 @@ fn pages_named_in_source_files_exist() {
     }
     assert!(checked > 20, "only {checked} names of pages were found");
     assert!(missing.is_empty(), "missing pages:\n{}", missing.join("\n"));
+}
+
+/// The reference has a page for each command, which is generated from the client's help.
+#[test]
+fn commands_in_the_advice_of_managers_exist() {
+    let mut checked = 0;
+    let mut missing = Vec::new();
+    for source in files(&root().join("manager/core/src"), &["rs"]) {
+        let text = fs::read_to_string(&source).unwrap();
+        for rest in text.split("`shoal ").skip(1) {
+            let command: String = rest.chars().take_while(char::is_ascii_lowercase).collect();
+            checked += 1;
+            let page = root().join(format!("docs/reference/commands/{command}.md"));
+            if !command.is_empty() && !page.exists() {
+                missing.push(format!("{}: {command}", source.strip_prefix(root()).unwrap().display()));
+            }
+        }
+    }
+    assert!(checked > 100, "only {checked} commands were found");
+    assert!(missing.is_empty(), "missing commands:\n{}", missing.join("\n"));
 }
 
 #[test]
