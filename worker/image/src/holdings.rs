@@ -55,7 +55,9 @@ impl ImageStore {
         let snapshot = self.snapshot();
         let (complete, incomplete): (Vec<_>, Vec<_>) = snapshot.images.values().partition(|image| image.has_archives());
         let sendable: BTreeSet<Digest> = complete.iter().flat_map(|image| image.stored.documents()).collect();
-        let named = snapshot.names.keys().filter_map(|name| name.digest().cloned());
+        // A damaged image keeps its names, but cannot be run.
+        let readable = snapshot.names.iter().filter(|(_, id)| snapshot.images.contains_key(id));
+        let named = readable.filter_map(|(name, _)| name.digest().cloned());
         let all = incomplete
             .iter()
             .flat_map(|image| image.stored.documents())

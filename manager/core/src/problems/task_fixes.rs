@@ -44,7 +44,7 @@ pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
     } else if error.contains("/image/layers/") {
         "the image's files are missing, so none of its services can start there. Run `systemctl restart shoald`, which \
          keeps the containers running. The daemon then notices the damage, and fetches the image from its registry or \
-         another node"
+         another node. If neither has it, run `shoal up` in the project's directory"
             .to_owned()
     } else if error.contains("volume.json") {
         format!(

@@ -381,6 +381,7 @@ async fn an_unreadable_image_is_kept_until_it_is_repaired_or_removed() {
             "{message}"
         );
         assert_eq!(store.unreadable(), [message]);
+        assert!(store.unsendable().is_empty(), "another node must provide it");
         assert_eq!(fs::read_to_string(path).unwrap(), damaged);
         fs::write(path, intact).unwrap();
         assert_eq!(open(scratch.path()).inspect("web:1").unwrap().id, id);
