@@ -166,3 +166,8 @@ pub(crate) const DISK_POLL_MAX: Duration = Duration::from_millis(500);
 /// The top speeds at which a disk is assumed to fill. They are those of the page cache.
 pub(crate) const DISK_BYTES_PER_MILLISECOND: u64 = 4 << 20;
 pub(crate) const DISK_INODES_PER_MILLISECOND: u64 = 200;
+
+/// The levels of a shared mount that are searched for PostgreSQL's data. Debian's packages use `VERSION/main`.
+pub(crate) const POSTGRES_SEARCH_DEPTH: usize = 2;
+/// The entries that this search reads. A database's volume has few, and one with uploads may have millions.
+pub(crate) const POSTGRES_SEARCH_ENTRIES: usize = 100;

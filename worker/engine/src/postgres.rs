@@ -21,7 +21,7 @@ use data_user::{DataUser, SERVER, USUAL_DIRECTORIES};
 pub(crate) struct PostgresServers {
     containers: Arc<Containers>,
     threads: Threads,
-    /// The IDs of the possible servers that are being started, and so do not count as running yet.
+    /// The IDs of the containers with writable mounts that are being started, and so do not count as running yet.
     starting: Mutex<Vec<String>>,
 }
 
@@ -50,9 +50,9 @@ impl PostgresServers {
     /// Fails if the container is a server whose data another server uses. Otherwise the caller must keep the result
     /// until the container runs, or its start has failed. Requires the container's lock.
     pub(crate) async fn claim(&self, record: &ContainerRecord) -> Result<Option<Claim<'_>>, ContainerError> {
-        let Some(user) = data_user(record) else {
-            return self.check_scripted(record).await.map(|()| None);
-        };
+        if scripted::written_mounts(record).next().is_none() {
+            return Ok(None);
+        }
         // Of two servers that start at once, only the later one sees the other, so exactly one is refused.
         let earlier = {
             let mut starting = self.starting();
@@ -66,22 +66,14 @@ impl PostgresServers {
         };
         let mut others = self.containers.all();
         others.retain(|view| view.state.is_running() || earlier.contains(&view.record.id));
-        self.threads.run(&(), move |()| check_alone(&user, &others)).await?;
+        // A known directory may also be reached through another mount.
+        let has_known_directory = known_user(record).is_some();
+        others.retain(|view| has_known_directory || scripted::share_mount(record, &view.record));
+        if !others.is_empty() {
+            let record = record.clone();
+            self.threads.run(&(), move |()| check_alone(&record, &others)).await?;
+        }
         Ok(Some(claim))
-    }
-
-    async fn check_scripted(&self, record: &ContainerRecord) -> Result<(), ContainerError> {
-        if !record.mounts.iter().any(|mount| mount.writable) {
-            return Ok(());
-        }
-        let sharers = scripted::sharers(record, self.containers.all());
-        if sharers.is_empty() {
-            return Ok(());
-        }
-        let record = record.clone();
-        self.threads
-            .run(&(), move |()| scripted::check(&record, &sharers))
-            .await
     }
 
     fn starting(&self) -> MutexGuard<'_, Vec<String>> {
@@ -89,24 +81,45 @@ impl PostgresServers {
     }
 }
 
-fn data_user(record: &ContainerRecord) -> Option<DataUser> {
+/// Returns the container as a user of the directory that its settings name, or of a usual one.
+fn known_user(record: &ContainerRecord) -> Option<DataUser> {
     DataUser::of(&record.name, &record.config, &record.mounts, &USUAL_DIRECTORIES)
 }
 
-/// Blocks on the file system.
-fn check_alone(user: &DataUser, others: &[ContainerView]) -> Result<(), ContainerError> {
-    let mut sharers = Vec::new();
-    for view in others {
-        if let Some(other) = data_user(&view.record)
-            && user.shares_directory_with(&other)
-        {
-            sharers.push((view, other));
-        }
+/// Returns the container once for each directory that it may use. Blocks on the file system.
+fn data_users(record: &ContainerRecord, sharers: &[&ContainerRecord]) -> Vec<DataUser> {
+    if let Some(user) = known_user(record) {
+        return vec![user];
     }
+    let directories = scripted::directories(record, sharers);
+    let user_of = |directory: &String| DataUser::of(&record.name, &record.config, &record.mounts, &[directory]);
+    directories.iter().filter_map(user_of).collect()
+}
+
+/// Blocks on the file system.
+fn check_alone(record: &ContainerRecord, others: &[ContainerView]) -> Result<(), ContainerError> {
+    let records: Vec<&ContainerRecord> = others.iter().map(|view| &*view.record).collect();
+    for user in data_users(record, &records) {
+        let mut sharers = Vec::new();
+        for view in others {
+            let users = data_users(&view.record, &[record]).into_iter();
+            sharers.extend(
+                users
+                    .filter(|other| user.shares_directory_with(other))
+                    .map(|other| (view, other)),
+            );
+        }
+        check_directory(&user, &sharers)?;
+    }
+    Ok(())
+}
+
+/// `sharers` can write to the directory of `user`.
+fn check_directory(user: &DataUser, sharers: &[(&ContainerView, DataUser)]) -> Result<(), ContainerError> {
     // While no server runs, a script may be about to start one. That counts only against a container like itself, so
     // that a backup tool does not keep the real server from starting.
     let may_be_starting = || !user.names_server() && !sharers.iter().any(|(view, _)| runs_server(view));
-    for (view, other) in &sharers {
+    for (view, other) in sharers {
         if user.conflicts_with(other, || runs_server(view) || may_be_starting()) {
             return Err(ContainerError::DataInUse {
                 location: user.location.clone(),

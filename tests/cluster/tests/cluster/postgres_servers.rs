@@ -132,6 +132,13 @@ fn a_directory_that_only_a_script_knows_has_one_server() {
     assert_eq!(databases.starts_on(0), 1);
     swarm.cli_ok("service rm staging");
 
+    // Both replicas start at once, while no server runs.
+    swarm.cli_ok("service scale db=0");
+    swarm.cli_ok("service scale --detach db=2");
+    databases.wait_for_text("explain db", "because container db.");
+    databases.query("db", "select");
+    assert_eq!(databases.starts_on(0), 2);
+
     create("other", "invoices");
     databases.query("other", "select");
 }

@@ -1,73 +1,86 @@
-//! Finds a second server whose data directory is in no setting, because a start script chooses it. The running server
-//! shows that directory: it is its working directory.
+//! Finds the data directories that are in no setting, because a start script chooses them. A server leaves a file in
+//! its directory, which is still there while it restarts.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::data_user::{DataUser, SERVER};
-use crate::ps::list_processes;
-use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
+use crate::limits::{POSTGRES_SEARCH_DEPTH, POSTGRES_SEARCH_ENTRIES};
+use crate::{ContainerRecord, MountPoint};
 
-/// Returns the running containers that write to one of this container's mounts. Of those with equal commands it
-/// returns only one, because each costs a look at all processes.
-pub(super) fn sharers(record: &ContainerRecord, mut containers: Vec<ContainerView>) -> Vec<ContainerView> {
-    let own: Vec<&Path> = written_paths(record).collect();
-    let mut commands = BTreeSet::new();
-    containers.retain(|view| {
-        let shares_mount = view.state.is_running() && written_paths(&view.record).any(|path| own.contains(&path));
-        shares_mount && commands.insert(view.record.command.clone())
-    });
-    containers
+/// The server writes this file at each start, and keeps it when it stops. A base backup lacks it.
+const OPTIONS_FILE: &str = "postmaster.opts";
+
+/// Returns whether both containers write to one volume or host path.
+pub(super) fn share_mount(one: &ContainerRecord, other: &ContainerRecord) -> bool {
+    written_mounts(one).any(|mount| writes_to(other, mount))
 }
 
-/// Fails if the container would start a server in the directory of one that a sharer runs. Blocks.
-pub(super) fn check(record: &ContainerRecord, sharers: &[ContainerView]) -> Result<(), ContainerError> {
-    for view in sharers {
-        let Some(directory) = server_directory(view) else {
-            continue;
-        };
-        // One script may give each container its own directory, by a variable, an argument or the host name.
-        if has_name_of(&view.record, &directory) && !has_name_of(record, &directory) {
-            continue;
-        }
-        let user_of =
-            |record: &ContainerRecord| DataUser::of(&record.name, &record.config, &record.mounts, &[&directory]);
-        if let Some(user) = user_of(record)
-            && let Some(running) = user_of(&view.record)
-            && user.conflicts_with(&running, || true)
-        {
-            return Err(ContainerError::DataInUse {
-                location: user.location,
-                holder: running.container,
-            });
+/// Returns the directories, as paths in the container, on which its script may start a server. `others` are the
+/// containers that share a mount with it. Blocks on the file system.
+pub(super) fn directories(record: &ContainerRecord, others: &[&ContainerRecord]) -> Vec<String> {
+    let mut found = Vec::new();
+    for mount in written_mounts(record) {
+        if others.iter().any(|other| writes_to(other, mount)) {
+            let paths = search(&mount.source)
+                .into_iter()
+                .map(|path| Path::new(&mount.target).join(path));
+            found.extend(paths.map(|path| path.to_string_lossy().into_owned()));
         }
     }
-    Ok(())
+    // One script may give each container its own directory, by a variable, an argument or the host name.
+    if found.iter().any(|directory| has_name_of(record, directory)) {
+        found.retain(|directory| has_name_of(record, directory));
+    } else {
+        found.retain(|directory| !others.iter().any(|other| has_name_of(other, directory)));
+    }
+    found
 }
 
-/// Returns the host's paths of the writable mounts. A tmpfs has none.
-fn written_paths(record: &ContainerRecord) -> impl Iterator<Item = &Path> {
-    let writable = record.mounts.iter().filter(|mount| mount.writable);
-    writable
-        .map(|mount| mount.source.as_path())
-        .filter(|path| !path.as_os_str().is_empty())
+/// A tmpfs has no path on the host.
+pub(super) fn written_mounts(record: &ContainerRecord) -> impl Iterator<Item = &MountPoint> {
+    let mounts = record.mounts.iter();
+    mounts.filter(|mount| mount.writable && !mount.source.as_os_str().is_empty())
 }
 
-/// Returns the data directory of the container's server, as a path in that container.
-fn server_directory(view: &ContainerView) -> Option<String> {
-    let RunState::Running { pid, .. } = view.state else {
-        return None;
-    };
-    let processes = list_processes(&view.record.id, pid).ok()?;
-    let mut servers = processes.iter().filter(|process| process.name == SERVER);
-    let directory = servers.find_map(|server| fs::read_link(format!("/proc/{}/cwd", server.pid)).ok())?;
-    directory.into_os_string().into_string().ok()
+fn writes_to(record: &ContainerRecord, mount: &MountPoint) -> bool {
+    written_mounts(record).any(|own| own.source == mount.source)
 }
 
-/// Returns whether the directory's name has the container's host name, or is a word of its variables or arguments.
+/// Returns the directories near the top of `root` in which a server has run, relative to it. It follows no link to a
+/// directory.
+fn search(root: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    let mut queue = VecDeque::from([PathBuf::new()]);
+    let mut entries_left = POSTGRES_SEARCH_ENTRIES;
+    while let Some(directory) = queue.pop_front() {
+        let on_host = root.join(&directory);
+        if on_host.join(OPTIONS_FILE).symlink_metadata().is_ok() {
+            found.push(directory);
+            continue;
+        }
+        if directory.components().count() == POSTGRES_SEARCH_DEPTH {
+            continue;
+        }
+        for entry in fs::read_dir(on_host).into_iter().flatten().flatten().take(entries_left) {
+            entries_left -= 1;
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                queue.push_back(directory.join(entry.file_name()));
+            }
+        }
+    }
+    found
+}
+
+/// Returns whether the directory's name is the container's host name, or a word of its variables or arguments.
 fn has_name_of(record: &ContainerRecord, directory: &str) -> bool {
     let name = directory.rsplit('/').next().unwrap_or_default();
-    let mut settings = record.config.env.iter().chain(&record.command);
-    name.contains(&record.hostname) || settings.any(|setting| setting.split(['=', '/', ' ']).any(|word| word == name))
+    let settings = record
+        .config
+        .env
+        .iter()
+        .chain(&record.command)
+        .chain([&record.hostname]);
+    let mut words = settings.flat_map(|setting| setting.split(['=', '/', ' ']));
+    !name.is_empty() && words.any(|word| word == name)
 }
