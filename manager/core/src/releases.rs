@@ -25,7 +25,7 @@ pub(crate) mod probed_sites;
 mod progress;
 pub(crate) mod replaced_volumes;
 mod rerun;
-mod route_guards;
+pub(crate) mod route_guards;
 mod second_writers;
 pub(crate) mod services;
 mod side_effects;

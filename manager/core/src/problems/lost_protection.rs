@@ -6,8 +6,7 @@
 //! and no open problem.
 
 use shoal_proto::model::{
-    Problem, RevisionEntry, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity, StackRevision,
-    Timestamp,
+    Problem, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity, StackRevision, Timestamp,
 };
 use shoal_syntax::label::{ROUTE, SCHEDULE};
 
@@ -18,12 +17,14 @@ use crate::explain::remedies::up_command;
 use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::releases::replaced_volumes::replaced_volumes;
+use crate::releases::route_guards::missing_routes;
 use crate::store::Tables;
 
 /// Describes the removal of a service that had the last route of a probed host.
 pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> Option<Problem> {
     let spec = &removed.spec;
-    let lost = lost_hosts(tables, spec, &ServiceSpec::default());
+    let mut lost = lost_hosts(tables, spec, &ServiceSpec::default());
+    lost.extend(lost_paths(tables, spec, removed).iter().map(Route::to_string));
     // A revert removes the services that its release has created.
     let release = spec.stack().and_then(|stack| tables.active_revision(stack));
     if lost.is_empty() || release.is_some_and(|release| release.state == RevisionState::Reverting) {
@@ -61,18 +62,17 @@ pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timest
     if revision.state.is_active() || revision.state == RevisionState::Recorded {
         return Vec::new();
     }
-    let describe = |entry: &RevisionEntry| {
-        let service = tables.service_named(&entry.name)?;
-        let before = entry.before.as_deref()?;
-        of_volumes(tables, revision, before, service, now)
-            .or_else(|| of_paths(tables, revision, before, service, now))
-            .or_else(|| of_labels(tables, before, service, now))
-    };
-    tables
-        .entries_of(revision.id)
-        .iter()
-        .filter_map(|entry| describe(entry))
-        .collect()
+    let mut warnings = Vec::new();
+    for entry in tables.entries_of(revision.id) {
+        if let Some(service) = tables.service_named(&entry.name)
+            && let Some(before) = entry.before.as_deref()
+        {
+            warnings.extend(of_volumes(tables, revision, before, service, now));
+            warnings.extend(of_paths(tables, revision, before, service, now));
+            warnings.extend(of_labels(tables, before, service, now));
+        }
+    }
+    warnings
 }
 
 fn of_volumes(
@@ -84,8 +84,8 @@ fn of_volumes(
 ) -> Option<Problem> {
     let name = &service.spec.name;
     let change = replaced_volumes(before, &service.spec).into_iter().next()?;
-    let mounts = &service.spec.task.container.mounts;
-    if is_undo(tables, revision, name, |spec| spec.task.container.mounts == *mounts) {
+    let loses_volume = |from: &ServiceSpec, to: &ServiceSpec| !replaced_volumes(from, to).is_empty();
+    if is_repair(tables, revision, &service.spec, loses_volume) {
         return None;
     }
     let title = format!("Service {name} no longer has its earlier data");
@@ -110,11 +110,9 @@ fn of_paths(
     now: Timestamp,
 ) -> Option<Problem> {
     let name = &service.spec.name;
-    let earlier = effective_routes(before);
-    let mut probed = earlier.probes().map(|(route, _)| route);
-    let lost = probed.find(|route| is_lost_path(tables, service, route))?;
-    let routes = effective_routes(&service.spec).routes;
-    if is_undo(tables, revision, name, |spec| effective_routes(spec).routes == routes) {
+    let lost = lost_paths(tables, before, service).into_iter().next()?;
+    let loses_route = |from: &ServiceSpec, to: &ServiceSpec| !missing_routes(from, Some(to)).is_empty();
+    if is_repair(tables, revision, &service.spec, loses_route) {
         return None;
     }
     let title = format!("Service {name} no longer serves {lost}");
@@ -127,6 +125,15 @@ fn of_paths(
         up_command(&service.spec)
     );
     Some(warning(service, now, &title, &cause, &fix))
+}
+
+fn lost_paths(tables: &Tables, before: &ServiceSpec, service: &Service) -> Vec<Route> {
+    let routes = effective_routes(before);
+    let probed = routes.probes().map(|(route, _)| route);
+    probed
+        .filter(|route| is_lost_path(tables, service, route))
+        .cloned()
+        .collect()
 }
 
 /// Returns whether the route's host has routes, but none for its path, and `service` has no wider one.
@@ -144,14 +151,32 @@ fn is_lost_path(tables: &Tables, service: &Service, lost: &Route) -> bool {
     has_routes
 }
 
-/// Returns whether the revision is a rollback, or returns the service to settings that it had before. It is then the
-/// repair of a mistake.
-fn is_undo(tables: &Tables, revision: &StackRevision, name: &str, is_present: impl Fn(&ServiceSpec) -> bool) -> bool {
-    let revisions = tables.stack_revisions(&revision.stack);
-    let mut earlier_specs = revisions
-        .iter()
-        .filter_map(|earlier| tables.entry_named(earlier.id, name)?.before.as_deref());
-    revision.origin != RevisionOrigin::Deploy || earlier_specs.any(is_present)
+/// Returns whether the revision is a rollback, or brings back what the service's last such loss took away. `is_loss`
+/// says whether a change from one spec to another takes something away, as a repair of a wrong name does too.
+fn is_repair(
+    tables: &Tables,
+    revision: &StackRevision,
+    present: &ServiceSpec,
+    is_loss: impl Fn(&ServiceSpec, &ServiceSpec) -> bool,
+) -> bool {
+    if revision.origin != RevisionOrigin::Deploy {
+        return true;
+    }
+    let mut before_mistake: Option<&ServiceSpec> = None;
+    for earlier in tables.stack_revisions(&revision.stack) {
+        if earlier.number < revision.number
+            && earlier.state != RevisionState::Reverted
+            && let Some(entry) = tables.entry_named(earlier.id, &present.name)
+            && let (Some(before), Some(after)) = (entry.before.as_deref(), entry.after.as_deref())
+        {
+            if before_mistake.is_some_and(|good| !is_loss(good, after)) {
+                before_mistake = None;
+            } else if is_loss(before, after) {
+                before_mistake = Some(before);
+            }
+        }
+    }
+    before_mistake.is_some_and(|good| !is_loss(good, present))
 }
 
 fn of_labels(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {

@@ -109,7 +109,7 @@ pub(super) fn lost_host_warnings(tables: &Tables, changes: &[(Option<&ServiceSpe
 }
 
 /// Returns the routes of `spec` whose host and path `other` lacks.
-pub(super) fn missing_routes(spec: &ServiceSpec, other: Option<&ServiceSpec>) -> Vec<Route> {
+pub(crate) fn missing_routes(spec: &ServiceSpec, other: Option<&ServiceSpec>) -> Vec<Route> {
     let kept = other.map(effective_routes).unwrap_or_default().routes;
     let mut routes = effective_routes(spec).routes;
     routes.retain(|route| {

@@ -616,7 +616,7 @@ fn a_site_that_fails_in_a_new_container_is_shown_the_earlier_one() {
 #[test]
 fn a_renamed_volume_is_announced_and_its_return_is_not() {
     let mut swarm = Swarm::new();
-    for name in ["data", "db-data", "data"] {
+    for name in ["data", "db-data", "data", "db-data"] {
         let mut spec = in_stack("shop", "db", service("db", 1));
         let kind = MountKind::Volume {
             source: name.to_owned(),
@@ -628,9 +628,10 @@ fn a_renamed_volume_is_announced_and_its_return_is_not() {
     }
     let mut events = swarm.records(true);
     events.retain(|event| event.problem.title == "Service shop_db no longer has its earlier data");
-    assert_eq!(events.len(), 1, "{:#?}", swarm.records(true));
+    assert_eq!(events.len(), 2, "{:#?}", swarm.records(true));
     let cause = "Since revision 2 of stack shop, shop_db gets the volume db-data at /data in place of data";
     assert!(events[0].problem.cause.starts_with(cause), "{events:#?}");
+    assert!(events[1].problem.cause.starts_with("Since revision 4"), "{events:#?}");
 }
 
 #[test]
