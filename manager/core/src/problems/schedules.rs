@@ -1,9 +1,10 @@
-//! Finds the run of a scheduled job that keeps the following runs from starting.
+//! Finds the run of a scheduled job that keeps the following runs from starting, and advises on a run that keeps
+//! retrying.
 
 use std::time::Duration;
 
 use shoal_proto::model::{CronState, Rule, RunOutcome, Service, Task, TaskState};
-use shoal_syntax::label::SCHEDULE_CONCURRENCY;
+use shoal_syntax::label::{SCHEDULE_CONCURRENCY, STOPPED};
 
 use super::check::Check;
 use super::task_fixes::logs_command;
@@ -58,6 +59,14 @@ pub(super) fn check_blocked(check: &mut Check<'_>, service: &Service) {
         logs_command(name)
     );
     check.add(Rule::JobFailed, &title, &cause, &fix);
+}
+
+/// A forced run would follow the retry, and so repeat the job's work.
+pub(super) fn retry_advice(name: &str) -> String {
+    format!(
+        "The run is retried by itself, each time from its beginning. If it must not repeat its work, stop the job with \
+         `shoal service update --label-add {STOPPED}=true {name}`, and remove that label after the repair."
+    )
 }
 
 fn longest_success(state: &CronState) -> Duration {

@@ -734,7 +734,11 @@ impl AvailabilityRules<'_> {
             cause = format!("{cause} {suspicion}");
             fix = format!("{fix} {cleanup}");
         }
-        if !task_fixes::has_retry(&fix, name) {
+        let has_scheduled_retry =
+            service.cron_state.is_some() && check.tables.service_tasks(service.id).any(|task| is_retrying(task));
+        if has_scheduled_retry {
+            fix = format!("{fix} {}", schedules::retry_advice(name));
+        } else if !task_fixes::has_retry(&fix, name) {
             fix = format!("{fix} {}", rerun_advice(name));
         }
         let since = self.slots.last_failed().map_or(check.now, |task| task.status.timestamp);

@@ -651,3 +651,12 @@ fn a_mistyped_path_is_announced_and_its_correction_is_not() {
         "Service shop_api no longer serves http://a.example/api"
     );
 }
+
+#[test]
+fn a_run_that_still_retries_is_not_forced() {
+    let mut swarm = Swarm::new();
+    swarm.create(job("crash"));
+    swarm.wait(200);
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("retried by itself") && !fix.contains("--force"), "{fix}");
+}
