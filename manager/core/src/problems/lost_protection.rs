@@ -13,9 +13,10 @@ use shoal_syntax::label::{ROUTE, SCHEDULE};
 use super::check::{problem, service_subject};
 use super::lost_hosts::lost_hosts;
 use crate::backups::warnings::for_ended_backups;
-use crate::explain::remedies::up_command;
+use crate::explain::remedies::{one_replica, up_command};
 use crate::labels::routes::effective_routes;
 use crate::names::name_list;
+use crate::reconcile::job::is_scaled_to_zero;
 use crate::releases::replaced_volumes::replaced_volumes;
 use crate::releases::route_guards::missing_routes;
 use crate::store::Tables;
@@ -54,7 +55,7 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     if release.is_some_and(|release| tables.entry_named(release.id, &after.spec.name).is_some()) {
         return None;
     }
-    of_labels(tables, &before.spec, after, now)
+    of_backups_or_schedule(tables, &before.spec, after, now)
 }
 
 /// Describes each service from which a finished release has taken a volume, a probed path, its backups or its schedule.
@@ -69,7 +70,7 @@ pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timest
         {
             warnings.extend(of_volumes(tables, revision, before, service, now));
             warnings.extend(of_paths(tables, revision, before, service, now));
-            warnings.extend(of_labels(tables, before, service, now));
+            warnings.extend(of_backups_or_schedule(tables, before, service, now));
         }
     }
     warnings
@@ -179,13 +180,19 @@ fn is_repair(
     before_mistake.is_some_and(|good| !is_loss(good, present))
 }
 
-fn of_labels(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
+fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
     let after = &service.spec;
     let name = &after.name;
     if let Some(remedy) = for_ended_backups(tables, before, after) {
         let title = format!("Service {name} is no longer backed up");
         let cause = "A change of its labels has ended its backups. The earlier ones stay in their repository.";
         let fix = format!("If that was a mistake, {remedy}. Then check `shoal backup status`.");
+        return Some(warning(service, now, &title, cause, &fix));
+    }
+    if after.labels.contains_key(SCHEDULE) && is_scaled_to_zero(after) && !is_scaled_to_zero(before) {
+        let title = format!("Job {name} no longer runs");
+        let cause = "It was scaled to 0, so its scheduled runs are skipped.";
+        let fix = format!("To let it run again, {}.", one_replica(after));
         return Some(warning(service, now, &title, cause, &fix));
     }
     if !before.labels.contains_key(SCHEDULE) || after.labels.contains_key(SCHEDULE) {

@@ -30,6 +30,7 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
     }
     let mut context = CronContext {
         schedule: &schedule,
+        has_tasks: !job::is_scaled_to_zero(&service.spec),
         state,
         now,
     };
@@ -46,6 +47,8 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
 /// A job's schedule, and the state that is being updated from it.
 struct CronContext<'a> {
     schedule: &'a Schedule,
+    /// False if the job is scaled to zero.
+    has_tasks: bool,
     state: CronState,
     now: Timestamp,
 }
@@ -85,11 +88,13 @@ impl CronContext<'_> {
         }
     }
 
-    /// Starts the run, skips it if it is too late, or leaves it waiting for an earlier run to end.
+    /// Starts the run, skips it if it is too late or has no tasks, or leaves it waiting for an earlier run to end.
     fn handle_due_run(&mut self, due: Timestamp, plan: &mut Plan) {
         let late = self.now.since(due);
-        if self.schedule.start_deadline.is_some_and(|deadline| late > deadline) {
-            let reason = if self.is_busy() {
+        if !self.has_tasks || self.schedule.start_deadline.is_some_and(|deadline| late > deadline) {
+            let reason = if !self.has_tasks {
+                "the job had 0 replicas"
+            } else if self.is_busy() {
                 "the previous run was still running"
             } else {
                 "no manager could start it in time"
@@ -206,6 +211,7 @@ mod tests {
         };
         let mut context = CronContext {
             schedule: &schedule,
+            has_tasks: true,
             state,
             now,
         };
@@ -242,6 +248,7 @@ mod tests {
             let now = minute(2);
             let mut context = CronContext {
                 schedule: &schedule,
+                has_tasks: true,
                 state,
                 now,
             };

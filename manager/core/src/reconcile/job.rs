@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Availability, Node, NodeId, NodeState, RunOutcome, Service, ServiceMode, Task, TaskState, Version,
+    Availability, Node, NodeId, NodeState, RunOutcome, Service, ServiceMode, ServiceSpec, Task, TaskState, Version,
 };
 
 use crate::limits::PLAN_STEPS;
@@ -107,6 +107,17 @@ pub(crate) fn outcome(tables: &Tables, service: &Service, run: Version) -> Optio
         Some(RunOutcome::Complete)
     } else {
         Some(RunOutcome::Failed)
+    }
+}
+
+/// Returns whether the service is a job that starts no task.
+pub(crate) fn is_scaled_to_zero(spec: &ServiceSpec) -> bool {
+    match spec.mode {
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => max_concurrent == 0 || total_completions == 0,
+        ServiceMode::GlobalJob | ServiceMode::Global | ServiceMode::Replicated { .. } => false,
     }
 }
 

@@ -7,14 +7,15 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Condition, EntryStage, ReleaseFailure, RevisionEntry, RevisionState, Service, ServiceMode, StackRevision, Task,
-    TaskState, Timestamp, UpdateState,
+    Condition, EntryStage, ReleaseFailure, RevisionEntry, RevisionState, Service, StackRevision, Task, TaskState,
+    Timestamp, UpdateState,
 };
 
 use crate::limits::{PLACEMENT_SETTLE, PLACEMENT_WAIT};
 use crate::plan::backoff;
 use crate::predicates::{exited_on_its_own, has_failed, has_run_for, is_current, is_live, is_stopping};
 use crate::reconcile::early_exits::{is_fatal, may_exit_early, tolerates_failures};
+use crate::reconcile::job::is_scaled_to_zero;
 use crate::reconcile::readiness::{
     Readiness, compose, dependencies, failure, last_failed_task, last_failure, readiness, task_failure,
 };
@@ -56,9 +57,7 @@ pub(super) fn of_entry(tables: &Tables, revision: &StackRevision, entry: &Revisi
 
 /// Judges the job of a `pre_start` step. Any other service that has no task to run counts as ready.
 fn of_hook(tables: &Tables, job: &Service) -> Readiness {
-    let has_no_task = matches!(job.spec.mode, ServiceMode::ReplicatedJob { max_concurrent, total_completions }
-        if max_concurrent == 0 || total_completions == 0);
-    if job.spec.is_stopped() || has_no_task {
+    if job.spec.is_stopped() || is_scaled_to_zero(&job.spec) {
         return Readiness::Failed(failure(&job.spec.name, "its job was stopped"));
     }
     readiness(tables, job, Condition::Completed)

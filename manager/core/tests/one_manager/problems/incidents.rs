@@ -660,3 +660,24 @@ fn a_run_that_still_retries_is_not_forced() {
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains("retried by itself") && !fix.contains("--force"), "{fix}");
 }
+
+#[test]
+fn a_scheduled_job_without_replicas_is_announced_and_completes_no_run() {
+    let mut swarm = Swarm::new();
+    swarm.create(job("works"));
+    edit_web(&mut swarm, |spec| {
+        spec.mode = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 0,
+        };
+    });
+    swarm.wait(130);
+    let events = swarm.records(true);
+    let is_announced = events
+        .iter()
+        .any(|event| event.problem.title == "Job web no longer runs");
+    assert!(is_announced, "{events:#?}");
+    let tables = swarm.host.plane.tables();
+    let state = tables.service_named("web").unwrap().cron_state.as_ref().unwrap();
+    assert!(state.runs.is_empty() && state.last_skipped.is_some(), "{state:?}");
+}
