@@ -86,23 +86,21 @@ fn known_user(record: &ContainerRecord) -> Option<DataUser> {
     DataUser::of(&record.name, &record.config, &record.mounts, &USUAL_DIRECTORIES)
 }
 
-/// Returns the container once for each directory that it may use. Blocks on the file system.
-fn data_users(record: &ContainerRecord, sharers: &[&ContainerRecord]) -> Vec<DataUser> {
+/// Returns the container once for each directory that it may use. `search` is called only if its settings name none.
+fn data_users(record: &ContainerRecord, search: impl FnOnce() -> Vec<String>) -> Vec<DataUser> {
     if let Some(user) = known_user(record) {
         return vec![user];
     }
-    let directories = scripted::directories(record, sharers);
     let user_of = |directory: &String| DataUser::of(&record.name, &record.config, &record.mounts, &[directory]);
-    directories.iter().filter_map(user_of).collect()
+    search().iter().filter_map(user_of).collect()
 }
 
 /// Blocks on the file system.
 fn check_alone(record: &ContainerRecord, others: &[ContainerView]) -> Result<(), ContainerError> {
-    let records: Vec<&ContainerRecord> = others.iter().map(|view| &*view.record).collect();
-    for user in data_users(record, &records) {
+    for user in data_users(record, || scripted::of_starting(record, others)) {
         let mut sharers = Vec::new();
         for view in others {
-            let users = data_users(&view.record, &[record]).into_iter();
+            let users = data_users(&view.record, || scripted::of_sharer(view, record)).into_iter();
             sharers.extend(
                 users
                     .filter(|other| user.shares_directory_with(other))

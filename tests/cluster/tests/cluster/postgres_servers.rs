@@ -144,6 +144,29 @@ fn a_directory_that_only_a_script_knows_has_one_server() {
 }
 
 #[test]
+fn the_name_of_a_directory_in_other_settings_admits_no_second_server() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
+    let swarm = &databases.swarm;
+    let container = databases.container.replace("-e PGDATA=/data/db ", "");
+    let script = "export PGDATA=/data/main; exec /shared/docker-entrypoint.sh postgres";
+    fs::write(swarm.directory().join("shared/start"), script).expect("failed to write the script");
+    swarm.cli_ok(&format!(
+        "service create -d --name production -e BRANCH=main {container} sh /shared/start"
+    ));
+    databases.query("production", "select");
+    swarm.cli_ok(&format!("run -d -e SOURCE=/data/main {container} sleep 600"));
+
+    for flags in ["-e SOURCE=/data", "-e BACKUP=/backups/main"] {
+        let command = format!("run --rm {flags} {container} sh /shared/start");
+        let error = swarm.cli(0, &command.split(' ').collect::<Vec<_>>()).expect_failure();
+        assert!(error.contains("already runs PostgreSQL"), "{error}");
+    }
+    assert_eq!(databases.starts_on(0), 1);
+}
+
+#[test]
 fn a_move_does_not_wait_for_a_second_server() {
     let swarm = Swarm::new(Client::Shoal, 1, 1);
     let registry = swarm.start_registry();

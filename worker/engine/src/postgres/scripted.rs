@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::data_user::SERVER;
 use crate::limits::{POSTGRES_SEARCH_DEPTH, POSTGRES_SEARCH_ENTRIES};
-use crate::{ContainerRecord, MountPoint};
+use crate::ps::list_processes;
+use crate::{ContainerRecord, ContainerView, MountPoint, RunState};
 
 /// The server writes this file at each start, and keeps it when it stops. A base backup lacks it.
 const OPTIONS_FILE: &str = "postmaster.opts";
@@ -16,25 +18,70 @@ pub(super) fn share_mount(one: &ContainerRecord, other: &ContainerRecord) -> boo
     written_mounts(one).any(|mount| writes_to(other, mount))
 }
 
-/// Returns the directories, as paths in the container, on which its script may start a server. `others` are the
-/// containers that share a mount with it. Blocks on the file system.
-pub(super) fn directories(record: &ContainerRecord, others: &[&ContainerRecord]) -> Vec<String> {
+/// Returns the directories, as paths in the container, on which the script of a starting container may start a server.
+/// `sharers` are the other containers on its mounts. Blocks.
+pub(super) fn of_starting(record: &ContainerRecord, sharers: &[ContainerView]) -> Vec<String> {
+    let records: Vec<&ContainerRecord> = sharers.iter().map(|view| &*view.record).collect();
+    let mut directories = candidates(record, &records);
+    directories.retain(|directory| {
+        let mut owners = sharers
+            .iter()
+            .filter(|view| is_given_only_to(&view.record, record, directory));
+        !owners.any(|view| server_directory(view).as_ref() == Some(directory))
+    });
+    directories
+}
+
+/// Returns the directory of the container's server, or else those on which it may be about to start one. Blocks.
+pub(super) fn of_sharer(view: &ContainerView, starting: &ContainerRecord) -> Vec<String> {
+    let directories = candidates(&view.record, &[starting]);
+    if directories.is_empty() {
+        return directories;
+    }
+    server_directory(view).map_or(directories, |directory| vec![directory])
+}
+
+/// Returns the data directories in the mounts that the container shares with the others. If its settings name some of
+/// them, it returns only those.
+fn candidates(record: &ContainerRecord, others: &[&ContainerRecord]) -> Vec<String> {
     let mut found = Vec::new();
     for mount in written_mounts(record) {
         if others.iter().any(|other| writes_to(other, mount)) {
-            let paths = search(&mount.source)
-                .into_iter()
-                .map(|path| Path::new(&mount.target).join(path));
-            found.extend(paths.map(|path| path.to_string_lossy().into_owned()));
+            for path in search(&mount.source) {
+                let in_container: PathBuf = Path::new(&mount.target).join(path).components().collect();
+                found.push(in_container.to_string_lossy().into_owned());
+            }
         }
     }
-    // One script may give each container its own directory, by a variable, an argument or the host name.
-    if found.iter().any(|directory| has_name_of(record, directory)) {
-        found.retain(|directory| has_name_of(record, directory));
-    } else {
-        found.retain(|directory| !others.iter().any(|other| has_name_of(other, directory)));
+    let is_named = |directory: &String| naming_setting(record, directory).is_some();
+    if found.iter().any(is_named) {
+        found.retain(is_named);
     }
     found
+}
+
+/// Returns whether a variable, an argument or the host name gives `owner` the directory, and has another value for
+/// `other`. One script can give each container its own directory in that way.
+fn is_given_only_to(owner: &ContainerRecord, other: &ContainerRecord, directory: &str) -> bool {
+    let Some(setting) = naming_setting(owner, directory) else {
+        return false;
+    };
+    let has_same_key = match setting.split_once('=') {
+        Some((key, _)) => settings(other).any(|own| own.starts_with(&format!("{key}="))),
+        None => true,
+    };
+    has_same_key && naming_setting(other, directory).is_none()
+}
+
+/// Returns the working directory of the container's server, which is its data directory.
+fn server_directory(view: &ContainerView) -> Option<String> {
+    let RunState::Running { pid, .. } = view.state else {
+        return None;
+    };
+    let processes = list_processes(&view.record.id, pid).ok()?;
+    let mut servers = processes.iter().filter(|process| process.name == SERVER);
+    let directory = servers.find_map(|server| fs::read_link(format!("/proc/{}/cwd", server.pid)).ok())?;
+    directory.into_os_string().into_string().ok()
 }
 
 /// A tmpfs has no path on the host.
@@ -72,15 +119,18 @@ fn search(root: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Returns whether the directory's name is the container's host name, or a word of its variables or arguments.
-fn has_name_of(record: &ContainerRecord, directory: &str) -> bool {
-    let name = directory.rsplit('/').next().unwrap_or_default();
-    let settings = record
+/// Returns a setting that has the directory's name as a word.
+fn naming_setting<'a>(record: &'a ContainerRecord, directory: &str) -> Option<&'a String> {
+    let name = Path::new(directory).file_name()?;
+    settings(record).find(|setting| setting.split(['=', '/', ' ']).any(|word| name == word))
+}
+
+/// Returns the container's variables, its arguments and its host name.
+fn settings(record: &ContainerRecord) -> impl Iterator<Item = &String> {
+    record
         .config
         .env
         .iter()
         .chain(&record.command)
-        .chain([&record.hostname]);
-    let mut words = settings.flat_map(|setting| setting.split(['=', '/', ' ']));
-    !name.is_empty() && words.any(|word| word == name)
+        .chain([&record.hostname])
 }
