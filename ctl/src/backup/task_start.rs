@@ -12,8 +12,8 @@ use tokio::time::sleep;
 
 use crate::limits::RESTORED_TASK_WAIT;
 
-/// Returns when no task of the slots is starting, or else says which one still is. The data has been switched whatever
-/// happens here, so nothing fails the command.
+/// Waits until the slots' tasks have started, and prints a note for each that takes too long. The restore or the failover
+/// has already succeeded, so this never fails the command.
 pub(super) async fn await_tasks(client: &Client, slots: &[BackupStatus]) {
     let began = Instant::now();
     for slot in slots {

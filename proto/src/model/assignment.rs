@@ -80,7 +80,8 @@ pub struct TaskAssignment {
     /// The node reports its CPU use and its anonymous volumes, for autoscaling.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_cpu: bool,
-    /// A site that fails or is slow needs this task, so the node reports what it is doing. An older worker ignores it.
+    /// The node reports the task's CPU use and blocked sockets, because a site that needs it fails or is slow. An older
+    /// worker ignores this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_activity: bool,
     /// Set if the task's service has routes. An older worker ignores it, and waits only briefly for their ports.

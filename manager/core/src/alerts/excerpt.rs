@@ -58,7 +58,7 @@ impl LogSource {
 }
 
 impl Excerpt {
-    /// Appends a line, made safe and short. If there are too many, it drops the oldest that tells of no error, because
+    /// Appends a line, made safe and short. If there are too many, it drops the oldest that is not an error, because
     /// an access log would otherwise hide the errors. The last two lines always stay.
     pub fn push(&mut self, text: &str) {
         let text = without_controls(&without_colors(text));

@@ -152,8 +152,9 @@ fn is_lost_path(tables: &Tables, service: &Service, lost: &Route) -> bool {
     has_routes
 }
 
-/// Returns whether the revision is a rollback, or brings back what the service's last such loss took away. `is_loss`
-/// says whether a change from one spec to another takes something away, as a repair of a wrong name does too.
+/// Returns whether the revision is a rollback, or restores the volume or the route that an earlier revision removed.
+/// `is_loss` returns whether a change from one spec to another removes one. It also holds for the correction of a wrong
+/// name, so the history must distinguish the two.
 fn is_repair(
     tables: &Tables,
     revision: &StackRevision,

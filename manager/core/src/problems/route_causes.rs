@@ -144,7 +144,7 @@ pub(super) fn likely_cause(
     (causes.join(" "), fixes.join(" "))
 }
 
-/// Adds what the kind of failure alone suggests.
+/// Adds the general advice for the kind of failure, and names a sign-in service that may be at fault.
 fn add_guesses(
     leads: &mut Vec<(String, String)>,
     tables: &Tables,

@@ -14,7 +14,7 @@ use crate::store::Tables;
 
 const POSTGRES_PORT: u16 = 5432;
 
-/// What the nodes have seen of a failing site.
+/// The state of a failing site's tasks, from the nodes' reports.
 pub(super) enum Activity {
     /// The site, or a server for which it waits, is paused. The texts are the cause and the fix.
     Paused(String, String),

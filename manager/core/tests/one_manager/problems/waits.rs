@@ -14,7 +14,7 @@ use super::surroundings::attached;
 use super::{SITE, Swarm, in_stack, on_manager, service};
 use crate::host::{SESSION, node};
 
-/// Stands for an error that the task returns at once.
+/// The only fault that `fail_with` reports as immediate.
 const FAST_ERROR: ProbeFault = ProbeFault::Status(500);
 
 /// Runs a probed site, its API and its database, and a database of another stack, all on the manager.
