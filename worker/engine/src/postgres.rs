@@ -8,14 +8,15 @@
 
 mod data_user;
 mod scripted;
+mod sharer;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::containers::Containers;
-use crate::ps::list_processes;
 use crate::threads::Threads;
-use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
-use data_user::{DataUser, SERVER, USUAL_DIRECTORIES};
+use crate::{ContainerError, ContainerRecord, ContainerView};
+use data_user::{DataUser, USUAL_DIRECTORIES};
+use sharer::Sharer;
 
 #[derive(Debug)]
 pub(crate) struct PostgresServers {
@@ -71,7 +72,7 @@ impl PostgresServers {
         others.retain(|view| has_known_directory || scripted::share_mount(record, &view.record));
         if !others.is_empty() {
             let record = record.clone();
-            self.threads.run(&(), move |()| check_alone(&record, &others)).await?;
+            self.threads.run(&(), move |()| check_alone(&record, others)).await?;
         }
         Ok(Some(claim))
     }
@@ -96,15 +97,16 @@ fn data_users(record: &ContainerRecord, search: impl FnOnce() -> Vec<String>) ->
 }
 
 /// Blocks on the file system.
-fn check_alone(record: &ContainerRecord, others: &[ContainerView]) -> Result<(), ContainerError> {
-    for user in data_users(record, || scripted::of_starting(record, others)) {
+fn check_alone(record: &ContainerRecord, others: Vec<ContainerView>) -> Result<(), ContainerError> {
+    let others: Vec<Sharer> = others.into_iter().map(Sharer::new).collect();
+    for user in data_users(record, || scripted::of_starting(record, &others)) {
         let mut sharers = Vec::new();
-        for view in others {
-            let users = data_users(&view.record, || scripted::of_sharer(view, record)).into_iter();
+        for sharer in &others {
+            let users = data_users(&sharer.record, || scripted::of_sharer(sharer, record)).into_iter();
             sharers.extend(
                 users
                     .filter(|other| user.shares_directory_with(other))
-                    .map(|other| (view, other)),
+                    .map(|other| (sharer, other)),
             );
         }
         check_directory(&user, &sharers)?;
@@ -113,12 +115,12 @@ fn check_alone(record: &ContainerRecord, others: &[ContainerView]) -> Result<(),
 }
 
 /// `sharers` can write to the directory of `user`.
-fn check_directory(user: &DataUser, sharers: &[(&ContainerView, DataUser)]) -> Result<(), ContainerError> {
+fn check_directory(user: &DataUser, sharers: &[(&Sharer, DataUser)]) -> Result<(), ContainerError> {
     // While no server runs, a script may be about to start one. That counts only against a container like itself, so
     // that a backup tool does not keep the real server from starting.
-    let may_be_starting = || !user.names_server() && !sharers.iter().any(|(view, _)| runs_server(view));
-    for (view, other) in sharers {
-        if user.conflicts_with(other, || runs_server(view) || may_be_starting()) {
+    let may_be_starting = || !user.names_server() && !sharers.iter().any(|(sharer, _)| sharer.runs_server());
+    for (sharer, other) in sharers {
+        if user.conflicts_with(other, || sharer.runs_server() || may_be_starting()) {
             return Err(ContainerError::DataInUse {
                 location: user.location.clone(),
                 holder: other.container.clone(),
@@ -126,15 +128,4 @@ fn check_directory(user: &DataUser, sharers: &[(&ContainerView, DataUser)]) -> R
         }
     }
     Ok(())
-}
-
-/// A container whose processes cannot be read counts as a server.
-fn runs_server(view: &ContainerView) -> bool {
-    let RunState::Running { pid, .. } = view.state else {
-        return false;
-    };
-    match list_processes(&view.record.id, pid) {
-        Ok(processes) => processes.iter().any(|process| process.name == SERVER),
-        Err(error) => !matches!(error, ContainerError::NotRunning(_)),
-    }
 }

@@ -144,6 +144,33 @@ fn a_directory_that_only_a_script_knows_has_one_server() {
 }
 
 #[test]
+fn a_server_counts_before_it_has_entered_its_directory() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
+    let swarm = &databases.swarm;
+    let container = databases.container.replace("-e PGDATA=/data/db ", "");
+    let shared = swarm.directory().join("shared");
+    let script = "export PGDATA=/data/main; exec /shared/docker-entrypoint.sh postgres";
+    fs::write(shared.join("start"), script).expect("failed to write the script");
+    swarm.cli_ok(&format!("service create -d --name db {container} sh /shared/start"));
+    databases.query("db", "select");
+    swarm.cli_ok("service scale db=0");
+
+    // A process has the name of its script. This one stays in the container's working directory.
+    let slow_server = shared.join("postgres");
+    fs::write(&slow_server, "#!/bin/sh\necho starting; while sleep 1; do :; done").expect("failed to write the script");
+    fs::set_permissions(&slow_server, Permissions::from_mode(0o755)).expect("failed to set the mode");
+    fs::write(shared.join("slow"), "exec /shared/postgres").expect("failed to write the script");
+    swarm.cli_ok(&format!("run -d --name first {container} sh /shared/slow"));
+    databases.wait_for_text("logs first", "starting");
+
+    let second = format!("run -d {container} sh /shared/slow");
+    let error = swarm.cli(0, &second.split(' ').collect::<Vec<_>>()).expect_failure();
+    assert!(error.contains("container first already runs PostgreSQL"), "{error}");
+}
+
+#[test]
 fn the_name_of_a_directory_in_other_settings_admits_no_second_server() {
     let swarm = Swarm::new(Client::Shoal, 1, 0);
     let registry = swarm.start_registry();

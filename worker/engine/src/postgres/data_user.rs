@@ -22,7 +22,7 @@ const USUAL_SUBDIRECTORY: &str = "pgdata";
 const QUOTES: [char; 2] = ['"', '\''];
 
 /// `initdb` writes this file into the data directory.
-const VERSION_FILE: &str = "PG_VERSION";
+pub(super) const VERSION_FILE: &str = "PG_VERSION";
 
 /// The options with which the server only prints something.
 const INFORMATIVE_OPTIONS: [&str; 6] = ["--version", "-V", "--help", "-?", "--describe-config", "-C"];

@@ -5,10 +5,9 @@ use std::collections::VecDeque;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::data_user::SERVER;
+use super::sharer::Sharer;
 use crate::limits::{POSTGRES_SEARCH_DEPTH, POSTGRES_SEARCH_ENTRIES};
-use crate::ps::list_processes;
-use crate::{ContainerRecord, ContainerView, MountPoint, RunState};
+use crate::{ContainerRecord, MountPoint};
 
 /// The server writes this file at each start, and keeps it when it stops. A base backup lacks it.
 const OPTIONS_FILE: &str = "postmaster.opts";
@@ -20,25 +19,28 @@ pub(super) fn share_mount(one: &ContainerRecord, other: &ContainerRecord) -> boo
 
 /// Returns the directories, as paths in the container, on which the script of a starting container may start a server.
 /// `sharers` are the other containers on its mounts. Blocks.
-pub(super) fn of_starting(record: &ContainerRecord, sharers: &[ContainerView]) -> Vec<String> {
-    let records: Vec<&ContainerRecord> = sharers.iter().map(|view| &*view.record).collect();
+pub(super) fn of_starting(record: &ContainerRecord, sharers: &[Sharer]) -> Vec<String> {
+    let records: Vec<&ContainerRecord> = sharers.iter().map(|sharer| &*sharer.record).collect();
     let mut directories = candidates(record, &records);
     directories.retain(|directory| {
         let mut owners = sharers
             .iter()
-            .filter(|view| is_given_only_to(&view.record, record, directory));
-        !owners.any(|view| server_directory(view).as_ref() == Some(directory))
+            .filter(|sharer| is_given_only_to(&sharer.record, record, directory));
+        !owners.any(|owner| owner.server_directory() == Some(directory))
     });
     directories
 }
 
 /// Returns the directory of the container's server, or else those on which it may be about to start one. Blocks.
-pub(super) fn of_sharer(view: &ContainerView, starting: &ContainerRecord) -> Vec<String> {
-    let directories = candidates(&view.record, &[starting]);
+pub(super) fn of_sharer(sharer: &Sharer, starting: &ContainerRecord) -> Vec<String> {
+    let directories = candidates(&sharer.record, &[starting]);
     if directories.is_empty() {
         return directories;
     }
-    server_directory(view).map_or(directories, |directory| vec![directory])
+    match sharer.server_directory() {
+        Some(directory) => vec![directory.to_owned()],
+        None => directories,
+    }
 }
 
 /// Returns the data directories in the mounts that the container shares with the others. If its settings name some of
@@ -71,17 +73,6 @@ fn is_given_only_to(owner: &ContainerRecord, other: &ContainerRecord, directory:
         None => true,
     };
     has_same_key && naming_setting(other, directory).is_none()
-}
-
-/// Returns the working directory of the container's server, which is its data directory.
-fn server_directory(view: &ContainerView) -> Option<String> {
-    let RunState::Running { pid, .. } = view.state else {
-        return None;
-    };
-    let processes = list_processes(&view.record.id, pid).ok()?;
-    let mut servers = processes.iter().filter(|process| process.name == SERVER);
-    let directory = servers.find_map(|server| fs::read_link(format!("/proc/{}/cwd", server.pid)).ok())?;
-    directory.into_os_string().into_string().ok()
 }
 
 /// A tmpfs has no path on the host.
