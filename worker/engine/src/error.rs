@@ -27,11 +27,10 @@ pub enum ContainerError {
     /// The container's state or settings do not allow the request. The text is the whole message.
     #[error("{0}")]
     Conflict(String),
-    /// The container is a PostgreSQL server, and so is `holder`. A container with an owner can be started again later.
-    #[error(
-        "container {holder} already runs PostgreSQL on the data in {location}, and a second server would corrupt it: stop that container first, or use other data"
-    )]
-    DataInUse { location: String, holder: String },
+    /// The container is a PostgreSQL server, and so is another. `conflict` is a clause that names that one and the data.
+    /// A container with an owner can be started again later.
+    #[error("{conflict}, and a second server would corrupt it: stop that container first, or use other data")]
+    DataInUse { conflict: String },
     /// A conflict that Docker reports as an internal error. The text is the whole message.
     #[error("{0}")]
     Failed(String),

@@ -92,7 +92,11 @@ fn data_users(record: &ContainerRecord, search: impl FnOnce() -> Vec<String>) ->
     if let Some(user) = known_user(record) {
         return vec![user];
     }
-    let user_of = |directory: &String| DataUser::of(&record.name, &record.config, &record.mounts, &[directory]);
+    let user_of = |directory: &String| {
+        let mut user = DataUser::of(&record.name, &record.config, &record.mounts, &[directory])?;
+        user.location += &format!(" (directory {directory:?}; set PGDATA if this container uses another)");
+        Some(user)
+    };
     search().iter().filter_map(user_of).collect()
 }
 
@@ -121,10 +125,16 @@ fn check_directory(user: &DataUser, sharers: &[(&Sharer, DataUser)]) -> Result<(
     let may_be_starting = || !user.names_server() && !sharers.iter().any(|(sharer, _)| sharer.runs_server());
     for (sharer, other) in sharers {
         if user.conflicts_with(other, || sharer.runs_server() || may_be_starting()) {
-            return Err(ContainerError::DataInUse {
-                location: user.location.clone(),
-                holder: other.container.clone(),
-            });
+            let verb = if other.names_server() || sharer.runs_server() {
+                "already runs"
+            } else {
+                "may be about to start"
+            };
+            let conflict = format!(
+                "container {} {verb} PostgreSQL on the data in {}",
+                other.container, user.location
+            );
+            return Err(ContainerError::DataInUse { conflict });
         }
     }
     Ok(())

@@ -384,10 +384,10 @@ fn container_exit(exit: &ExitInfo) -> ContainerExit {
 }
 
 fn failure(error: ContainerError) -> Failure {
-    if let ContainerError::DataInUse { location, holder } = &error {
+    if let ContainerError::DataInUse { conflict } = &error {
         // The remedy depends on the service, so the managers add it.
         Failure {
-            message: format!("container {holder} already runs PostgreSQL on the data in {location}"),
+            message: conflict.clone(),
             kind: FailureKind::DataInUse,
         }
     } else if error.is_permanent() {

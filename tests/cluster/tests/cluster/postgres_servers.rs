@@ -107,7 +107,7 @@ fn a_one_off_task_does_not_repeat_a_start_script() {
         swarm.cli_ok("ps -q --filter label=com.docker.swarm.service.name=db")
     });
     let error = swarm.cli(0, &run_tool.split(' ').collect::<Vec<_>>()).expect_failure();
-    assert!(error.contains("already runs PostgreSQL"), "{error}");
+    assert!(error.contains("may be about to start PostgreSQL"), "{error}");
 }
 
 #[test]
@@ -129,6 +129,7 @@ fn a_directory_that_only_a_script_knows_has_one_server() {
 
     create("staging", "orders");
     databases.wait_for_text("explain staging", "because container db.");
+    databases.wait_for_text("explain staging", "\"/data/orders\"; set PGDATA");
     assert_eq!(databases.starts_on(0), 1);
     swarm.cli_ok("service rm staging");
 
