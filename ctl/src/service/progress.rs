@@ -48,6 +48,8 @@ pub(crate) enum Verdict {
     Wait,
     Converged,
     JobComplete,
+    /// The label `shoal.stopped` keeps the job from running.
+    JobStopped,
     /// The new tasks of a blue-green release run, and the user decides.
     AwaitsPromotion,
     /// A cron job is waiting for its next run.
@@ -320,6 +322,9 @@ fn job_verdict(poll: &ServicePoll, counts: &TaskCounts<'_>, goal: Goal) -> Optio
             return Some(Verdict::Scheduled { message });
         }
         // A job has no rolling update or rollback, so only its tasks indicate completion.
+        if counts.has_all() && is_stopped(&service.spec) {
+            return Some(Verdict::JobStopped);
+        }
         if counts.has_all() {
             return Some(Verdict::JobComplete);
         }

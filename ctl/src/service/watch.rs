@@ -138,6 +138,7 @@ impl<'a> Watch<'a> {
                 Ok(Next::Finish)
             }
             Verdict::JobComplete => self.finish_with_line(lines, Line::new("job", "complete")),
+            Verdict::JobStopped => self.finish_with_line(lines, Line::new("job", "stopped")),
             Verdict::Scheduled { message } => self.finish_with_line(lines, Line::new("schedule", message)),
             Verdict::Paused { operation, message } => Err(CommandError::Paused {
                 service: service(),

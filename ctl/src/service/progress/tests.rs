@@ -244,6 +244,19 @@ fn a_job_is_complete_when_all_its_tasks_of_this_run_are() {
 }
 
 #[test]
+fn a_stopped_job_is_not_called_complete() {
+    let mut service = Service::default();
+    service.spec.mode.replicated_job = Some(ReplicatedJob::default());
+    service
+        .spec
+        .labels
+        .insert("shoal.stopped".to_owned(), "true".to_owned());
+    service.job_status = Some(JobStatus::default());
+    let (_, verdict) = Progress::new(Goal::Update).observe(seconds(0), &poll_of(service, Vec::new()));
+    assert_eq!(verdict, Verdict::JobStopped);
+}
+
+#[test]
 fn rolled_back_job_is_complete_regardless_of_update_status() {
     let mut service = Service::default();
     service.spec.mode.replicated_job = Some(ReplicatedJob {
