@@ -216,7 +216,7 @@ pub enum Input {
     Health {
         node: NodeId,
         session: SessionId,
-        report: HealthReport,
+        report: Box<HealthReport>,
     },
     /// The result of [`crate::Output::AskDriver`].
     DriverAnswered {

@@ -188,7 +188,7 @@ impl ControlPlane {
             } => leader_state.verified(node, session, verification),
             Input::Images { node, session, report } => leader_state.images(node, session, report),
             Input::Load { node, session, report } => leader_state.load(node, session, report),
-            Input::Health { node, session, report } => leader_state.health(node, session, report),
+            Input::Health { node, session, report } => leader_state.health(node, session, *report),
             Input::LocalVolumes { node, session, report } => leader_state.local_volumes(node, session, report),
             Input::SessionClosed { node, session } => {
                 leader_state.session_closed(node, session);

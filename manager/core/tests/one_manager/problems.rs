@@ -185,7 +185,7 @@ impl Swarm {
         self.host.input(Input::Health {
             node: node(),
             session: SESSION,
-            report,
+            report: Box::new(report),
         });
     }
 
@@ -231,7 +231,7 @@ impl Swarm {
         self.host.input(Input::Health {
             node: worker(),
             session: WORKER_SESSION,
-            report,
+            report: Box::new(report),
         });
     }
 
@@ -850,7 +850,7 @@ fn a_missing_report_resolves_nothing() {
     swarm.host.input(Input::Health {
         node: node(),
         session: SESSION,
-        report: HealthReport::default(),
+        report: Box::new(HealthReport::default()),
     });
     swarm.wait(5);
     assert_eq!(swarm.recorded(), rules.map(|rule| (rule, false)));
@@ -957,7 +957,7 @@ fn a_port_that_several_firewalls_close_gives_one_message() {
     swarm.host.input(Input::Health {
         node: node(),
         session: SESSION,
-        report,
+        report: Box::new(report),
     });
     swarm.wait(70);
     assert_eq!(swarm.records(false).len(), 2);

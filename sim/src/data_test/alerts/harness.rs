@@ -195,7 +195,7 @@ impl Harness {
                     Input::Health {
                         node: world.hosts[host.0].node,
                         session,
-                        report,
+                        report: Box::new(report),
                     },
                 );
                 if self.restarting == Some(host) {

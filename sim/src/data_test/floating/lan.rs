@@ -176,9 +176,14 @@ impl Lan {
     pub(super) fn report(&mut self, host: HostId, report: HealthReport) {
         let node = self.swarm.world.hosts[host.0].node;
         let session = self.swarm.world.session_of(host).unwrap();
-        self.swarm
-            .world
-            .feed_manager(self.leader(), ManagerInput::Health { node, session, report });
+        self.swarm.world.feed_manager(
+            self.leader(),
+            ManagerInput::Health {
+                node,
+                session,
+                report: Box::new(report),
+            },
+        );
     }
 
     /// Makes a host register again with another description.

@@ -258,7 +258,7 @@ fn a_repaired_outage_leaves_no_warning() {
     swarm.host.input(Input::Health {
         node: node(),
         session: SESSION,
-        report,
+        report: Box::new(report),
     });
     swarm.wait(200);
     swarm.fail_routes(&[]);

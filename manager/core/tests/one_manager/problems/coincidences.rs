@@ -294,10 +294,10 @@ fn the_error_rate_that_a_removed_node_leaves_gets_no_message() {
         swarm.host.input(Input::Health {
             node: node(),
             session: SESSION,
-            report: HealthReport {
+            report: Box::new(HealthReport {
                 failing_routes: vec![route],
                 ..HealthReport::default()
-            },
+            }),
         });
     };
     let mut swarm = shop();

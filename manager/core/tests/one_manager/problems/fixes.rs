@@ -149,7 +149,7 @@ fn channel_failing_for_a_log_collector() {
     swarm.host.input(Input::Health {
         node: node(),
         session: SESSION,
-        report: HealthReport::default(),
+        report: Box::new(HealthReport::default()),
     });
     expect_end(&mut swarm, Rule::ChannelFailing);
 }

@@ -493,10 +493,10 @@ fn a_release_that_fails_while_its_database_s_node_is_down_names_that_node() {
     swarm.host.input(Input::Health {
         node: node(),
         session: SESSION,
-        report: HealthReport {
+        report: Box::new(HealthReport {
             probe_verdicts: vec![verdict],
             ..HealthReport::default()
-        },
+        }),
     });
     swarm.wait(5);
     let revision = swarm.host.plane.tables().stack_revisions("shop").pop().unwrap();

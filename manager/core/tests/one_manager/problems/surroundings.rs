@@ -533,7 +533,11 @@ fn a_missing_proxy_header_on_all_nodes_is_one_problem() {
             headerless_peer: Some([192, 0, 2, 1].into()),
             ..HealthReport::default()
         };
-        swarm.host.input(Input::Health { node, session, report });
+        swarm.host.input(Input::Health {
+            node,
+            session,
+            report: Box::new(report),
+        });
     }
     expect(
         &mut swarm,

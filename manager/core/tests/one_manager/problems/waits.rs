@@ -89,7 +89,7 @@ fn send(swarm: &mut Swarm, report: HealthReport) {
     swarm.host.input(Input::Health {
         node: node(),
         session: SESSION,
-        report,
+        report: Box::new(report),
     });
 }
 
