@@ -222,6 +222,7 @@ mod tests {
             client: [192, 0, 2, 7].into(),
             method: hyper::Method::GET,
             url: url.to_owned(),
+            page: None,
             patience: Patience::Unknown,
             route: None,
             task: None,

@@ -38,6 +38,7 @@ mod prober;
 mod proxy_protocol;
 mod rate_limit;
 mod request;
+mod served_pages;
 mod server;
 mod sign_in_path;
 mod silence;

@@ -91,6 +91,7 @@ fn new_record() -> Record {
         client: CLIENT.into(),
         method: Method::GET,
         url: String::new(),
+        page: None,
         patience: Patience::Unknown,
         route: None,
         task: None,

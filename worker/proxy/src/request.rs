@@ -25,6 +25,7 @@ use crate::matched::Matched;
 use crate::middleware::{Exchange, edit_response};
 use crate::page::{self, Answer, Pages};
 use crate::pause::{Hold, Pause};
+use crate::served_pages::PageId;
 use crate::state::{Origin, Peer};
 use crate::stats::{CLIENT_LEFT, Counters, Patience, Record};
 use crate::table::{Rule, VirtualHost};
@@ -87,6 +88,7 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
         client: peer.origin.address,
         method: request.method().clone(),
         url: String::new(),
+        page: None,
         patience: Patience::Unknown,
         route: None,
         task: None,
@@ -193,6 +195,9 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     let normal = normalize_path(uri.path());
     record.client = origin.address;
     record.url = [origin.scheme(), "://", shortened(&name), shortened(&normal)].concat();
+    if head.method == Method::GET {
+        record.page = Some(PageId::new(&name, &normal, uri.query()));
+    }
 
     let host = table.host(&name).ok_or(StatusCode::NOT_FOUND)?;
     if let Some(answer) = challenge_answer(host, &normal) {

@@ -16,6 +16,7 @@ use crate::limits::{
     SILENCE_BEFORE_REQUEST,
 };
 use crate::lock;
+use crate::served_pages::{PageId, ServedPages};
 
 /// The status that nginx logs if a client leaves before the response.
 pub(crate) const CLIENT_LEFT: u16 = 499;
@@ -46,6 +47,9 @@ pub struct Traffic {
     /// The responses with status 429, whether the proxy or a task gave it.
     #[serde(default)]
     pub rate_limited: u64,
+    /// The responses with status 404 for pages that the route has served before. It is 0 in a task's counters.
+    #[serde(default)]
+    pub lost_pages: u64,
 }
 
 /// The counters of one route or task. [`Traffic`] describes the fields.
@@ -59,6 +63,8 @@ pub(crate) struct Counters {
     abandoned: AtomicU64,
     truncated: AtomicU64,
     rate_limited: AtomicU64,
+    lost_pages: AtomicU64,
+    served_pages: Mutex<ServedPages>,
     pub(crate) is_refused: AtomicBool,
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
@@ -130,6 +136,7 @@ impl Counters {
             truncated: self.truncated.load(Relaxed),
             is_refused: self.is_refused.load(Relaxed),
             rate_limited: self.rate_limited.load(Relaxed),
+            lost_pages: self.lost_pages.load(Relaxed),
             recent_requests: latest.len() as u64,
             recent_errors: latest.iter().filter(|(_, has_failed)| *has_failed).count() as u64,
         })
@@ -172,6 +179,8 @@ pub(crate) struct Record {
     pub(crate) client: IpAddr,
     pub(crate) method: Method,
     pub(crate) url: String,
+    /// Set for a GET request.
+    pub(crate) page: Option<PageId>,
     pub(crate) patience: Patience,
     pub(crate) route: Option<Arc<Counters>>,
     pub(crate) task: Option<Arc<Counters>>,
@@ -216,6 +225,12 @@ impl Record {
                 counters.add_recent(self.start + time, status.is_server_error());
             }
         }
+        if is_answer_of_task && let (Some(route), Some(page)) = (&self.route, self.page) {
+            let is_lost = lock(&route.served_pages).observe(page, status, self.start + time);
+            if is_lost {
+                route.lost_pages.fetch_add(1, Relaxed);
+            }
+        }
     }
 }
 
@@ -240,6 +255,7 @@ mod tests {
                 client: IpAddr::from([192, 0, 2, 1]),
                 method: Method::GET,
                 url: String::new(),
+                page: None,
                 patience: Patience::of(&Method::GET, &headers, timeout),
                 route: Some(route.clone()),
                 task: Some(task.clone()),
