@@ -451,6 +451,7 @@ fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
         url: traffic.name,
         is_refused: traffic.is_refused,
         rate_limited: traffic.rate_limited,
+        lost_pages: traffic.lost_pages,
         totals,
     }
 }

@@ -27,6 +27,10 @@ pub struct HealthReport {
     /// The URLs of the routes on which most requests get status 429, each with the percentage. Added in format version 17.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rate_limited_routes: Vec<(String, u8)>,
+    /// The URLs of the routes on which pages that have worked now give status 404, each with the percentage of such
+    /// requests. Added in format version 17.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes_with_lost_pages: Vec<(String, u8)>,
     /// Why the node failed to take or announce a floating address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub floating_error: Option<String>,

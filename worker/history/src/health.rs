@@ -1,5 +1,5 @@
 //! Derives the node's health report from the samples: workloads that are near their memory limit, throttled or killed
-//! for lack of memory, routes that fail or are rate-limited, and disks that are filling.
+//! for lack of memory, routes that fail, are rate-limited or have lost pages, and disks that are filling.
 //!
 //! A restarted daemon continues from the previous daemon's report. Windows are counted in samples, so a step of the
 //! clock does not matter.
@@ -13,7 +13,7 @@ use shoal_proto::model::{FailingRoute, HealthReport, MemoryKills, Timestamp, Wor
 
 use self::disks::DiskTrends;
 use self::ratios::{Ratio, RatioMonitor};
-use crate::limits::{MEMORY, RATE_LIMITED, REPORT_AGE_MAX, REPORT_ENTRIES_MAX, ROUTE_ERRORS, THROTTLING};
+use crate::limits::{LOST_PAGES, MEMORY, RATE_LIMITED, REPORT_AGE_MAX, REPORT_ENTRIES_MAX, ROUTE_ERRORS, THROTTLING};
 use crate::{ProxyReading, Reading, RouteReading, Sample};
 
 /// The current health report, and the recent samples that the next one depends on.
@@ -28,6 +28,8 @@ pub(crate) struct Health {
     route_errors: RatioMonitor<RouteKey>,
     /// Requests that got status 429, against all requests, by the route's URL.
     rate_limited: RatioMonitor<String>,
+    /// The same for requests for pages that are lost.
+    lost_pages: RatioMonitor<String>,
     disks: DiskTrends,
 }
 
@@ -37,6 +39,7 @@ pub(crate) struct RouteSample<'a> {
     pub(crate) route: &'a RouteReading,
     pub(crate) sample: Sample,
     pub(crate) rate_limited: u64,
+    pub(crate) lost_pages: u64,
 }
 
 /// Identifies a route as the report does.
@@ -61,6 +64,7 @@ impl Health {
             throttling: RatioMonitor::new(&THROTTLING, report.throttled.clone()),
             route_errors: RatioMonitor::new(&ROUTE_ERRORS, failing_routes),
             rate_limited: RatioMonitor::new(&RATE_LIMITED, report.rate_limited_routes.clone()),
+            lost_pages: RatioMonitor::new(&LOST_PAGES, report.routes_with_lost_pages.clone()),
             disks: DiskTrends::default(),
             report,
         }
@@ -95,7 +99,7 @@ impl Health {
         self.observe_workloads(workloads);
         if let Some(routes) = routes {
             self.observe_routes(&routes);
-            self.observe_rate_limits(&routes);
+            self.observe_refusals(&routes);
         }
         match &reading.proxy {
             ProxyReading::Routes(_) => self.report.proxy_error = None,
@@ -148,13 +152,18 @@ impl Health {
         }
     }
 
-    fn observe_rate_limits(&mut self, routes: &[RouteSample<'_>]) {
-        let mut ratios = Vec::new();
+    /// Observes the two 4xx statuses that can mean that a site does not work.
+    fn observe_refusals(&mut self, routes: &[RouteSample<'_>]) {
+        let mut rate_limited = Vec::new();
+        let mut lost_pages = Vec::new();
         for traffic in routes {
-            let ratio = Ratio::new(traffic.rate_limited, traffic.sample.requests());
-            ratios.push((traffic.route.url.clone(), ratio));
+            let url = &traffic.route.url;
+            let requests = traffic.sample.requests();
+            rate_limited.push((url.clone(), Ratio::new(traffic.rate_limited, requests)));
+            lost_pages.push((url.clone(), Ratio::new(traffic.lost_pages, requests)));
         }
-        self.report.rate_limited_routes = self.rate_limited.observe(ratios);
+        self.report.rate_limited_routes = self.rate_limited.observe(rate_limited);
+        self.report.routes_with_lost_pages = self.lost_pages.observe(lost_pages);
     }
 
     fn forget_old_kills(&mut self, now: Timestamp) {

@@ -84,6 +84,11 @@ pub(crate) const RATE_LIMITED: Threshold = Threshold {
     samples: ROUTE_ERRORS.samples,
     part_min: 10,
 };
+/// It takes more requests than [`ROUTE_ERRORS`], because a visitor may return to a page that was deleted on purpose.
+pub(crate) const LOST_PAGES: Threshold = Threshold {
+    part_min: 10,
+    ..ROUTE_ERRORS
+};
 
 /// A route is down if most requests have failed from one sample to another that is this many later, which is at least a
 /// minute.

@@ -56,5 +56,7 @@ pub struct RouteReading {
     pub is_refused: bool,
     /// The running total of the responses with status 429. The history does not store it.
     pub rate_limited: u64,
+    /// The same for the responses with status 404 for pages that have worked before.
+    pub lost_pages: u64,
     pub totals: Sample,
 }

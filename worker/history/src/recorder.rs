@@ -39,6 +39,7 @@ struct HostTotals {
 struct RouteTotals {
     totals: Sample,
     rate_limited: u64,
+    lost_pages: u64,
 }
 
 #[derive(Debug)]
@@ -167,6 +168,7 @@ impl Recorder {
             let latest = RouteTotals {
                 totals: route.totals,
                 rate_limited: route.rate_limited,
+                lost_pages: route.lost_pages,
             };
             let baseline = self.route_baseline(&series, latest);
             let sample = latest.totals.since(baseline.totals);
@@ -178,6 +180,7 @@ impl Recorder {
                 route,
                 sample,
                 rate_limited: latest.rate_limited.saturating_sub(baseline.rate_limited),
+                lost_pages: latest.lost_pages.saturating_sub(baseline.lost_pages),
             });
         }
         self.routes = Some(current);

@@ -118,9 +118,11 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
         truncate_text(&mut route.service);
         truncate_text(&mut route.url);
     }
-    report.rate_limited_routes.truncate(HEALTH_ENTRIES_MAX);
-    for (url, _) in report.rate_limited_routes.iter_mut() {
-        truncate_text(url);
+    for routes in [&mut report.rate_limited_routes, &mut report.routes_with_lost_pages] {
+        routes.truncate(HEALTH_ENTRIES_MAX);
+        for (url, _) in routes {
+            truncate_text(url);
+        }
     }
     report.route_probes.truncate(HEALTH_ENTRIES_MAX);
     report.probe_verdicts.truncate(HEALTH_ENTRIES_MAX);

@@ -56,6 +56,7 @@ impl TestHost {
                 url: "http://a".into(),
                 is_refused: false,
                 rate_limited: 0,
+                lost_pages: 0,
                 totals: Sample::default(),
             },
         };
@@ -240,6 +241,22 @@ fn a_route_recovers_soon_after_a_restart() {
         }
         assert_eq!(host.run(2, |host| host.serve(9, 0)), HealthReport::default());
     }
+}
+
+#[test]
+fn lost_pages_are_reported_from_a_small_share_of_the_requests() {
+    let mut host = TestHost::new();
+    let serve = |lost: u64| {
+        move |host: &mut TestHost| {
+            host.serve(100, 0);
+            host.route.lost_pages += lost;
+        }
+    };
+    assert_eq!(host.run(14, serve(2)), HealthReport::default());
+    let report = host.run(14, serve(20));
+    assert!(matches!(&report.routes_with_lost_pages[..], [(url, 6..)] if url == "http://a"));
+    assert_eq!(report.failing_routes, []);
+    assert_eq!(host.run(14, serve(0)), HealthReport::default());
 }
 
 #[test]
