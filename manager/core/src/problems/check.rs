@@ -262,6 +262,8 @@ pub(super) struct Check<'a> {
     pub(super) now: Timestamp,
     /// The rule that the route's last evaluation found, and since when that has held. It may have no record yet.
     pub(super) route_symptom: Option<(Rule, Timestamp)>,
+    /// When the route's present problem first was an outage, as opposed to a share of failed requests.
+    pub(super) route_down_since: Option<Timestamp>,
     /// The subject of the next findings. It stays `None` if the object has been removed.
     pub(super) subject: Option<ProblemSubject>,
     /// If several findings belong to one family, only the first counts.

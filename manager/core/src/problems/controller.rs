@@ -411,6 +411,7 @@ impl Controller {
             observed: &self.observed,
             now,
             route_symptom: self.tracker.route_symptom(&subject),
+            route_down_since: self.tracker.route_down_since(&subject),
             subject: None,
             findings: Vec::new(),
             unknown: Vec::new(),

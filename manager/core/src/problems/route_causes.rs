@@ -42,6 +42,7 @@ pub(super) fn likely_cause(
     url: &str,
     dependencies: &Dependencies<'_>,
     probe: Option<&FailingProbe>,
+    most_requests_fail: bool,
 ) -> (String, String) {
     let tables = check.tables;
     let fault = probe.map(|probe| probe.fault);
@@ -62,14 +63,18 @@ pub(super) fn likely_cause(
     if let Activity::Paused(cause, fix) = activity {
         return (cause, fix);
     }
-    let since = failing_since(check, url, fault);
+    let Start {
+        since,
+        onset,
+        is_renewed,
+    } = Start::of(check, service, url, fault, most_requests_fail);
     let mut leads = Vec::new();
     if label_advice.is_none() {
         leads.extend(absent_external(tables, service, dependencies, since));
         leads.extend(just_stopped(tables, service, dependencies, since));
     }
     let lacks_server = !leads.is_empty();
-    let awaits_correction = was_just_corrected(check, service, url, dependencies, fault);
+    let awaits_correction = !is_renewed && was_just_corrected(check, service, url, dependencies, fault);
     if awaits_correction {
         leads.push((
             "A newer release may have ended the failure: this report can include earlier requests.".to_owned(),
@@ -81,7 +86,6 @@ pub(super) fn likely_cause(
     if may_blame_change {
         release = incomplete_revert(tables, service, since).or_else(|| release_before_errors(tables, service, since));
     }
-    let onset = first_reported(check, fault).min(since);
     if release.is_none() && may_blame_change {
         release = rollback_before_errors(tables, service, first_reported(check, fault));
     }
@@ -139,9 +143,54 @@ pub(super) fn likely_cause(
         }
     }
     leads.extend(release);
+    join(leads)
+}
+
+/// Joins the causes, and the fixes.
+fn join(leads: Vec<(String, String)>) -> (String, String) {
     let (mut causes, fixes): (Vec<String>, Vec<String>) = leads.into_iter().unzip();
     causes.retain(|cause| !cause.is_empty());
     (causes.join(" "), fixes.join(" "))
+}
+
+/// When a route's failure began.
+struct Start {
+    since: Timestamp,
+    /// The earliest report of the present symptom, by which a change is blamed.
+    onset: Timestamp,
+    /// The route had minor errors, and has gone down after a later release. The times are those of the outage.
+    is_renewed: bool,
+}
+
+impl Start {
+    fn of(
+        check: &Check<'_>,
+        service: &Service,
+        url: &str,
+        fault: Option<ProbeFault>,
+        most_requests_fail: bool,
+    ) -> Self {
+        let since = failing_since(check, url, fault);
+        let is_down = most_requests_fail || fault.is_some_and(|fault| fault != ProbeFault::Slow);
+        let down_since = check.route_down_since.unwrap_or(check.now);
+        // Any outage looks like minor errors at first.
+        let had_minor_errors = down_since > since + ROUTE_DOWN_DELAY;
+        let is_renewed = is_down
+            && had_minor_errors
+            && last_release_at(check.tables, service, check.now).is_some_and(|at| since < at && at <= down_since);
+        if is_renewed {
+            return Self {
+                since: down_since,
+                onset: down_since,
+                is_renewed,
+            };
+        }
+        Self {
+            since,
+            onset: first_reported(check, fault).min(since),
+            is_renewed,
+        }
+    }
 }
 
 /// Adds the general advice for the kind of failure, and names a sign-in service that may be at fault.

@@ -101,7 +101,8 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         return;
     }
     let dependencies = Dependencies::of(check, service);
-    let is_current = fault.is_some() || error_rate.is_some_and(|rate| rate.is_down);
+    let most_fail = error_rate.is_some_and(|rate| rate.is_down);
+    let is_current = fault.is_some() || most_fail;
     // No maintenance stops a service, scales it to 0 or changes its sign-in.
     let maintenance_until = if outage.is_some() {
         None
@@ -111,7 +112,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let (cause, fix) = outage.unwrap_or_else(|| {
         let (hint, advice) = match short_timeout(check, service, url) {
             Some(found) if has_slow_probe && fault.is_none() => found,
-            Some(_) | None => likely_cause(check, service, url, &dependencies, probe.as_ref()),
+            Some(_) | None => likely_cause(check, service, url, &dependencies, probe.as_ref(), most_fail),
         };
         let advice = advice + probe.as_ref().map_or("", |probe| &probe.node_advice);
         (format!("{symptom} {hint}"), with_details(&advice, service, url))
@@ -151,7 +152,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         finding.add_texts("A node's maintenance may explain that.", "");
         // The next evaluation after the maintenance lets it fire, with its real severity.
         finding.expected_until = until + PROBLEM_SLOW_PERIOD * 2;
-    } else if is_known_down || has_failing_probe || error_rate.is_some_and(|rate| rate.is_down) {
+    } else if is_known_down || has_failing_probe || most_fail {
         finding.delay = ROUTE_DOWN_DELAY;
         finding.problem.severity = Severity::Critical;
     } else if error_rate.is_some_and(|rate| rate.percent >= ROUTE_DOWN_PERCENT) {

@@ -48,6 +48,8 @@ struct Entry {
     written: Option<Written>,
     /// Since when the finding has had its present rule without a gap.
     rule_since: Timestamp,
+    /// When the finding first was critical, which for a route means an outage.
+    down_since: Option<Timestamp>,
     /// The open records of the problem's earlier rules, at most one for each rule.
     replaced: Vec<Written>,
     /// The finding comes from an earlier leader's record, which does not have its shared cause.
@@ -157,6 +159,13 @@ impl Tracker {
             .cleared
             .is_none()
             .then_some((entry.finding.problem.rule, entry.rule_since))
+    }
+
+    /// Returns when the route's present problem became an outage.
+    pub(super) fn route_down_since(&self, subject: &Subject) -> Option<Timestamp> {
+        self.entries
+            .get(&Key::new(subject.clone(), Rule::RouteErrors))?
+            .down_since
     }
 
     /// Returns the routes that have errors or are slow, each with the name of its service.
@@ -288,6 +297,9 @@ impl Tracker {
         let was_slow = entry.finding.problem.rule == Rule::RouteSlow;
         if !was_slow || finding.problem.rule == Rule::RouteSlow {
             finding.problem.since = entry.finding.problem.since;
+        }
+        if finding.problem.severity == Severity::Critical {
+            entry.down_since.get_or_insert(now);
         }
         entry.finding = finding;
         entry.is_inherited = false;
@@ -574,6 +586,7 @@ impl Tracker {
 impl Entry {
     fn new(finding: Finding, counts_from: Timestamp) -> Self {
         Self {
+            down_since: (finding.problem.severity == Severity::Critical).then_some(counts_from),
             finding,
             counts_from,
             cleared: None,
