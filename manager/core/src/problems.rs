@@ -17,6 +17,7 @@ mod excuses;
 mod full_networks;
 mod intact_copies;
 mod lost_hosts;
+mod lost_pages;
 mod lost_protection;
 mod nodes;
 mod other_changes;

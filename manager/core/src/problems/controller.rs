@@ -272,7 +272,7 @@ impl Controller {
         for route in &report.failing_routes {
             self.dirty.insert(Subject::Route(route.url.clone()));
         }
-        for (url, _) in &report.rate_limited_routes {
+        for (url, _) in report.rate_limited_routes.iter().chain(&report.routes_with_lost_pages) {
             self.dirty.insert(Subject::Route(url.clone()));
         }
     }

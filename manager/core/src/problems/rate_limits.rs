@@ -1,7 +1,7 @@
 //! Reports a route on which most requests get status 429. Either its limit is too low for its visitors, or a client
 //! floods it. The counters cannot tell which, so this is only a warning.
 
-use shoal_proto::model::{NodeId, NodeState, RateLimit, Rule, Service};
+use shoal_proto::model::{HealthReport, NodeId, NodeState, RateLimit, Rule, Service};
 use shoal_syntax::human::counted;
 use shoal_syntax::label::ROUTE_RATE_LIMIT;
 
@@ -22,7 +22,7 @@ const SUGGESTED_RATE_LIMIT: &str = "60/1m";
 
 pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str) {
     let tables = check.tables;
-    let Some((percent, node)) = highest_share(check, url) else {
+    let Some((percent, node)) = highest_share(check, url, |report| &report.rate_limited_routes) else {
         return;
     };
     let symptom = format!(
@@ -48,8 +48,12 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str) {
     finding.suspects.extend(route_suspects(tables, service));
 }
 
-/// Returns the highest percentage of refused requests that a ready node reports, and that node.
-fn highest_share(check: &mut Check<'_>, url: &str) -> Option<(u8, NodeId)> {
+/// Returns the route's highest percentage in one list of the ready nodes' reports, and the node that reports it.
+pub(super) fn highest_share(
+    check: &mut Check<'_>,
+    url: &str,
+    list: fn(&HealthReport) -> &[(String, u8)],
+) -> Option<(u8, NodeId)> {
     let tables = check.tables;
     let mut highest = None;
     for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
@@ -57,7 +61,7 @@ fn highest_share(check: &mut Check<'_>, url: &str) -> Option<(u8, NodeId)> {
         let Some(report) = check.report(node.id, &[Rule::RouteErrors]) else {
             continue;
         };
-        if let Some((_, percent)) = report.rate_limited_routes.iter().find(|(known, _)| known == url) {
+        if let Some((_, percent)) = list(report).iter().find(|(known, _)| known == url) {
             highest = highest.max(Some((*percent, node.id)));
         }
     }

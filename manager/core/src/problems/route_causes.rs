@@ -399,7 +399,7 @@ fn absent_nearby(check: &Check<'_>, service: &Service, dependencies: &Dependenci
 }
 
 /// Names a recent change of a service that the site may need, of its stack or of the swarm.
-fn change_nearby(
+pub(super) fn change_nearby(
     tables: &Tables,
     service: &Service,
     dependencies: &Dependencies<'_>,

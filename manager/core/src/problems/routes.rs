@@ -15,7 +15,7 @@ use super::route_labels::removed_certificate;
 use super::shared_causes::{relate_to_overlay, repair};
 use super::sign_in::{sign_in_of, without_sign_in};
 use super::task_fixes::logs_command;
-use super::{excuses, nodes, pauses, probes, rate_limits};
+use super::{excuses, lost_pages, nodes, pauses, probes, rate_limits};
 use crate::limits::{
     ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY, ROUTE_DOWN_PERCENT,
     ROUTE_EXPIRY_CRITICAL,
@@ -162,8 +162,10 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
 
 /// Finds the visitors who do not reach a service that works.
 fn check_working_route(check: &mut Check<'_>, service: &Service, url: &str) {
+    let has_probe = is_watched(check.tables, service, url);
     rate_limits::check(check, service, url);
-    if is_watched(check.tables, service, url) {
+    lost_pages::check(check, service, url, has_probe);
+    if has_probe {
         probes::check_diverted(check, service, url);
     }
 }

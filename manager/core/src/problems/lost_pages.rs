@@ -1,0 +1,54 @@
+//! Reports a route on which pages that have worked now give status 404. A probe sees only its own path, and the error
+//! rate ignores that status, which scanners cause all the time.
+
+use shoal_proto::model::{Rule, Service, Severity};
+
+use super::check::Check;
+use super::dependencies::{Dependencies, route_suspects};
+use super::other_changes::{change_before, replaced_container};
+use super::rate_limits::highest_share;
+use super::rollbacks::release_before_errors;
+use super::route_causes::{change_nearby, failing_since};
+use super::route_symptoms::mounted_files;
+use crate::limits::ROUTE_DOWN_PERCENT;
+use crate::names::node_name;
+
+const NOT_FOUND: u16 = 404;
+
+/// `has_probe` says that a probe of the route succeeds.
+pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_probe: bool) {
+    let tables = check.tables;
+    let Some((percent, node)) = highest_share(check, url, |report| &report.routes_with_lost_pages) else {
+        return;
+    };
+    let mut cause = format!(
+        "At the proxy on {}, {percent}% of the requests get status 404 for a page or a file that worked earlier.",
+        node_name(tables, node)
+    );
+    let mut fix = format!(
+        "`shoal route logs --status 404 {}` shows which. If you have removed them on purpose, redirect them, answer \
+         with status 410, or silence this problem.",
+        service.spec.name
+    );
+    let since = failing_since(check, url, None);
+    let dependencies = Dependencies::of(check, service);
+    let release = release_before_errors(tables, service, since)
+        .filter(|release| release.explains(since))
+        .map(|release| (release.cause, release.fix))
+        .or_else(|| change_nearby(tables, service, &dependencies, since, since));
+    let is_site_down = percent >= ROUTE_DOWN_PERCENT && (release.is_some() || !has_probe);
+    let suspect = release
+        .or_else(|| change_before(tables, service, since))
+        .or_else(|| mounted_files(tables, service, NOT_FOUND))
+        .or_else(|| replaced_container(tables, service, since));
+    if let Some((suspicion, remedy)) = suspect {
+        cause = format!("{cause} {suspicion}");
+        fix = format!("{remedy} {fix}");
+    }
+    let finding = check.add(Rule::RouteErrors, &format!("Pages of {url} are missing"), &cause, &fix);
+    if is_site_down {
+        finding.problem.severity = Severity::Critical;
+    }
+    // A site with several names gives one message.
+    finding.suspects.extend(route_suspects(tables, service));
+}
